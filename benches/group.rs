@@ -1,9 +1,10 @@
-//! `cargo bench --bench group`: what replicated objects cost. Three nodes of nomad next to three servers of etcd, Redis with
-//! two replicas and NATS with three, all up in the same run, loaded in turn by clients of the same make.
+//! `cargo bench --bench group`: the cost of replication. Compares three nomad nodes with three etcd
+//! servers, Redis with two replicas and three NATS servers. All run at once and are loaded in turn
+//! by the same kind of client.
 //!
-//! What counts is the ratio of the medians; the figures themselves say something only about one machine on one day. The
-//! peers' programs come from `benches/peers/install.sh`; one that is missing is left out, in words. benches/README.md explains
-//! the rows.
+//! Only the ratio of the medians is meaningful; absolute numbers hold for one machine on one day.
+//! `benches/peers/install.sh` installs the other systems; a missing one is reported and skipped.
+//! benches/README.md explains the rows.
 
 mod peers;
 #[allow(dead_code, reason = "each bench uses its own part")]
@@ -32,16 +33,16 @@ use support::{
 
 const SIZES: [usize; 2] = [100, 1024];
 
-/// What each system promises about a write that it has acknowledged, and about a read.
+/// Each system's guarantees for acknowledged writes and for reads.
 const GUARANTEES: [(&str, &str); 5] = [
     ("nomad safe", "a majority of the replicas has it on disk; reads are linearizable"),
-    ("nomad fast", "one node has it on disk; reads may be old"),
+    ("nomad fast", "one node has it on disk; reads may be stale"),
     ("etcd", "a majority of the servers has it on disk; reads are linearizable"),
     (
         "redis",
         "the first server has it on disk, one replica has received it (WAIT 1); a failover can lose it",
     ),
-    ("nats", "a majority has received it, the disk follows within two minutes; reads may be old"),
+    ("nats", "a majority has received it, the disk follows within two minutes; reads may be stale"),
 ];
 
 /// Prints the speed table of replicated objects.
@@ -50,7 +51,8 @@ const GUARANTEES: [(&str, &str); 5] = [
 struct Flags {
     #[command(flatten)]
     common: RowArgs,
-    /// Clients ask all servers of a system, one connection each, and not only its first (etcd: its leader).
+    /// Spread the clients over all servers of a system, one connection each, instead of using only
+    /// the first (etcd: the leader).
     #[arg(long)]
     spread: bool,
 }
@@ -138,7 +140,7 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
         etcd: Etcd::start(&programs, dir).await.context("starting etcd")?,
         redis: Redis::start(&programs, dir).await.context("starting redis")?,
         nats: Nats::start(&programs, dir).await.context("starting nats")?,
-        single: Server::start(Kind::Node, dir).context("starting a node alone")?,
+        single: Server::start(Kind::Node, dir).context("starting a single node")?,
         group: Nodes::start(3, dir).await.context("starting a group")?,
         spread: flags.spread,
     };
@@ -190,7 +192,7 @@ fn render_text(report: &Report) -> String {
         text += &format!("  {name} is MISSING here: run benches/peers/install.sh\n");
     }
     for (heading, prefix) in
-        [("safe, next to etcd", "safe-"), ("fast, next to a node alone", "fast-")]
+        [("safe, next to etcd", "safe-"), ("fast, next to a single node", "fast-")]
     {
         let rows: Vec<_> = report.rows.iter().filter(|row| row.name.starts_with(prefix)).collect();
         if !rows.is_empty() {
@@ -211,7 +213,7 @@ fn speed_table(rows: &[&RowResult]) -> String {
     let head = [
         "row",
         "nomad/s",
-        "yardstick",
+        "baseline",
         "/s",
         "ratio",
         "rounds",
@@ -221,9 +223,9 @@ fn speed_table(rows: &[&RowResult]) -> String {
         "redis/s",
         "nats/s",
         "p50 µs",
-        "of yardstick",
+        "of baseline",
         "p99 µs",
-        "of yardstick",
+        "of baseline",
         "fsyncs/node",
         "/batch",
         "messages",

@@ -1,9 +1,10 @@
-//! `cargo bench --bench link`: what a request over a link costs next to bare gRPC on the same machine in the same run.
+//! `cargo bench --bench link`: the cost of a request over a link, compared with bare gRPC on the
+//! same machine in the same run.
 //!
-//! Three servers answer with what they were asked, each on a listener and a runtime thread pool of its own kind: the link
-//! (queue, limits, handlers, batches), a bare bidirectional stream of tonic with one message per request and none of that,
-//! and a bare unary call. Each is loaded by a closed loop with so many requests outstanding, in an order that alternates.
-//! benches/README.md explains the rows.
+//! Three echo servers are measured, each with its own listener: the link (queue, limits, handlers,
+//! batching), a bare bidirectional tonic stream with one message per request, and a bare unary
+//! call. Each is loaded by a closed loop with a fixed number of requests in flight, in alternating
+//! order. benches/README.md explains the rows.
 
 use std::{
     collections::BTreeMap,
@@ -58,13 +59,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Parser)]
 #[command(name = "link")]
 struct Flags {
-    /// How to print the result.
+    /// Output format.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
-    /// Bytes of a request and of its answer.
+    /// Size of each request and response, in bytes.
     #[arg(long, default_value_t = 100)]
     size: usize,
-    /// Three rounds of half a second: a look, not a result.
+    /// Three rounds of half a second: a smoke test, not a result.
     #[arg(long)]
     quick: bool,
     /// How often each server is measured [default: 7, quick: 3].
@@ -78,17 +79,15 @@ struct Flags {
     bench: bool,
 }
 
-/// How to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum Output {
-    /// A table for people.
+    /// A human-readable table.
     #[default]
     Text,
     /// One JSON document.
     Json,
 }
 
-/// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 enum Kind {
@@ -103,15 +102,15 @@ const KINDS: [Kind; 3] = [Kind::Link, Kind::BareStream, Kind::BareUnary];
 #[serde(rename_all = "camelCase")]
 struct Row {
     outstanding: usize,
-    /// Requests per second: medians, in the order of the kinds.
+    /// Median requests per second, in the order of `KINDS`.
     per_second: [f64; 3],
     to_stream: f64,
     to_unary: f64,
-    /// Messages of the link that were sent at once.
+    /// Mean number of link messages per batch.
     batch: f64,
 }
 
-/// Answers with what it is asked.
+/// Responds with the request body.
 struct Echo;
 
 impl PeerHandler for Echo {
@@ -145,7 +144,7 @@ impl Link for LinkService {
     }
 }
 
-/// Sends each message back as it comes: the yardstick of streams, and of single calls.
+/// The baseline for streams and unary calls: echoes each message.
 struct Bare;
 
 #[tonic::async_trait]
@@ -160,7 +159,7 @@ impl Link for Bare {
     }
 }
 
-/// The yardstick of single calls: `get` gives back its id as a value.
+/// The unary baseline: `get` returns the id as the value.
 #[tonic::async_trait]
 impl PeerStorageService for Bare {
     async fn get(
@@ -176,21 +175,21 @@ impl PeerStorageService for Bare {
         &self,
         _: Request<PutObjectRequest>,
     ) -> Result<Response<PutObjectResponse>, Status> {
-        Err(Status::unimplemented("a yardstick keeps nothing"))
+        Err(Status::unimplemented("the baseline stores nothing"))
     }
 
     async fn update(
         &self,
         _: Request<UpdateObjectRequest>,
     ) -> Result<Response<UpdateObjectResponse>, Status> {
-        Err(Status::unimplemented("a yardstick keeps nothing"))
+        Err(Status::unimplemented("the baseline stores nothing"))
     }
 
     async fn delete(
         &self,
         _: Request<DeleteObjectRequest>,
     ) -> Result<Response<DeleteObjectResponse>, Status> {
-        Err(Status::unimplemented("a yardstick keeps nothing"))
+        Err(Status::unimplemented("the baseline stores nothing"))
     }
 }
 
@@ -199,7 +198,7 @@ async fn serve(service: impl Link) -> Result<String> {
     let address = socket.local_addr()?.to_string();
     let service = LinkServer::new(service).max_decoding_message_size(usize::MAX);
     let accepted = TcpListenerStream::new(socket).map(|stream| {
-        // As the node's listeners do: tonic leaves it to whoever accepts.
+        // Matches the node's listeners; tonic leaves `TCP_NODELAY` to the acceptor.
         stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream))
     });
     let server = Server::builder()
@@ -218,7 +217,7 @@ fn links(sink: LinkSink) -> Result<(Arc<Links>, NodeId)> {
     Ok((Links::new(key, options, clock, Arc::new(OsEntropy), sink)?, node))
 }
 
-/// Everything that is measured, connected.
+/// Connections to the three servers.
 struct Bench {
     links: Arc<Links>,
     to: NodeId,
@@ -245,7 +244,7 @@ impl Bench {
         Ok(Self { links, to, stream, unary, body: Bytes::from(vec![7; size]) })
     }
 
-    /// Loads a server for as long, and returns the requests per second.
+    /// Loads a server for `duration` and returns the requests per second.
     async fn measure(&self, kind: Kind, outstanding: usize, duration: Duration) -> Result<f64> {
         let start = now();
         let count = match kind {
@@ -273,8 +272,8 @@ impl Bench {
         total(workers).await
     }
 
-    /// As many workers, each waiting for its own answer, over one stream without batches: the least that a program must
-    /// do which asks over a stream.
+    /// The minimal request-response client over a stream: `outstanding` workers share one stream
+    /// without batching, each awaiting its own response.
     async fn load_stream(&self, outstanding: usize, end: Instant) -> Result<u64> {
         type PendingRequests = Mutex<BTreeMap<u64, tokio::sync::oneshot::Sender<Bytes>>>;
         let channel = Endpoint::from_shared(format!("http://{}", self.stream))?;
@@ -366,7 +365,7 @@ async fn run(flags: &Flags) -> Result<Vec<Row>> {
         let sent = || bench.links.link_stats().first().map(|link| link.sent).unwrap_or_default();
         let (mut runs, before) = ([const { Vec::new() }; 3], sent());
         for round in 0..rounds {
-            // Forwards and backwards in turn.
+            // Alternate the order between rounds.
             let mut order = [0, 1, 2];
             if round % 2 == 1 {
                 order.reverse();

@@ -1,5 +1,5 @@
-//! `cargo bench --bench memory`: how much memory the node holds when it is idle, with a million objects, and over a
-//! long mixed load. Figures are resident set sizes from `/proc/<pid>/status`.
+//! `cargo bench --bench memory`: the node's memory use when idle, with a million objects, and under
+//! a long mixed load. Reports resident set sizes from `/proc/<pid>/status`.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
@@ -23,9 +23,9 @@ const IDLE_SECONDS: u32 = 5;
 const QUIESCE_SECONDS: u32 = 10;
 const IDLE_MIB_MAX: f64 = 40.0;
 const LOADED_MIB_MAX: f64 = 256.0;
-/// The full claim is made for this many objects; with fewer the row is only a look.
+/// The object count that the memory target is stated for; with fewer, the row is not judged.
 const TARGET_OBJECT_COUNT: u64 = 1_000_000;
-/// Growth that is no growth: what two minutes of the same load differ by.
+/// Growth that counts as noise: the variation between two minutes of the same load.
 const GROWTH_TOLERANCE: f64 = 0.03;
 const GROWTH_TOLERANCE_MIB: f64 = 2.0;
 
@@ -41,7 +41,7 @@ struct Flags {
     /// Minutes of mixed load.
     #[arg(long, default_value_t = 10)]
     minutes: u32,
-    /// Seconds in a minute, to try the bench itself.
+    /// Seconds per minute, for testing the bench itself.
     #[arg(long, hide = true, default_value_t = 60)]
     seconds: u32,
 }
@@ -110,11 +110,11 @@ async fn bench(flags: Flags) -> Result<()> {
         idle_pass: idle.total < IDLE_MIB_MAX,
         objects: flags.objects,
         loaded_mib: loaded,
-        // The peak counts: what a node needs while it takes the load is what it needs.
+        // Judge the peak, since the node needs that much memory while loading.
         loaded_pass: loaded.peak < LOADED_MIB_MAX && flags.objects >= TARGET_OBJECT_COUNT,
         growth_mib,
         growth_allowed_mib,
-        // A load of errors is not the load that the claim is about.
+        // A run with errors does not exercise the intended load.
         growth_pass: growth_mib <= growth_allowed_mib && minutes.len() >= 3 && mixed_errors == 0,
         minutes_mib: minutes,
         mixed_per_second: reports.iter().map(|it| it.overall.throughput).sum(),
@@ -127,7 +127,8 @@ async fn bench(flags: Flags) -> Result<()> {
     Ok(())
 }
 
-/// Loads both edges for the wanted time and samples memory each second. As many objects are put as deleted.
+/// Loads REST and gRPC for the requested time and samples memory every second. Puts and deletes are
+/// balanced.
 async fn mixed_load(server: &Server, flags: &Flags) -> Result<(Vec<Spread>, Vec<BenchReport>)> {
     let seconds = flags.seconds.max(1);
     let plan = |target| BenchPlan {
@@ -142,7 +143,7 @@ async fn mixed_load(server: &Server, flags: &Flags) -> Result<(Vec<Spread>, Vec<
     let rest = async {
         match server.rest_target() {
             Ok(target) => run(plan(target), |_| {}).await.map(Some),
-            // The minimal server, measured in the node's place, has no REST.
+            // The minimal baseline (`--calibrate`) has no REST listener.
             Err(_) => Ok(None),
         }
     };
@@ -161,7 +162,7 @@ async fn mixed_load(server: &Server, flags: &Flags) -> Result<(Vec<Spread>, Vec<
     Ok((minutes?, [Some(grpc?), rest?].into_iter().flatten().collect()))
 }
 
-/// What the last minute has more than the second, and how much of that is no growth.
+/// Returns the growth from the second minute to the last, and the tolerated growth, in MiB.
 fn growth(minutes: &[Spread]) -> (f64, f64) {
     let second = minutes.get(1).or_else(|| minutes.first()).map_or(0.0, |it| it.median);
     let last = minutes.last().map_or(0.0, |it| it.median);
@@ -197,7 +198,7 @@ fn text(report: &MemoryReport) -> String {
         false => "too few objects to judge",
     };
     text += &format!(
-        "{:>8} objects     {:>8.1}  ({:.1} anonymous), at most {:.1} on the way  target < {LOADED_MIB_MAX}  {loaded_mark}\n",
+        "{:>8} objects     {:>8.1}  ({:.1} anonymous), peak {:.1}  target < {LOADED_MIB_MAX}  {loaded_mark}\n",
         report.objects,
         report.loaded_mib.total,
         report.loaded_mib.anonymous,

@@ -1,8 +1,9 @@
-//! `cargo bench --bench ratio`: how fast the node is next to servers that do as little as possible.
+//! `cargo bench --bench ratio`: the node's throughput relative to minimal baseline servers.
 //!
-//! Node and yardsticks run in processes of their own, on the same machine and in the same run, loaded by the same client
-//! in an order that alternates (ABBA), so that what slows the machine down slows all of them. What counts is the ratio of
-//! the medians; the figures themselves say something only about a quiet machine. benches/README.md explains the rows.
+//! The node and the baselines run as separate processes on the same machine in the same run. The
+//! same client loads them in alternating order (ABBA), so that machine noise affects all equally.
+//! Only the ratio of the medians is meaningful; absolute numbers need a quiet machine.
+//! benches/README.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
@@ -23,11 +24,11 @@ use support::{
     stats::{Spread, pass_label, short, table},
 };
 
-/// Rest between two measurements, in which what the last one left (compaction, closing connections) can end.
+/// Delay between measurements, to let compaction finish and connections close.
 const COOLDOWN: Duration = Duration::from_millis(200);
 const KEY_COUNT: u64 = 10_000;
 
-/// Prints the ratio table: the node next to servers that do as little as possible.
+/// Prints the node's throughput relative to minimal baseline servers.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "ratio")]
 struct Flags {
@@ -36,7 +37,7 @@ struct Flags {
     /// Only the rows whose name contains this.
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
-    /// Three rounds of one second: a look, not a result.
+    /// Three rounds of one second: a smoke test, not a result.
     #[arg(long)]
     quick: bool,
     /// How often each server of a row is measured [default: 5, quick: 3].
@@ -61,14 +62,14 @@ impl Flags {
 #[derive(Debug, Clone)]
 struct Row {
     name: String,
-    /// The least ratio that is wanted.
+    /// The minimum ratio to pass.
     target: f64,
     is_rest: bool,
     mix: Mix,
     concurrency: usize,
     value_size_bytes: usize,
     baseline: Baseline,
-    /// Measured with the others, for orientation.
+    /// Measured for reference only.
     beside: Option<Baseline>,
 }
 
@@ -105,7 +106,7 @@ fn rows() -> Vec<Row> {
     rows
 }
 
-/// One server of a row and what it has done so far.
+/// One server of a row, with its results so far.
 struct Subject {
     server: Server,
     plan: BenchPlan,
@@ -114,7 +115,7 @@ struct Subject {
     counters_before: Option<Counters>,
 }
 
-/// What one server of a row measured.
+/// The measurements of one server.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Stats {
@@ -135,7 +136,7 @@ struct Stats {
 struct RowResult {
     name: String,
     ratio: f64,
-    /// Of the ratios of each round.
+    /// Spread of the per-round ratios.
     ratio_spread: Spread,
     target: f64,
     pass: bool,
@@ -208,7 +209,7 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
         subjects.push(prepare(row, kind, flags).await?);
     }
     for round in 0..flags.rounds() {
-        // Forwards and backwards in turn: A B B A A B ...
+        // Alternate the order: A B B A A B ...
         let mut turn: Vec<&mut Subject> = subjects.iter_mut().collect();
         if round % 2 == 1 {
             turn.reverse();
@@ -234,10 +235,10 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     }
     let mut stats = stats.into_iter();
     let (subject, baseline) = (stats.next(), stats.next());
-    Ok(result(row, subject.context("no subject")?, baseline.context("no yardstick")?, stats.next()))
+    Ok(result(row, subject.context("no subject")?, baseline.context("no baseline")?, stats.next()))
 }
 
-/// Counts what a get costs a server of this kind, in processes of their own: to count takes time.
+/// Counts allocations per get, in separate processes because counting slows the server.
 async fn count_allocations(row: &Row, subject: &Subject, flags: &Flags) -> Result<f64> {
     let load = async |server: &Server, duration| {
         let target = if row.is_rest { server.rest_target()? } else { server.grpc_target()? };
@@ -316,7 +317,7 @@ fn text(report: &RatioReport) -> String {
         "node/s",
         "min",
         "max",
-        "yardstick",
+        "baseline",
         "/s",
         "min",
         "max",
@@ -325,11 +326,11 @@ fn text(report: &RatioReport) -> String {
         "target",
         "",
         "p99 µs",
-        "of yardstick",
+        "of baseline",
         "fsyncs/put",
-        "of yardstick",
+        "of baseline",
         "allocations/get",
-        "of yardstick",
+        "of baseline",
         "errors",
     ];
     let mut cells: Vec<Vec<String>> =
@@ -364,14 +365,14 @@ fn text(report: &RatioReport) -> String {
         report.rounds,
         report.duration_ms,
         report.cores,
-        if report.calibrate { ", yardstick in the node's place" } else { "" },
+        if report.calibrate { ", baseline instead of the node" } else { "" },
         table(&cells)
     );
     for row in &report.rows {
         if let Some(beside) = &row.beside {
             let Spread { median, min, max } = beside.per_second;
             text += &format!(
-                "\n{}: for orientation, {} does {}/s ({}-{})",
+                "\n{}: for reference, {} does {}/s ({}-{})",
                 row.name,
                 beside.server,
                 short(median),
@@ -384,7 +385,7 @@ fn text(report: &RatioReport) -> String {
     text
 }
 
-/// Shows a count; of what a row does not do there is none.
+/// Formats a count; a dash if it does not apply to the row.
 fn count(value: Option<f64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"))
 }

@@ -1,8 +1,10 @@
-//! `cargo bench --bench slow_clients`: what connections of one client that send nothing, or one byte a second, or do not read
-//! what they have asked for, do to the latency of everybody else, and to the memory of the server.
+//! `cargo bench --bench slow_clients`: the effect of one slow client on other clients' latency and
+//! on the server's memory. Its connections send nothing, send one byte a second, or never read
+//! their responses.
 //!
-//! The slow connections are held by a process of their own, since they need as many file descriptors as one process may
-//! have. A connection that the server closes is opened again a second later, as an attacker would do.
+//! A separate process holds the slow connections, since they can exhaust a process's file
+//! descriptors. A connection that the server closes is reopened a second later, as an attacker
+//! would do.
 
 mod slow;
 #[allow(dead_code, reason = "each bench uses its own part")]
@@ -32,9 +34,9 @@ const RATIO_MAX: f64 = 2.0;
 const RESIDENT_MIB_MAX: f64 = 256.0;
 const LARGE_BYTES: usize = 1 << 20;
 const KEY_COUNT: u64 = 10_000;
-/// How many seconds the connections may take to open.
+/// Time limit for opening the connections.
 const OPENING_SECONDS_MAX: u32 = 60;
-/// The count is steady when it did not rise for so many seconds.
+/// The count is steady once it has not risen for this long.
 const STEADY_SECONDS: u32 = 5;
 const LINE_TIMEOUT: Duration = Duration::from_secs(30);
 const COOLDOWN: Duration = Duration::from_secs(2);
@@ -50,7 +52,7 @@ struct Flags {
     /// Slow connections.
     #[arg(long, default_value_t = 10_000)]
     connections: u32,
-    /// How often the order without, with, with, without is gone through.
+    /// Number of rounds; each measures without, with, with and without slow connections.
     #[arg(long, default_value_t = 2)]
     rounds: u32,
     /// Length of one measurement.
@@ -59,7 +61,7 @@ struct Flags {
     /// Normal clients.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Requests per second of the normal clients [default: as fast as the answers come].
+    /// Requests per second of the normal clients [default: closed loop].
     #[arg(long)]
     rate: Option<f64>,
     /// Only the rows whose name contains this.
@@ -72,7 +74,7 @@ struct Row {
     name: &'static str,
     is_rest: bool,
     style: Style,
-    /// The most slow connections, whatever is asked for.
+    /// Caps `--connections` for this row.
     connections_max: u32,
 }
 
@@ -107,10 +109,10 @@ struct RowResult {
     with: Side,
     ratio: f64,
     target: f64,
-    /// The most resident memory of the server after a measurement with them.
+    /// The server's highest resident memory after a measurement with slow connections.
     resident_mib: f64,
     pass: bool,
-    /// Slow connections at the end of each measurement with them.
+    /// The slow client's report at the end of each such measurement.
     held: Vec<ConnectionStats>,
 }
 
@@ -201,10 +203,10 @@ fn start_slow_client(row: Row, address: &str, connections: u32) -> Result<Proces
     let mut command = Command::new(env::current_exe()?);
     command.args(["--hold", address, "--style", row.style.name()]);
     command.arg("--connections").arg(connections.to_string());
-    Process::start("the holder of slow connections", command)
+    Process::start("the slow client", command)
 }
 
-/// Waits until all slow connections are open, or as many as the server lets in.
+/// Waits until all slow connections are open, or as many as the server accepts.
 fn wait_until_open(slow_client: &mut Process, wanted: u32) -> Result<ConnectionStats> {
     let mut best = next_line(slow_client)?;
     let mut steady_seconds = 0;
@@ -221,7 +223,7 @@ fn wait_until_open(slow_client: &mut Process, wanted: u32) -> Result<ConnectionS
     Ok(best)
 }
 
-/// What the holder says each second.
+/// Reads the slow client's next report.
 fn next_line(slow_client: &mut Process) -> Result<ConnectionStats> {
     slow_client.wait_for(LINE_TIMEOUT, |line| serde_json::from_str(line).ok())
 }
@@ -243,7 +245,7 @@ fn result(
         true => with.p99_us.median / without.p99_us.median,
         false => f64::INFINITY,
     };
-    // Percentiles of nothing are zero, so a server that answers nobody must not pass.
+    // Percentiles of no samples are zero, so a server that serves no requests must not pass.
     let is_serving = with.per_second.min > 0.0 && without.errors + with.errors == 0;
     let pass = ratio <= RATIO_MAX && is_serving && resident_mib <= RESIDENT_MIB_MAX;
     let (name, target) = (row.name, RATIO_MAX);

@@ -1,7 +1,9 @@
-//! `cargo bench --bench spatial`: what it costs to ask who is near, and to move. A node next to Redis with its geo commands, and next to
-//! tonic with an R-tree of rstar and nothing else; a million objects in each, all up in the same run, asked in turn by the same load.
+//! `cargo bench --bench spatial`: the cost of proximity queries and moves. Compares a node with
+//! Redis's geo commands and with bare tonic over an rstar R-tree. Each holds a million objects; all
+//! run at once and get the same load in turn.
 //!
-//! What counts is the ratio of the medians. Redis comes from `benches/peers/install.sh`. benches/README.md explains the rows.
+//! Only the ratio of the medians is meaningful. `benches/peers/install.sh` installs Redis.
+//! benches/README.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
@@ -49,20 +51,20 @@ use support::{
     stats::{Spread, pass_label, short, table},
 };
 
-/// The part of the bare yardstick's speed that is wanted of a question.
+/// The minimum query throughput, as a fraction of the bare baseline's.
 const BARE_TARGET: f64 = 0.8;
-/// How much memory a million positions may take, and how soon a node may be asked about them after its start.
+/// Targets for a million positions: index memory, and time from start to the first served query.
 const INDEX_MIB_MAX: f64 = 192.0;
 const READY_SECONDS_MAX: f64 = 5.0;
-/// How long a node is left alone before its memory is looked at: what only its start has needed is given back by then.
+/// Idle time before memory is measured, so that startup allocations have been released.
 const QUIESCE_TIME: Duration = Duration::from_secs(10);
-/// How many objects the row about that is about.
+/// The object count that the index targets are stated for.
 const TARGET_OBJECTS: u64 = 1_000_000;
-/// Rest between two measurements.
+/// Delay between measurements.
 const COOLDOWN: Duration = Duration::from_millis(200);
-/// A load that has taken more of a core was the limit, and not the server.
+/// Above this fraction of a core, the load generator was the bottleneck.
 const CLIENT_MAX: f64 = 0.9;
-/// Objects that are put with one request, and such requests at the same time.
+/// Objects per batch request while filling, and concurrent batches.
 const BATCH_SIZE: u64 = 1_000;
 const CONCURRENT_BATCHES: u64 = 8;
 
@@ -72,7 +74,7 @@ const CONCURRENT_BATCHES: u64 = 8;
 struct Flags {
     #[command(flatten)]
     common: RowArgs,
-    /// Become the bare yardstick, with so many objects.
+    /// Run as the bare baseline with this many objects.
     #[arg(long, hide = true)]
     serve: Option<u64>,
 }
@@ -91,7 +93,7 @@ impl Flags {
     }
 }
 
-/// One comparison. The target and the aim are parts of the speed of Redis.
+/// One comparison. `target` and `aim` are fractions of Redis's throughput.
 struct Row {
     name: &'static str,
     kind: Kind,
@@ -109,7 +111,7 @@ const ROWS: [Row; 6] = [
     Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.4, aim: Some(0.6) },
 ];
 
-/// How one system did.
+/// The measurements of one system.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Stats {
@@ -125,30 +127,30 @@ struct Stats {
 #[serde(rename_all = "camelCase")]
 struct RowResult {
     name: &'static str,
-    /// Of the node's speed to that of Redis.
+    /// The node's throughput relative to Redis.
     ratio: f64,
     target: f64,
     aim: Option<f64>,
-    /// To that of the bare yardstick. It takes no moves.
+    /// The node's throughput relative to the bare baseline; `None` for moves.
     bare_ratio: Option<f64>,
     pass: bool,
-    /// The node, Redis, the bare yardstick.
+    /// The node, Redis, then the bare baseline.
     #[serde(rename = "figures")]
     stats: Vec<Stats>,
     fsyncs_per_move: Option<f64>,
 }
 
-/// What the objects' places cost a node.
+/// The cost of the spatial index.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct IndexResult {
     objects: u64,
-    /// What the places alone take, held as a node holds them.
+    /// Memory of the index alone.
     mib: f64,
-    /// What a node with the objects has more than an empty one, each after its start.
+    /// Memory of a filled node minus that of an empty one, both freshly started.
     node_mib: f64,
     redis_mib: f64,
-    /// From the start of a node that was killed until it is asked who is near, and knows.
+    /// Time from the restart of a killed node to its first complete query response.
     ready_seconds: f64,
     pass: bool,
 }
@@ -171,7 +173,7 @@ fn main() -> ExitCode {
         return match bare::serve(objects) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("error: the bare yardstick: {error:#}");
+                eprintln!("error: the bare baseline: {error:#}");
                 ExitCode::FAILURE
             }
         };
@@ -208,7 +210,7 @@ async fn bench(flags: Flags) -> Result<()> {
     flags.common.print(&report, text, &report.failures)
 }
 
-/// Everything that runs.
+/// All running systems.
 struct Systems {
     node: Server,
     redis: RedisGeo,
@@ -218,7 +220,7 @@ struct Systems {
 }
 
 impl Systems {
-    /// Starts them with their objects. Looks on the way at what these cost the node.
+    /// Starts and fills the systems, measuring the cost of the node's index on the way.
     async fn start(flags: &Flags, dir: &Path) -> Result<(Self, IndexResult)> {
         let objects = flags.objects();
         let mib = index_mib(objects)?;
@@ -226,7 +228,7 @@ impl Systems {
         let redis = RedisGeo::start(&Programs::in_dir(&flags.common.peers), dir, objects).await?;
         let mut command = Command::new(env::current_exe()?);
         command.args(["--serve", &objects.to_string()]);
-        let mut bare = Process::start("the bare yardstick", command)?;
+        let mut bare = Process::start("the bare baseline", command)?;
         let bare_address = bare.wait_for(START_TIMEOUT, |line| Some(line.to_owned()))?;
 
         eprintln!("putting {objects} objects into a node ...");
@@ -254,7 +256,7 @@ impl Systems {
         Ok((Self { node, redis, _bare: bare, bare_address, run: 0 }, index))
     }
 
-    /// Measures a row: all systems in turn, forwards in one round and backwards in the next.
+    /// Measures all systems of a row in turn, reversing the order each round.
     async fn measure(&mut self, row: &Row, flags: &Flags) -> Result<RowResult> {
         let mut systems = vec![
             ("node", Protocol::Grpc, self.node.storage()?.to_owned()),
@@ -280,10 +282,10 @@ impl Systems {
                     duration: flags.duration(),
                     run: self.run,
                 };
-                let before = self.node.counters().await?.context("a node counts")?;
+                let before = self.node.counters().await?.context("the node has no counters")?;
                 let done = drive(*protocol, address.clone(), load).await;
                 runs.push(done.with_context(|| (*name).to_owned())?);
-                let added = self.node.counters().await?.context("a node counts")?.since(before);
+                let added = self.node.counters().await?.context("the node has no counters")?.since(before);
                 counted.fsyncs += added.fsyncs;
                 counted.writes += added.writes;
             }
@@ -294,7 +296,7 @@ impl Systems {
     }
 }
 
-/// Returns how much memory the places of so many objects take.
+/// Returns the memory of a position index of `objects` entries.
 fn index_mib(objects: u64) -> Result<f64> {
     let before = resident(std::process::id())?.anonymous;
     let positioned = (0..objects).filter_map(|number| {
@@ -309,13 +311,13 @@ fn index_mib(objects: u64) -> Result<f64> {
     Ok(after - before)
 }
 
-/// Waits until a node can be asked who is near.
+/// Waits until the node serves proximity queries.
 async fn wait_until_serving(node: &Server) -> Result<()> {
     let storage = node.storage()?;
     let mut rng = rand::SeedableRng::seed_from_u64(0);
     let query = Kind::Nearest.query(1, &mut rng);
     let ask = async || GrpcClient::connect(storage).await?.ask(query).await;
-    retry_until_ok("an answer about places", ask).await.map(drop)
+    retry_until_ok("a spatial query response", ask).await.map(drop)
 }
 
 /// Puts the objects into a node.
@@ -362,13 +364,13 @@ impl Stats {
 
 impl Row {
     fn result(&self, stats: Vec<Stats>, counted: Counters) -> Result<RowResult> {
-        let [node, redis, bare @ ..] = &*stats else { anyhow::bail!("two systems at least") };
+        let [node, redis, bare @ ..] = &*stats else { anyhow::bail!("fewer than two systems") };
         for other in &stats {
             let (system, hits) = (other.system, other.hits);
             let is_same = (hits - node.hits).abs() <= 0.05 * node.hits && hits > 0.0;
             ensure!(is_same, "{system} has found {hits:.1} objects, a node {:.1}", node.hits);
             let client = other.client;
-            ensure!(client < CLIENT_MAX, "the load was the limit: {client:.2} cores, {system}");
+            ensure!(client < CLIENT_MAX, "the load generator was the bottleneck: {client:.2} cores, {system}");
         }
         let speed = node.per_second.median;
         let ratio = speed / redis.per_second.median;
@@ -394,7 +396,7 @@ impl Row {
 
 fn text(report: &Report) -> String {
     let mut text = format!(
-        "{} objects, {} rounds of {} ms, order alternating, {} cores, medians; a move is on disk when it is answered\n\n",
+        "{} objects, {} rounds of {} ms, order alternating, {} cores, medians; a move is on disk when it is acknowledged\n\n",
         report.objects, report.rounds, report.duration_ms, report.cores
     );
     let head = [
@@ -424,8 +426,9 @@ fn text(report: &Report) -> String {
     if let Some(index) = &report.index {
         let is_full_size = index.objects >= TARGET_OBJECTS;
         text += &format!(
-            "\nindex: the places of {} objects take {:.0} MiB (target {INDEX_MIB_MAX}); a node with the objects has {:.0} more than an empty \
-             one, redis {:.0} in all; {:.1} s after its start a node that was killed knows who is near (target {READY_SECONDS_MAX}): {}\n",
+            "\nindex: the positions of {} objects take {:.0} MiB (target {INDEX_MIB_MAX}); a filled \
+             node uses {:.0} more than an empty one, redis {:.0} in all; a killed node serves \
+             queries {:.1} s after its restart (target {READY_SECONDS_MAX}): {}\n",
             index.objects,
             index.mib,
             index.node_mib,

@@ -1,7 +1,9 @@
-//! Three etcd servers, and a client of the few calls that are needed. The messages are written out by hand after etcd's
-//! `rpc.proto` and `kv.proto` (v3.4, Apache-2.0), so that the package needs no other protobuf files than its own.
+//! A three-server etcd cluster and a minimal client. The messages are transcribed from etcd's
+//! `rpc.proto` and `kv.proto` (v3.4, Apache-2.0), so that the package needs no foreign protobuf
+//! files.
 //!
-//! A put is acknowledged when a majority has it on disk; a range is linearizable unless it asks to be `serializable`.
+//! A put is acknowledged when a majority has it on disk; a range is linearizable unless it is
+//! marked `serializable`.
 
 use std::path::Path;
 
@@ -23,7 +25,7 @@ use super::{
 };
 use crate::support::process::Process;
 
-/// Room for everything that a long run writes: etcd keeps every version until it is told otherwise.
+/// Enough for a long run: etcd retains every revision until it is compacted.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 #[derive(Clone, PartialEq, Message)]
@@ -81,15 +83,15 @@ struct StatusResponse {
     leader: u64,
 }
 
-/// Three servers that have a leader.
+/// A three-server cluster with an elected leader.
 pub struct Etcd {
     servers: Vec<Process>,
-    /// The leader's first.
+    /// The leader's endpoint comes first.
     endpoints: Vec<String>,
 }
 
 impl Etcd {
-    /// Starts them with their data under `dir`; `None` when the program is not there.
+    /// Starts the servers with their data under `dir`; `None` if etcd is not installed.
     pub async fn start(programs: &Programs, dir: &Path) -> Result<Option<Self>> {
         let clients = free_ports::<3>()?;
         let peers = free_ports::<3>()?;
@@ -119,12 +121,12 @@ impl Etcd {
         Ok(Some(Self { servers, endpoints }))
     }
 
-    /// The process ids of the servers.
     pub fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(Process::pid).collect()
     }
 
-    /// So many clients on one connection to the leader, or on one to each server.
+    /// Returns `count` clients that share one connection to the leader, or one to each server if
+    /// `spread`.
     pub async fn clients(&self, count: usize, spread: bool) -> Result<Vec<EtcdClient>> {
         let wanted = if spread { self.endpoints.len() } else { 1 };
         let mut channels = Vec::new();
@@ -141,7 +143,7 @@ async fn connect(endpoint: &str) -> Result<Channel> {
     Ok(endpoint.tcp_nodelay(true).connect().await?)
 }
 
-/// Which of them leads.
+/// Returns the index of the leader's endpoint.
 async fn leader(endpoints: &[String]) -> Result<usize> {
     for (number, endpoint) in endpoints.iter().enumerate() {
         let mut client = EtcdClient(Grpc::new(connect(endpoint).await?));
@@ -152,7 +154,7 @@ async fn leader(endpoints: &[String]) -> Result<usize> {
             return Ok(number);
         }
     }
-    bail!("none of {} servers leads", endpoints.len())
+    bail!("no leader among {} servers", endpoints.len())
 }
 
 /// One worker's client.
@@ -177,7 +179,7 @@ impl Client for EtcdClient {
             let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
             let response: RangeResponse = self.unary(path, RangeRequest { key }).await?;
             let found = response.kvs.first().is_some_and(|kv| !kv.value.is_empty());
-            return if found { Ok(()) } else { bail!("the key is not there") };
+            return if found { Ok(()) } else { bail!("key not found") };
         }
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
         let _: PutResponse = self.unary(path, PutRequest { key, value: request.value }).await?;

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Fetches the servers that `cargo bench --bench group` puts beside nomad, from the mirror that this Debian or Ubuntu is set
-# up with, and unpacks them into target/peers (or the directory named as the first argument). Nothing is installed, no
-# service is started, no root is needed. What the bench does not find there it looks for in PATH; what is in neither place
-# is left out of the table, and the bench says so.
+# Downloads the servers that `cargo bench --bench group` compares nomad with, from the configured
+# Debian or Ubuntu mirror, and unpacks them into target/peers (or the first argument). Installs
+# nothing, starts no service and needs no root. The bench falls back to PATH, and reports and skips
+# a server that it finds in neither.
 set -eu
 cd "$(dirname "$0")/../.."
 dir=${1:-${CARGO_TARGET_DIR:-target}/peers}
 servers="etcd-server redis-server nats-server"
-# What redis-server is made of, and the libraries that a small machine may lack.
+# The package behind redis-server, and libraries that a minimal machine may lack.
 parts="redis-tools libjemalloc2 liblzf1 libatomic1"
 
 for tool in apt-get dpkg-deb; do
@@ -19,7 +19,7 @@ mkdir -p "$dir/packages"
 dir=$(cd "$dir" && pwd)
 cd "$dir/packages"
 for package in $servers $parts; do
-    # A mirror that does not have one of them is no reason to go without the others.
+    # Continue with the others if the mirror lacks one package.
     apt-get download "$package" >/dev/null 2>&1 || echo "not to be had: $package" >&2
 done
 for file in *.deb; do

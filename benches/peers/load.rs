@@ -1,5 +1,5 @@
-//! A closed loop over any of the systems: so many workers, each sends its next request when the last one is answered. The
-//! loop, the keys and the values are the same for all of them.
+//! Closed-loop load generator: each worker sends its next request when the previous one completes.
+//! The loop, keys and values are the same for every system.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -12,78 +12,70 @@ use tokio::task::JoinSet;
 
 use super::now;
 
-/// Values are cut from this many random bytes more than one needs.
+/// Values are slices of a random pool that is this much longer than one value.
 const POOL_EXTRA_BYTES: usize = 64 * 1024;
-/// A worker whose request failed waits so long.
+/// A worker's delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
-/// The longest that a request may take.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a request does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Kind {
-    /// Writes a key that was never used.
+    /// Writes a new key.
     Create,
-    /// Writes a key that is there.
+    /// Overwrites an existing key.
     Update,
-    /// Reads a key that is there.
+    /// Reads an existing key.
     Get,
 }
 
-/// One request.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// What it does.
     pub kind: Kind,
-    /// To which key.
     pub key: String,
-    /// With which value; empty for a read.
+    /// Empty for a read.
     pub value: Bytes,
 }
 
 /// One worker's client.
 pub trait Client: Send + 'static {
-    /// Sends a request and waits for its end; anything but a success is an error.
+    /// Sends a request and awaits the response; anything but success is an error.
     fn call(&mut self, request: Request) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// What is sent.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Always the same.
     pub kind: Kind,
-    /// Bytes of each value.
     pub size_bytes: usize,
-    /// How many keys there are to read and to update.
+    /// Number of existing keys to read and update.
     pub keys: u64,
-    /// For how long it counts.
+    /// Length of the measured interval, which follows the warm-up.
     pub duration: Duration,
-    /// For how long it does not count yet.
     pub warmup: Duration,
-    /// Tells this run's new keys from those of every other.
+    /// Makes the keys that this run creates unique.
     pub run: u64,
 }
 
-/// What came of it.
+/// The result of one run.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Run {
-    /// Successes in the time that counts, per second.
+    /// Successes per second in the measured interval.
     pub per_second: f64,
-    /// Half were answered within so many microseconds.
+    /// Median latency.
     pub p50_us: f64,
-    /// Of a hundred, all but one.
+    /// 99th percentile latency.
     pub p99_us: f64,
-    /// Failures in the whole time.
+    /// Failures, including the warm-up.
     pub errors: u64,
-    /// The first of them.
     pub first_error: Option<String>,
-    /// Successes in the whole time.
+    /// Successes, including the warm-up.
     pub done: u64,
 }
 
-/// Bytes that values are cut from.
+/// Random bytes that values are sliced from.
 #[derive(Clone)]
 pub struct ValuePool {
     pool: Bytes,
@@ -91,21 +83,19 @@ pub struct ValuePool {
 }
 
 impl ValuePool {
-    /// Values of this size.
     pub fn of(size_bytes: usize) -> Self {
         let mut pool = vec![0; size_bytes + POOL_EXTRA_BYTES];
         SmallRng::seed_from_u64(size_bytes as u64).fill_bytes(&mut pool);
         Self { pool: pool.into(), size_bytes }
     }
 
-    /// One of them.
     pub fn sample(&self, rng: &mut SmallRng) -> Bytes {
         let start = rng.random_range(0..POOL_EXTRA_BYTES);
         self.pool.slice(start..start + self.size_bytes)
     }
 }
 
-/// A key that is there; those of different sizes are different ones.
+/// Returns a prefilled key. Each value size has its own key space.
 pub fn key(size_bytes: usize, index: u64) -> String {
     format!("bench:{size_bytes}:k{index:07}")
 }
@@ -118,7 +108,7 @@ struct WorkerStats {
     first_error: Option<String>,
 }
 
-/// Runs one plan with a worker for each client, and gives the clients back.
+/// Runs a plan with one worker per client, and returns the clients for reuse.
 pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<C>)> {
     let plan = Arc::new(plan.clone());
     let values = ValuePool::of(plan.size_bytes);
@@ -149,8 +139,8 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                 let request = Request { kind: plan.kind, key, value };
                 let ended = match tokio::time::timeout(TIMEOUT, client.call(request)).await {
                     Ok(ended) => ended,
-                    // What it waits for may still come, as the answer to another request.
-                    Err(_) => bail!("no answer within {TIMEOUT:?}"),
+                    // Abort: a late response would be mistaken for that of the next request.
+                    Err(_) => bail!("no response within {TIMEOUT:?}"),
                 };
                 let back = now();
                 match ended {
@@ -190,7 +180,7 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
     Ok((run, clients))
 }
 
-/// Writes all keys of a size, each once.
+/// Writes every key of one value size once.
 pub async fn fill<C: Client>(clients: Vec<C>, size_bytes: usize, keys: u64) -> Result<Vec<C>> {
     let values = ValuePool::of(size_bytes);
     let count = clients.len() as u64;

@@ -1,5 +1,6 @@
-//! The systems of the group bench: nomad's own nodes and the servers that stand beside them, each as processes of its own on
-//! 127.0.0.1, with its data in a directory that goes with it, and each with a client on its own protocol.
+//! The systems of the group bench: nomad and those it is compared with. Each runs as separate
+//! processes on 127.0.0.1 with a temporary data directory, and has a client for its native
+//! protocol.
 
 pub mod etcd;
 pub mod load;
@@ -23,25 +24,25 @@ use anyhow::{Context as _, Result, anyhow, bail};
 
 use crate::support::process::Process;
 
-/// How long a system may take until it serves.
+/// Deadline for a system to start serving.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long one attempt may take.
+/// Timeout of one attempt in [`retry_until_ok`].
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where the peers' programs are.
+/// Locates the other systems' executables.
 #[derive(Debug, Clone)]
 pub struct Programs {
     dir: PathBuf,
 }
 
 impl Programs {
-    /// Unpacked in `dir` by `install.sh`, else in PATH.
+    /// Searches `dir`, where `install.sh` unpacks them, then `PATH`.
     pub fn in_dir(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
 
-    /// A command that runs this program; `None` when it is not there.
+    /// Returns a command that runs `program`; `None` if it is not installed.
     pub fn command(&self, program: &str) -> Option<Command> {
         let unpacked = ["usr/bin", "usr/sbin"].map(|dir| self.dir.join(dir).join(program));
         let path = env::var_os("PATH").unwrap_or_default();
@@ -55,7 +56,7 @@ impl Programs {
         Some(command)
     }
 
-    /// Where the libraries of the unpacked programs are.
+    /// Returns the library path of the unpacked programs.
     fn libraries(&self) -> Option<OsString> {
         let entries = fs::read_dir(self.dir.join("usr/lib")).ok()?;
         let dirs = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
@@ -63,20 +64,20 @@ impl Programs {
     }
 }
 
-/// Starts a program whose messages go to a file in `dir`, which is shown when it does not serve.
+/// Starts a program in `dir`, with its stderr in a log file there.
 pub fn start(name: &str, mut command: Command, dir: &Path) -> Result<Process> {
     let log = File::create(dir.join(format!("{name}.log")))?;
     command.stderr(log).current_dir(dir);
     Process::start(name, command)
 }
 
-/// A port of 127.0.0.1 that nobody listens on now.
+/// Returns a currently free port on 127.0.0.1.
 pub fn free_port() -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     Ok(listener.local_addr()?.port())
 }
 
-/// So many of them, all different.
+/// Returns `N` distinct free ports.
 pub fn free_ports<const N: usize>() -> Result<[u16; N]> {
     let listeners: Vec<_> =
         (0..N).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;
@@ -87,7 +88,6 @@ pub fn free_ports<const N: usize>() -> Result<[u16; N]> {
     Ok(ports)
 }
 
-/// The present moment.
 #[allow(clippy::disallowed_methods, reason = "a bench measures real time")]
 pub fn now() -> Instant {
     Instant::now()
@@ -100,9 +100,9 @@ pub async fn retry_until_ok<T>(
 ) -> Result<T> {
     let begin = now();
     loop {
-        // One that is never answered is given up like one that fails.
+        // An attempt that hangs counts as failed.
         let tried = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt()).await;
-        match tried.unwrap_or_else(|_| Err(anyhow!("no answer within {ATTEMPT_TIMEOUT:?}"))) {
+        match tried.unwrap_or_else(|_| Err(anyhow!("no response within {ATTEMPT_TIMEOUT:?}"))) {
             Ok(done) => return Ok(done),
             Err(error) if begin.elapsed() > START_TIMEOUT => {
                 return Err(error).with_context(|| format!("{what}: not within {START_TIMEOUT:?}"));
@@ -112,17 +112,17 @@ pub async fn retry_until_ok<T>(
     }
 }
 
-/// The directory of one server of a system.
+/// Creates the directory of one server.
 pub fn subdir(dir: &Path, name: &str) -> Result<PathBuf> {
     let path = dir.join(name);
     fs::create_dir_all(&path)?;
     Ok(path)
 }
 
-/// A word of an answer that has to be this.
+/// Fails unless `response` starts with `wanted`.
 pub fn expect_prefix(response: &str, wanted: &str) -> Result<()> {
     if response.starts_with(wanted) {
         return Ok(());
     }
-    bail!("{:?} is no {wanted:?}", response.chars().take(200).collect::<String>())
+    bail!("{:?} does not start with {wanted:?}", response.chars().take(200).collect::<String>())
 }

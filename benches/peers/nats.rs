@@ -1,7 +1,8 @@
-//! Three NATS servers with a JetStream key-value bucket of three replicas, and a client of the few messages that are needed.
+//! Three NATS servers with a JetStream key-value bucket of three replicas, and a minimal client.
 //!
-//! A put is acknowledged when a majority of the replicas has it in memory or on the way to the disk: the servers sync every
-//! two minutes, so a power cut can lose what was acknowledged. A get may be answered by any replica, and may be old.
+//! A put is acknowledged when a majority of the replicas has it in memory or in the page cache. The
+//! servers sync every two minutes, so a power failure can lose acknowledged writes. Any replica may
+//! serve a get, so reads may be stale.
 
 use std::path::Path;
 
@@ -30,7 +31,7 @@ pub struct Nats {
 }
 
 impl Nats {
-    /// Starts them with their data under `dir`; `None` when the program is not there.
+    /// Starts the servers with their data under `dir`; `None` if NATS is not installed.
     pub async fn start(programs: &Programs, dir: &Path) -> Result<Option<Self>> {
         let ports = free_ports::<3>()?;
         let routes = free_ports::<3>()?;
@@ -56,7 +57,7 @@ impl Nats {
             let mut client = NatsClient::connect(first).await?;
             let response = client.ask(CREATE, "", config.as_bytes()).await?;
             let response: serde_json::Value = serde_json::from_slice(&response)?;
-            // Of several tries the first one may have made it.
+            // An earlier attempt may have created it.
             let already_exists =
                 |error: &serde_json::Value| error.get("err_code") == Some(&json!(10_058));
             if response.get("error").is_some_and(|error| !already_exists(error)) {
@@ -70,7 +71,8 @@ impl Nats {
         Ok(Some(Self { _servers: servers, ports }))
     }
 
-    /// So many clients, each on a connection of its own, of one server or of all.
+    /// Returns `count` clients with one connection each, to the first server or, if `spread`, to
+    /// all.
     pub async fn clients(&self, count: usize, spread: bool) -> Result<Vec<NatsClient>> {
         let wanted = if spread { self.ports.len() } else { 1 };
         let mut clients = Vec::new();
@@ -81,7 +83,7 @@ impl Nats {
     }
 }
 
-/// One worker's client. A connection has one request at a time, so that one inbox is enough.
+/// One worker's client. It has one request in flight at a time, so one inbox is enough.
 pub struct NatsClient {
     stream: BufReader<TcpStream>,
     inbox: String,
@@ -112,7 +114,7 @@ impl NatsClient {
         Ok(line.trim_end().to_owned())
     }
 
-    /// Publishes to `subject` and `key`, and gives the body of the answer.
+    /// Publishes to `subject` followed by `key`, and returns the response body.
     async fn ask(&mut self, subject: &str, key: &str, body: &[u8]) -> Result<Vec<u8>> {
         let mut out = format!("PUB {subject}{key} {} {}\r\n", self.inbox, body.len()).into_bytes();
         out.extend_from_slice(body);
@@ -129,12 +131,12 @@ impl NatsClient {
                 ["PING"] => self.stream.get_mut().write_all(b"PONG\r\n").await?,
                 ["PONG" | "+OK"] => {}
                 [first, ..] if first.starts_with("INFO") => {}
-                _ => bail!("nats says {line:?}"),
+                _ => bail!("unexpected line from nats: {line:?}"),
             }
         }
     }
 
-    /// Reads a message of so many bytes; the first ones are its headers.
+    /// Reads a message of `length` bytes, of which the first `head` are headers.
     async fn payload(&mut self, head: usize, length: usize) -> Result<Vec<u8>> {
         let mut message = vec![0; length + 2];
         self.stream.read_exact(&mut message).await?;
@@ -143,7 +145,7 @@ impl NatsClient {
         let head = String::from_utf8_lossy(&message);
         let status = head.strip_prefix("NATS/1.0 ").and_then(|rest| rest.lines().next());
         match status {
-            Some(status) => bail!("nats answers {status:?}"),
+            Some(status) => bail!("nats responded with {status:?}"),
             None => Ok(body),
         }
     }
@@ -153,10 +155,10 @@ impl Client for NatsClient {
     async fn call(&mut self, request: Request) -> Result<()> {
         if request.kind == Kind::Get {
             let value = self.ask(GET, &request.key, b"").await?;
-            return if value.is_empty() { bail!("the key is not there") } else { Ok(()) };
+            return if value.is_empty() { bail!("key not found") } else { Ok(()) };
         }
         let response = self.ask(PUT, &request.key, &request.value).await?;
-        let text = String::from_utf8(response).context("an answer that is no text")?;
-        if text.contains("\"seq\"") { Ok(()) } else { bail!("nats answers {text}") }
+        let text = String::from_utf8(response).context("the response is not UTF-8")?;
+        if text.contains("\"seq\"") { Ok(()) } else { bail!("nats responded with {text}") }
     }
 }

@@ -1,5 +1,5 @@
-//! nomad's own nodes: a group of them, or one alone, in the release profile with an fsync before each answer; and a client
-//! like that of etcd, on `GroupStorageService`.
+//! A group of nomad nodes (release profile, fsync before each response), and a
+//! `GroupStorageService` client that is built like the etcd one.
 
 use std::{
     collections::BTreeMap,
@@ -34,10 +34,10 @@ use super::{
 use crate::support::{allocations, counters, process::Process};
 
 const NODE: &str = env!("CARGO_BIN_EXE_nomad");
-/// How long a group waits for a member that is silent before it goes on without it.
+/// How long the group waits before it removes an unresponsive member.
 pub const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
-/// Which mode requests ask for.
+/// The consistency mode of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// One node.
@@ -46,12 +46,11 @@ pub enum Mode {
     Safe,
 }
 
-/// A node that runs.
+/// A running node.
 pub struct Node {
     process: Process,
-    /// Its id.
     pub id: String,
-    /// host:port of its REST listener.
+    /// `host:port` of the REST listener.
     pub rest: String,
     storage: String,
     peer: String,
@@ -64,24 +63,24 @@ pub struct Nodes {
     network: String,
     bootstrap: String,
     started: usize,
-    /// Whether their allocators count.
+    /// Whether the nodes' allocators collect statistics.
     counts_allocations: bool,
-    /// Those that run.
+    /// The running nodes.
     pub nodes: Vec<Node>,
 }
 
 impl Nodes {
-    /// Starts so many and waits until they are one group.
+    /// Starts `count` nodes and waits until they form one group.
     pub async fn start(count: usize, dir: &Path) -> Result<Self> {
         Self::start_with(count, dir, false).await
     }
 
-    /// The same with allocators that count. To be ended with [`end`](Self::end).
+    /// Like [`start`](Self::start), with allocation counting. Finish with [`end`](Self::end).
     pub async fn start_counted(count: usize, dir: &Path) -> Result<Self> {
         Self::start_with(count, dir, true).await
     }
 
-    /// Ends them, and returns how many allocations they have made together.
+    /// Stops the nodes and returns their total number of allocations.
     pub fn end(self) -> Result<u64> {
         let end = |node: Node| {
             node.process.end(Some(Signal::TERM))?;
@@ -90,7 +89,6 @@ impl Nodes {
         self.nodes.into_iter().rev().map(end).sum()
     }
 
-    /// Their process ids.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.process.pid()).collect()
     }
@@ -108,13 +106,13 @@ impl Nodes {
         Ok(group)
     }
 
-    /// Starts one more.
+    /// Starts one more node.
     pub fn add(&mut self) -> Result<()> {
         let name = format!("node-{}", self.started);
         let dir = subdir(&self.dir, &name)?;
         let mut command = Command::new(NODE);
         command.arg("start").arg("--data-dir").arg("data");
-        // Nothing of the caller's environment configures the node.
+        // Keep the caller's environment from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
         command.env("LOG_LEVEL", "info").env("LOG_FORMAT", "json").env("BOOTSTRAP_MDNS", "false");
         command.env("NETWORK_NAME", &self.network).env("NODE_MAXPEERS", "8");
@@ -147,7 +145,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Kills one for good, with its disk.
+    /// Kills a node permanently and returns its id.
     pub fn kill_permanently(&mut self, number: usize) -> Result<String> {
         ensure!(number < self.nodes.len(), "there is no node {number}");
         let Node { process, id, .. } = self.nodes.remove(number);
@@ -155,19 +153,19 @@ impl Nodes {
         Ok(id)
     }
 
-    /// Tells the group that a member does not come back.
+    /// Removes a member from the group with `removePeer`.
     pub async fn remove(&self, id: String) -> Result<()> {
         let target = self.nodes.first().context("no node")?;
         let mut client = PeerServiceClient::connect(format!("http://{}", target.peer)).await?;
         let is_out =
             client.remove_peer(RemovePeerRequest { host: id }).await?.into_inner().response;
-        ensure!(is_out, "the group does not know the member that was lost");
+        ensure!(is_out, "the killed node is not a member of the group");
         Ok(())
     }
 
-    /// Waits until each says that those that run are the group.
+    /// Waits until every node is ready and reports as many members as there are running nodes.
     pub async fn wait_for_group(&self) -> Result<()> {
-        retry_until_ok("a group of nomad's", async || {
+        retry_until_ok("a nomad group", async || {
             for node in &self.nodes {
                 let status: Value =
                     serde_json::from_str(&counters::get(&node.rest, "/nomad/v1/status").await?)?;
@@ -181,14 +179,15 @@ impl Nodes {
         .await
     }
 
-    /// So many clients on one connection to the first node, or on one to each.
+    /// Returns `count` clients that share one connection to the first node, or one to each node if
+    /// `spread`.
     pub async fn clients(&self, count: usize, mode: Mode, spread: bool) -> Result<Vec<NodeClient>> {
         let wanted = if spread { self.nodes.len() } else { 1 };
         let nodes = self.nodes.iter().take(wanted);
         NodeClient::connect(nodes.map(|node| node.storage.as_str()), count, Some(mode)).await
     }
 
-    /// The sum of every counter and gauge over all nodes, by its name without labels. Those of actors are left out.
+    /// Sums every counter and gauge over all nodes, by name without labels. Skips actor metrics.
     pub async fn metrics(&self) -> Result<BTreeMap<String, f64>> {
         let mut sums = BTreeMap::new();
         for node in &self.nodes {
@@ -204,8 +203,8 @@ impl Nodes {
         Ok(sums)
     }
 
-    /// Waits until no outbox holds anything: what a row left behind is not the next one's to pay for. A node that shows no
-    /// such figure is given a second.
+    /// Waits until all outboxes are empty, so that one row's backlog does not slow the next. Sleeps
+    /// for a second if the nodes export no outbox size metric.
     pub async fn wait_until_drained(&self) -> Result<()> {
         let outbox = |name: &&String| name.contains("outbox") && !name.ends_with("_total");
         let shown = self.metrics().await?.keys().any(|name| outbox(&name) && is_size_metric(name));
@@ -224,7 +223,7 @@ impl Nodes {
     }
 }
 
-/// Whether a figure of an outbox says how much it holds, and not how old that is or how much it may be.
+/// Whether an outbox metric is its current size, as opposed to an age or a limit.
 fn is_size_metric(name: &str) -> bool {
     ["bytes", "entries", "objects"].iter().any(|unit| name.ends_with(unit)) && !name.contains("max")
 }
@@ -236,7 +235,7 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    /// So many clients on one connection to each address.
+    /// Returns `count` clients that share one connection per address.
     pub async fn connect<'a>(
         addresses: impl Iterator<Item = &'a str>,
         count: usize,

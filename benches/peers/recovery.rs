@@ -1,5 +1,5 @@
-//! How long a group needs until every object has all its replicas again after a member is replaced, and what its clients
-//! notice of it.
+//! Measures how long a group takes to restore full replication after a member is replaced, and the
+//! impact on client throughput.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -18,63 +18,61 @@ use crate::support::{counters, stats::Spread};
 
 const SIZE_BYTES: usize = 1024;
 const REPLICAS: usize = 3;
-/// Workers that read, and as many that update.
+/// Number of readers, and of writers.
 const WORKERS: usize = 8;
-/// Samples of the throughput before anything happens.
+/// Throughput samples taken before the failure.
 const SAMPLES: usize = 16;
 const SAMPLE: Duration = Duration::from_millis(250);
-/// Entries of the ledger that are looked at in each sample.
+/// Ledger entries checked after each sample.
 const LEDGER_SAMPLE_SIZE: usize = 500;
-/// When it is given up.
+/// Deadline for the recovery.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The share of their throughput that clients are to keep.
+/// The fraction of their throughput that clients must retain.
 pub const SHARE_MIN: f64 = 0.5;
 
-/// What happens, and what is wanted.
+/// A replacement scenario and its target.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replacement {
     /// Objects in the group.
     pub objects: u64,
-    /// Whether the group is told that the old member is gone. Else it waits for it to come back.
+    /// Whether the old member is removed explicitly. Otherwise the group waits for `REMOVE_AFTER`.
     #[serde(rename = "isTold")]
     pub is_notified: bool,
-    /// The longest time from the loss to the last replica.
+    /// Target time from the failure to full replication.
     pub seconds_max: f64,
 }
 
 impl Replacement {
-    /// Its name in tables.
+    /// The row name.
     pub fn name(self) -> String {
         format!("recovery-{}-{}", self.objects, if self.is_notified { "told" } else { "untold" })
     }
 
-    /// For how long the group waits for the old member.
+    /// How long the group waits for the old member.
     pub fn wait_seconds(self) -> f64 {
         if self.is_notified { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
     }
 }
 
-/// How it went.
+/// The result of one replacement.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// What happened.
     pub replacement: Replacement,
-    /// From the loss of the old member to the last replica.
+    /// Time from the failure to full replication.
     pub seconds: f64,
-    /// Requests per second before the loss.
+    /// Requests per second before the failure.
     pub before: Spread,
-    /// Requests per second from the loss to the last replica.
+    /// Requests per second during the recovery.
     pub during: Spread,
-    /// Of the medians.
+    /// Ratio of the medians of `during` and `before`.
     pub share: f64,
-    /// Requests that failed in that time.
+    /// Requests that failed during the recovery.
     pub errors: u64,
-    /// The first of them.
     pub first_error: Option<String>,
-    /// Whether it is what is wanted.
+    /// Whether both targets were met.
     pub pass: bool,
 }
 
@@ -87,7 +85,7 @@ struct Load {
 }
 
 impl Load {
-    /// Requests per second, reads and updates together, of one sample.
+    /// Takes one sample: reads plus updates per second.
     async fn sample(&mut self) -> Result<f64> {
         let plan = |kind| Plan {
             kind,
@@ -110,7 +108,8 @@ impl Load {
     }
 }
 
-/// Fills a group of three, takes one member away with its disk, adds another, and waits.
+/// Fills a group of three, kills one member permanently, adds a new one, and waits for full
+/// replication.
 pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     let objects = replacement.objects;
     let mut group = Nodes::start(3, dir).await?;
@@ -160,7 +159,8 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     })
 }
 
-/// Whether a part of the ledger, from this object on, shows all replicas, the new member's among them.
+/// Whether one ledger page, starting after object `from`, shows full replication that includes the
+/// new member.
 async fn ledger_is_complete(rest: &str, from: u64, new: &str) -> Result<bool> {
     let after = URL_SAFE_NO_PAD.encode(key(SIZE_BYTES, from));
     let path =
@@ -176,7 +176,7 @@ fn is_fully_replicated(replicas: &[Value], new: &str) -> bool {
     replicas.len() == REPLICAS && has_new
 }
 
-/// Whether the whole ledger does.
+/// Like [`ledger_is_complete`], for the whole ledger.
 async fn whole_ledger_is_complete(rest: &str, objects: u64, new: &str) -> Result<bool> {
     let (mut after, mut seen) = (String::new(), 0);
     loop {

@@ -1,7 +1,9 @@
-//! A Redis server with two replicas, each with `appendfsync always`, and a client that waits for one of the replicas.
+//! A Redis primary with two replicas, all with `appendfsync always`, and a client that waits for
+//! one replica.
 //!
-//! A write is acknowledged when the first server has it on disk and one replica has received it. Replication is asynchronous
-//! all the same: there is no quorum that reads, or an election, would have to ask, so a failover can lose it.
+//! A write is acknowledged when the primary has it on disk and one replica has received it.
+//! Replication is still asynchronous: neither reads nor elections consult a quorum, so a failover
+//! can lose the write.
 
 use std::{path::Path, time::Duration};
 
@@ -22,14 +24,14 @@ use crate::support::process::Process;
 /// How long a write waits for a replica.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// A server and its replicas.
+/// A primary and its replicas.
 pub struct Redis {
     _servers: Vec<Process>,
     first: u16,
 }
 
 impl Redis {
-    /// Starts them with their data under `dir`; `None` when the program is not there.
+    /// Starts the servers with their data under `dir`; `None` if Redis is not installed.
     pub async fn start(programs: &Programs, dir: &Path) -> Result<Option<Self>> {
         let ports = free_ports::<3>()?;
         let [first, ..] = ports;
@@ -57,7 +59,7 @@ impl Redis {
         Ok(Some(Self { _servers: servers, first }))
     }
 
-    /// So many clients of the first server, each on a connection of its own, as Redis wants it.
+    /// Returns `count` clients of the primary, with one connection each as is usual for Redis.
     pub async fn clients(&self, count: usize) -> Result<Vec<RedisClient>> {
         let mut clients = Vec::new();
         for _ in 0..count {
@@ -80,7 +82,7 @@ impl RedisClient {
         Ok(Self { stream: BufReader::new(stream), out: Vec::new() })
     }
 
-    /// Appends a command to what is sent next.
+    /// Appends a command to the output buffer.
     async fn send(&mut self, args: &[&[u8]]) -> Result<()> {
         self.out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
         for arg in args {
@@ -108,7 +110,7 @@ impl RedisClient {
     async fn bulk(&mut self) -> Result<Option<Bytes>> {
         let head = self.line().await?;
         let length = head.trim().strip_prefix('$').and_then(|text| text.parse::<i64>().ok());
-        let length = length.with_context(|| format!("{head:?} is no value"))?;
+        let length = length.with_context(|| format!("{head:?} is not a bulk string header"))?;
         let Ok(length) = usize::try_from(length) else { return Ok(None) };
         let mut bytes = vec![0; length + 2];
         self.stream.read_exact(&mut bytes).await?;
@@ -124,7 +126,7 @@ impl Client for RedisClient {
             self.flush().await?;
             return match self.bulk().await? {
                 Some(_) => Ok(()),
-                None => bail!("the key is not there"),
+                None => bail!("key not found"),
             };
         }
         let wait = WAIT.as_millis().to_string();

@@ -1,4 +1,4 @@
-//! The rows of the speed table: what is compared, in which order it is measured, and what is to come out.
+//! The rows of the group bench: subjects, measurement order and targets.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -19,47 +19,39 @@ use crate::support::{
     stats::Spread,
 };
 
-/// Rest between two measurements, in which what the last one left can end.
+/// Delay between measurements, to let background work finish.
 const COOLDOWN: Duration = Duration::from_millis(200);
-/// Workers that fill a system before it is measured.
+/// Number of workers that prefill a system.
 const FILLERS: usize = 64;
 
-/// Everything that runs.
+/// All running systems.
 pub struct Systems {
-    /// Three nodes of nomad.
     pub group: Nodes,
-    /// A node alone.
     pub single: Server,
-    /// Three servers.
     pub etcd: Option<Etcd>,
-    /// A server and two replicas.
     pub redis: Option<Redis>,
-    /// Three servers.
     pub nats: Option<Nats>,
-    /// Whether clients ask all servers of a system, or one.
+    /// Whether clients use all servers of a system or only one.
     pub spread: bool,
 }
 
-/// One of the systems, in one way of asking it.
+/// A system and the mode in which it is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Subject {
-    /// Three nodes of nomad, in mode safe.
+    /// Three nomad nodes, safe mode.
     Safe,
-    /// Three nodes of nomad, in mode fast.
+    /// Three nomad nodes, fast mode.
     Fast,
-    /// A node of nomad alone.
+    /// A single nomad node.
     Single,
-    /// etcd.
     Etcd,
-    /// Redis.
     Redis,
-    /// NATS.
     Nats,
 }
 
 impl Subject {
-    /// Its name in tables.
+    /// The name shown in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::Safe => "nomad safe",
@@ -72,15 +64,11 @@ impl Subject {
     }
 }
 
-/// A client of any of them.
+/// A client of any system.
 pub enum AnyClient {
-    /// Of nomad.
     Node(NodeClient),
-    /// Of etcd.
     Etcd(EtcdClient),
-    /// Of Redis.
     Redis(RedisClient),
-    /// Of NATS.
     Nats(NatsClient),
 }
 
@@ -96,7 +84,7 @@ impl Client for AnyClient {
 }
 
 impl Systems {
-    /// Whether it runs.
+    /// Whether the subject's system is running.
     pub fn has(&self, subject: Subject) -> bool {
         match subject {
             Subject::Safe | Subject::Fast | Subject::Single => true,
@@ -106,7 +94,7 @@ impl Systems {
         }
     }
 
-    /// The processes of what is judged, or judged by.
+    /// Returns the process ids of a subject or baseline; `None` for a reference system.
     fn pids(&self, subject: Subject) -> Option<Vec<u32>> {
         match subject {
             Subject::Safe | Subject::Fast => Some(self.group.pids()),
@@ -117,7 +105,7 @@ impl Systems {
     }
 
     async fn clients(&self, subject: Subject, count: usize) -> Result<Vec<AnyClient>> {
-        let missing = || format!("{} does not run", subject.name());
+        let missing = || format!("{} is not running", subject.name());
         let nodes = |clients: Vec<NodeClient>| clients.into_iter().map(AnyClient::Node).collect();
         Ok(match subject {
             Subject::Safe => nodes(self.group.clients(count, Mode::Safe, self.spread).await?),
@@ -143,7 +131,7 @@ impl Systems {
         })
     }
 
-    /// Writes the keys that are read and updated, in every system.
+    /// Prefills every system with the keys that are read and updated.
     pub async fn fill(&self, sizes: &[usize], keys: u64) -> Result<()> {
         let all = [Subject::Safe, Subject::Single, Subject::Etcd, Subject::Redis, Subject::Nats];
         for subject in all.into_iter().filter(|subject| self.has(*subject)) {
@@ -160,24 +148,22 @@ impl Systems {
 /// One comparison.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// Its name.
     pub name: String,
-    /// What is judged.
+    /// The system under test.
     pub subject: Subject,
-    /// What it is judged by.
+    /// The denominator of the ratio.
     pub baseline: Subject,
-    /// What stands beside them.
+    /// Systems measured for reference only.
     pub references: Vec<Subject>,
-    /// The least ratio that is wanted.
+    /// The minimum ratio to pass.
     pub target: f64,
-    /// The ratio that is hoped for.
+    /// The stretch goal for the ratio.
     pub aim: Option<f64>,
     kind: Kind,
     size_bytes: usize,
     concurrency: usize,
 }
 
-/// All rows.
 pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
     let mut rows = Vec::new();
     let kinds = [(Kind::Create, "create"), (Kind::Update, "update"), (Kind::Get, "get")];
@@ -217,23 +203,18 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
     rows
 }
 
-/// How one subject did.
+/// The measurements of one subject.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Stats {
-    /// Which.
     pub subject: Subject,
-    /// Requests per second.
     pub per_second: Spread,
-    /// Latencies.
     pub p50_us: Spread,
-    /// Latencies.
     pub p99_us: Spread,
     /// Failed requests in all rounds.
     pub errors: u64,
-    /// The first of them.
     pub first_error: Option<String>,
-    /// Processor time; not of those that stand beside.
+    /// CPU time; `None` for reference systems.
     pub usage: Option<Usage>,
     runs: Vec<f64>,
 }
@@ -253,19 +234,19 @@ impl Stats {
     }
 }
 
-/// What a request of the group cost it, on average over the row.
+/// The group's mean cost per request over a row.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cost {
-    /// Flushes to the disk for each request and node.
+    /// Fsyncs per request and node.
     pub fsyncs_per_node: f64,
-    /// Flushes for each batch of the store.
+    /// Fsyncs per store batch.
     pub fsyncs_per_batch: f64,
-    /// Messages between the nodes for each request, over all of them.
+    /// Inter-node messages per request, summed over the nodes.
     pub messages: f64,
-    /// Frames in which they went, some together.
+    /// Link frames per request; a frame may batch several messages.
     pub frames: f64,
-    /// Allocations of all nodes for each request, if that is a get.
+    /// Allocations per request, summed over the nodes; only for gets.
     pub allocations: Option<f64>,
 }
 
@@ -273,26 +254,24 @@ pub struct Cost {
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RowResult {
-    /// Its name.
     pub name: String,
-    /// Of the medians; `None` when there is nothing to compare with.
+    /// Ratio of the medians; `None` if the baseline is not running.
     pub ratio: Option<f64>,
-    /// Of the single rounds.
+    /// Spread of the per-round ratios.
     pub ratio_spread: Spread,
-    /// The least that is wanted.
+    /// The minimum ratio to pass.
     pub target: f64,
-    /// What is hoped for.
+    /// The stretch goal for the ratio.
     pub aim: Option<f64>,
-    /// Whether it is reached, without a failed request.
+    /// Whether the target was met with no failed request.
     pub pass: Option<bool>,
-    /// The subject, the yardstick, and those beside.
+    /// The subject, the baseline, then the references.
     #[serde(rename = "figures")]
     pub stats: Vec<Stats>,
-    /// What a request cost the group.
     pub cost: Cost,
 }
 
-/// Measures a row: all subjects in turn, forwards in one round and backwards in the next.
+/// Measures all subjects of a row in turn, reversing the order each round.
 pub async fn measure(
     row: &Row,
     systems: &Systems,
@@ -356,7 +335,8 @@ pub async fn measure(
     Ok(row_result(row, stats, cost))
 }
 
-/// Counts what a get of this row costs a group, in a group of its own: to count takes time. `None` = the row is of no gets.
+/// Counts allocations per get, in a separate group because counting slows the nodes. `None` if the
+/// row has no gets.
 pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>> {
     const KEYS: u64 = 100;
     if row.kind != Kind::Get {
@@ -388,7 +368,7 @@ fn row_result(row: &Row, stats: Vec<Stats>, cost: Cost) -> RowResult {
     RowResult { name, ratio, ratio_spread, target, aim, pass, cost, stats }
 }
 
-/// What the nodes counted while a row's subject was measured.
+/// Counter deltas of the nodes while a row's subject was measured.
 #[derive(Default)]
 struct CostAccumulator {
     added: BTreeMap<String, f64>,
@@ -409,7 +389,7 @@ impl CostAccumulator {
         }
     }
 
-    /// Fails where a node does not count what is asked for: a table with a dash in it would go unnoticed.
+    /// Fails if a metric is missing, since a dash in the table would go unnoticed.
     fn per_request(&self, nodes: usize) -> Result<Cost> {
         let requests = (self.requests as f64).max(1.0);
         let of = |name: &str| {

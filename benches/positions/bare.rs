@@ -1,4 +1,5 @@
-//! The yardstick: `SpatialService` on tonic over an R-tree of rstar behind a lock, and nothing else. It keeps nothing on disk.
+//! The spatial baseline: `SpatialService` on tonic over an in-memory rstar R-tree, and nothing
+//! else.
 
 use std::{
     io::{Write as _, stdin, stdout},
@@ -23,7 +24,7 @@ use tonic::{
 use super::{initial_position, name};
 use crate::support;
 
-/// As long as those of a node.
+/// Placeholders of the same length as a node's values.
 const VERSION: &str = "0000019b4a1d0000-0123456789abcdef";
 const HOME: &str = "group-0123456789abcdef";
 
@@ -56,22 +57,22 @@ impl SpatialService for Bare {
     }
 
     async fn within(&self, _: Request<WithinRequest>) -> Result<Response<QueryResponse>, Status> {
-        Err(Status::unimplemented("no row asks this"))
+        Err(Status::unimplemented("not used by any row"))
     }
 
     async fn get_world(&self, _: Request<GetWorldRequest>) -> Result<Response<World>, Status> {
-        Err(Status::unimplemented("no row asks this"))
+        Err(Status::unimplemented("not used by any row"))
     }
 
     async fn set_position(
         &self,
         _: Request<SetPositionRequest>,
     ) -> Result<Response<SetPositionResponse>, Status> {
-        Err(Status::unimplemented("it keeps nothing on disk, so that a move says nothing"))
+        Err(Status::unimplemented("moves are not comparable without persistence"))
     }
 }
 
-/// Says where it serves, and serves until its input is closed.
+/// Prints the listen address and serves until stdin is closed.
 pub fn serve(objects: u64) -> Result<()> {
     let points = (0..objects).map(|number| {
         let (x, y) = initial_position(number);

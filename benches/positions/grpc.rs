@@ -1,5 +1,6 @@
-//! A client of `SpatialService` that costs next to nothing: one connection of HTTP/2, one call at a time, frames written by hand. Two
-//! cores carry the servers and their load, and what a comfortable client costs would be taken for a cost of the server.
+//! A low-overhead `SpatialService` client: one HTTP/2 connection, one call at a time, frames
+//! encoded directly. Servers and load share two cores, so the overhead of a full client would be
+//! attributed to the server.
 
 use anyhow::{Result, bail, ensure};
 use nomad::proto::{
@@ -15,11 +16,11 @@ use tokio::{
 use super::{Query, name};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The largest window that there is: answers never wait for one.
+/// The maximum flow-control window, so that responses never stall.
 const WINDOW: u32 = (1 << 31) - 1;
-/// What a connection may receive before anybody widens its window.
+/// The initial connection window of HTTP/2.
 const FIRST_WINDOW: u32 = 65_535;
-/// After so many bytes the window is widened again.
+/// A `WINDOW_UPDATE` is sent after this many received bytes.
 const GRANT: u32 = 1 << 20;
 const HEAD_BYTES: usize = 9;
 
@@ -31,22 +32,21 @@ const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
-/// Of settings and pings: it is an answer.
+/// The acknowledgement flag of `SETTINGS` and `PING`.
 const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// A connection.
 pub struct GrpcClient {
     stream: TcpStream,
     next_id: u32,
-    /// The headers of the two calls.
+    /// Pre-encoded headers of the two calls.
     nearby: Vec<u8>,
     set_position: Vec<u8>,
     out: Vec<u8>,
     input: Vec<u8>,
     message: Vec<u8>,
-    /// Bytes received since the window was widened.
+    /// Bytes received since the last `WINDOW_UPDATE`.
     received: u32,
 }
 
@@ -68,17 +68,17 @@ impl GrpcClient {
         Ok(Self { stream, next_id: 1, nearby, set_position, out, input, message, received: 0 })
     }
 
-    /// Asks, and returns how many objects the answer has.
+    /// Runs a query and returns the number of objects in the response.
     pub async fn ask(&mut self, query: Query) -> Result<usize> {
         match query {
             Query::Near { at: (x, y), radius, limit } => {
-                // Ten are asked for without a radius: that is for those who have to know one.
+                // Nearest-neighbour queries need no radius; only Redis requires one.
                 let radius = (limit == 0).then_some(radius);
                 let limit = if limit == 0 { 1_000 } else { limit };
                 let request = NearbyRequest { x, y, radius, limit, filter: None };
                 self.call(true, &request).await?;
                 let (items, is_complete) = count(&self.message)?;
-                ensure!(is_complete, "the answer is not complete");
+                ensure!(is_complete, "the response is incomplete");
                 Ok(items)
             }
             Query::Move(number, (x, y)) => {
@@ -93,13 +93,13 @@ impl GrpcClient {
         }
     }
 
-    /// Sends a request, and has the answer in `message`.
+    /// Sends a request and leaves the response in `self.message`.
     async fn call(&mut self, is_nearby: bool, request: &impl Message) -> Result<()> {
         let id = self.next_id;
         self.next_id += 2;
         let head = if is_nearby { &self.nearby } else { &self.set_position };
         frame(&mut self.out, (HEADERS, END_HEADERS), id, head);
-        // Not compressed, and so long.
+        // The gRPC message prefix: compression flag and length.
         let body = [&[0][..], &(request.encoded_len() as u32).to_be_bytes()].concat();
         let body = [body, request.encode_to_vec()].concat();
         frame(&mut self.out, (DATA, END_STREAM), id, &body);
@@ -111,14 +111,14 @@ impl GrpcClient {
         self.out.clear();
         self.message.clear();
         while !self.take_frames(id)? {
-            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "the node hung up");
+            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "the node closed the connection");
         }
-        ensure!(self.message.len() >= 5, "the call was refused: there is no message in the answer");
+        ensure!(self.message.len() >= 5, "the call failed: the response has no message");
         self.message.drain(..5);
         Ok(())
     }
 
-    /// Takes what has arrived. Returns whether the answer has ended.
+    /// Consumes the buffered frames. Returns whether the response has ended.
     fn take_frames(&mut self, id: u32) -> Result<bool> {
         let (mut at, mut has_ended) = (0, false);
         while let Some((head, rest)) =
@@ -156,16 +156,16 @@ fn frame(out: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]
     out.extend_from_slice(payload);
 }
 
-/// The headers of a call, as HPACK has them without Huffman coding and without a table (RFC 7541).
+/// Encodes a call's headers in HPACK (RFC 7541), without Huffman coding or a dynamic table.
 fn headers(authority: &str, path: &str) -> Vec<u8> {
-    // `:method: POST` and `:scheme: http` stand in the static table.
+    // `:method: POST` and `:scheme: http` are in the static table.
     let mut head = vec![0x83, 0x86];
     let mut text = |before: &[u8], text: &str| {
         head.extend_from_slice(before);
         head.push(text.len() as u8);
         head.extend_from_slice(text.as_bytes());
     };
-    // Of these only the names: `:path`, `:authority`, `content-type`.
+    // Indexed names with literal values: `:path`, `:authority`, `content-type`.
     text(&[4], path);
     text(&[1], authority);
     text(&[15, 16], "application/grpc");
@@ -176,21 +176,21 @@ fn headers(authority: &str, path: &str) -> Vec<u8> {
     head
 }
 
-/// Counts the items of a `QueryResponse`, and says whether it is complete.
+/// Returns the item count and the `complete` flag of an encoded `QueryResponse`.
 fn count(mut message: &[u8]) -> Result<(usize, bool)> {
     let (mut items, mut is_complete) = (0, false);
     while !message.is_empty() {
         let tag = prost::encoding::decode_varint(&mut message)?;
         let value = prost::encoding::decode_varint(&mut message)?;
         match tag {
-            // Field 1, with a length; field 3, a number.
+            // Field 1 is length-delimited; field 3 is a varint.
             10 => items += 1,
             24 => is_complete = value == 1,
             _ => {}
         }
         if tag & 7 == 2 {
             let rest = message.get(value as usize..);
-            let Some(rest) = rest else { bail!("the answer is cut short") };
+            let Some(rest) = rest else { bail!("the response is truncated") };
             message = rest;
         }
     }

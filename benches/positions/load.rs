@@ -1,5 +1,5 @@
-//! The closed loop of the spatial bench: so many connections, each asks again when it has its answer. All of them are served by one
-//! thread, as those of `redis-benchmark` are, and that thread's share of a core is measured too.
+//! Closed-loop load generator of the spatial bench, with one request in flight per connection. One
+//! thread drives all connections, as in `redis-benchmark`, and its CPU use is measured too.
 
 use std::{cell::RefCell, fs, rc::Rc, time::Duration};
 
@@ -11,7 +11,6 @@ use tokio::task::LocalSet;
 use super::{Kind, Query, grpc::GrpcClient, redis::RedisClient};
 use crate::peers::now;
 
-/// Who is asked.
 #[derive(Debug, Clone, Copy)]
 pub enum Protocol {
     /// `SpatialService`.
@@ -41,33 +40,30 @@ impl AnyClient {
     }
 }
 
-/// What is sent.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// Always the same kind.
     pub kind: Kind,
-    /// How many objects there are.
     pub objects: u64,
-    /// How many connections there are.
     pub connections: u64,
-    /// For how long it counts. Before that it runs for a fifth of it.
+    /// Length of the measured interval. A warm-up of a fifth of it comes first.
     pub duration: Duration,
-    /// Tells this run's questions from those of every other.
+    /// Seeds the queries, so that they differ between runs.
     pub run: u64,
 }
 
-/// What came of it.
+/// The result of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct RunResult {
-    /// Answers per second.
+    /// Responses per second.
     pub per_second: f64,
-    /// Objects in an answer, on average.
+    /// Mean number of objects per response.
     pub hits: f64,
-    /// Half were answered within so many microseconds.
+    /// Median latency.
     pub p50_us: f64,
-    /// Of a hundred, all but one.
+    /// 99th percentile latency.
     pub p99_us: f64,
-    /// The part of a core that the load itself took. Near 1 it was the limit.
+    /// The fraction of a core that the load generator used. Near 1, it was the bottleneck.
     pub client: f64,
 }
 
@@ -76,7 +72,7 @@ struct Samples {
     hits: usize,
 }
 
-/// Sends it, on a thread of its own. A single failure ends it.
+/// Runs the load on a dedicated thread. Any failure aborts it.
 pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<RunResult> {
     let driving = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -132,7 +128,7 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<RunResult
     })
 }
 
-/// How long this thread has had a core.
+/// Returns the CPU time of the current thread.
 fn thread_cpu_time() -> Result<Duration> {
     let path = "/proc/thread-self/schedstat";
     let text = fs::read_to_string(path).with_context(|| format!("{path} cannot be read"))?;

@@ -1,5 +1,5 @@
-//! The questions of the spatial bench, and the objects that they are about: points spread evenly over the world, the same ones in
-//! every system.
+//! Queries and data set of the spatial bench: points distributed uniformly over the world,
+//! identical in every system.
 
 pub mod bare;
 pub mod grpc;
@@ -10,58 +10,56 @@ use std::f64::consts::PI;
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-/// The sides of the world: those that a node has without a configuration. For Redis they are degrees, beside the equator.
+/// Side length of a node's default world. Redis reads it as degrees, next to the equator.
 pub const SIDE: f64 = 10.0;
-/// How far from the border questions are asked, so that there is an answer all around.
+/// Minimum distance of a query from the border, so that it has objects on all sides.
 const BORDER_MARGIN: f64 = 0.5;
 
-/// The name of an object.
+/// Returns the id of an object.
 pub fn name(number: u64) -> String {
     format!("bench:{number:07}")
 }
 
-/// Where an object stands at first.
+/// Returns an object's position before any move.
 pub fn initial_position(number: u64) -> (f64, f64) {
     let mut rng = SmallRng::seed_from_u64(number);
     (rng.random_range(0.0..SIDE), rng.random_range(0.0..SIDE))
 }
 
-/// What is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The ten nearest objects.
     Nearest,
-    /// All objects within a radius that has a hundred on average, the nearest first.
+    /// All objects within a radius that holds a hundred on average, nearest first.
     Radius,
-    /// An object goes somewhere else.
+    /// A change of one object's position.
     Move,
 }
 
-/// One question.
 #[derive(Debug, Clone, Copy)]
 pub enum Query {
     /// The objects near a point, nearest first.
     Near {
-        /// The point.
         at: (f64, f64),
-        /// How far they may be.
+        /// Maximum distance.
         radius: f64,
-        /// The most of them; 0 = all.
+        /// Maximum number of results; 0 = unlimited.
         limit: u32,
     },
-    /// An object goes to this place.
+    /// Moves the object with this number to this position.
     Move(u64, (f64, f64)),
 }
 
 impl Kind {
-    /// Makes one about so many objects.
+    /// Returns a random query for a data set of `objects` points.
     pub fn query(self, objects: u64, rng: &mut SmallRng) -> Query {
-        // The radius that has so many objects on average.
+        // The radius that holds `hits` objects on average.
         let with = |hits: f64| (hits * SIDE * SIDE / objects as f64 / PI).sqrt();
         let mut at =
             |rim: f64| (rng.random_range(rim..SIDE - rim), rng.random_range(rim..SIDE - rim));
         match self {
-            // Redis has to be told how far to look: that one of a million times there are fewer than ten.
+            // Redis requires a radius. This one holds fewer than ten objects about once in a
+            // million queries.
             Self::Nearest => Query::Near { at: at(BORDER_MARGIN), radius: with(30.0), limit: 10 },
             Self::Radius => Query::Near { at: at(BORDER_MARGIN), radius: with(100.0), limit: 0 },
             Self::Move => {

@@ -1,4 +1,4 @@
-//! One Redis server with an fsync before each answer to a write, and a client that costs next to nothing.
+//! A single Redis server that fsyncs before acknowledging each write, and a low-overhead client.
 
 use std::path::Path;
 
@@ -14,28 +14,27 @@ use crate::{
     support::process::Process,
 };
 
-/// The key of all places.
+/// The key of the geo set.
 const KEY: &str = "world";
-/// Kilometres in a degree, by the radius that Redis gives the earth.
+/// Kilometres per degree, using the Earth radius that Redis assumes.
 const DEGREE_KM: f64 = 6372.797560856 * std::f64::consts::PI / 180.0;
-/// How many places are written with one command.
+/// Positions per `GEOADD` while filling.
 const BATCH_SIZE: u64 = 1_000;
 
-/// A server.
 pub struct RedisGeo {
     process: Process,
     address: String,
 }
 
 impl RedisGeo {
-    /// Starts it, and gives it so many objects.
+    /// Starts the server and fills it with `objects` points.
     pub async fn start(programs: &Programs, dir: &Path, objects: u64) -> Result<Self> {
         let missing = "redis-server is missing: run benches/peers/install.sh";
         let mut command = programs.command("redis-server").context(missing)?;
         let port = free_port()?.to_string();
         command.args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
         command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-        // It would write its file anew in the middle of a row.
+        // Prevent an AOF rewrite in the middle of a row.
         command.args(["--auto-aof-rewrite-percentage", "0", "--logfile", "redis.log"]);
         let process = start("redis", command, &subdir(dir, "redis")?)?;
         let address = format!("127.0.0.1:{port}");
@@ -52,7 +51,6 @@ impl RedisGeo {
         Ok(Self { process, address })
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
@@ -63,7 +61,6 @@ impl RedisGeo {
     }
 }
 
-/// A connection.
 pub struct RedisClient {
     stream: TcpStream,
     out: Vec<u8>,
@@ -78,7 +75,7 @@ impl RedisClient {
         Ok(Self { stream, out: Vec::new(), input: Vec::new() })
     }
 
-    /// Asks, and returns how many objects the answer has.
+    /// Runs a query and returns the number of objects in the response.
     pub async fn ask(&mut self, query: Query) -> Result<usize> {
         match query {
             Query::Near { at: (x, y), radius, limit } => {
@@ -91,7 +88,7 @@ impl RedisClient {
                 if limit != "0" {
                     args.extend(["COUNT", &limit]);
                 }
-                // A node tells both too.
+                // A node returns both, too.
                 args.extend(["WITHCOORD", "WITHDIST"]);
                 self.call(&args).await
             }
@@ -101,7 +98,7 @@ impl RedisClient {
         }
     }
 
-    /// Sends a command. Returns how many parts the answer has.
+    /// Sends a command and returns the number of elements in the reply.
     async fn call(&mut self, args: &[&str]) -> Result<usize> {
         self.out.clear();
         self.out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
@@ -111,7 +108,7 @@ impl RedisClient {
         self.stream.write_all(&self.out).await?;
         self.input.clear();
         loop {
-            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "redis hung up");
+            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "redis closed the connection");
             if let Some((parts, _)) = parse_reply(&self.input)? {
                 return Ok(parts);
             }
@@ -119,7 +116,7 @@ impl RedisClient {
     }
 }
 
-/// Reads an answer: how many parts it has, and what is behind it. `None` = it has not all arrived.
+/// Parses a reply into its element count and the remaining input; `None` if it is incomplete.
 fn parse_reply(input: &[u8]) -> Result<Option<(usize, &[u8])>> {
     let Some(end) = input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
     let (line, mut rest) = input.split_at(end + 1);
@@ -136,6 +133,6 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, &[u8])>> {
             }
             Ok(Some((parts, rest)))
         }
-        _ => bail!("redis says {line:?}"),
+        _ => bail!("unexpected line from redis: {line:?}"),
     }
 }

@@ -1,4 +1,5 @@
-//! Holds slow connections: the bench's own process in another role. It says once a second how many are open.
+//! The slow client: a child process of the bench that holds slow connections and reports their
+//! number every second.
 
 use std::{
     io::{self, Write as _, stdout},
@@ -23,37 +24,39 @@ use tokio::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Connections being opened at the same time.
+/// Maximum number of concurrent connection attempts.
 const OPENING_MAX: usize = 128;
-/// Connections per source address: well below the number of ports that a system gives out.
+/// Connections per source address; well below the ephemeral port range.
 const PER_SOURCE_MAX: u32 = 4000;
-/// The most calls on one HTTP/2 connection.
+/// Maximum number of calls on one HTTP/2 connection.
 const CALLS_MAX: usize = 4096;
-/// What the key of the object begins with that is asked for and not read. The load generator adds its number.
+/// Key prefix of the large object that is requested but never read. The load generator appends a
+/// number.
 pub const LARGE: &str = "large";
-/// The same in a gRPC message: flag, length, the field `id`.
+/// A gRPC message that requests the large object: flag, length, the field `id`.
 const GET_LARGE: &[u8] = b"\0\0\0\0\x12\x0a\x10large:k000000000";
 
-/// What a slow connection sends.
+/// The behaviour of a slow connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Style {
-    /// Nothing.
+    /// Sends nothing.
     #[default]
     Silent,
     /// An HTTP/1.1 request that never ends, one byte a second.
     DripHttp,
-    /// HTTP/2 that never comes to a request, one byte a second.
+    /// HTTP/2 that never completes a request, one byte a second.
     DripHttp2,
-    /// An object whose bytes come one a second.
+    /// A PUT whose body arrives at one byte a second.
     SlowBody,
-    /// A request for a large object, of which nothing is read.
+    /// A request for a large object, whose response is never read.
     Unread,
-    /// As many gRPC calls for a large object as the server takes, without a window for the answers.
+    /// As many gRPC calls for a large object as the server accepts, with a zero flow-control
+    /// window.
     ClosedWindow,
 }
 
 impl Style {
-    /// Its name for `--style`.
+    /// The value for `--style`.
     pub fn name(self) -> &'static str {
         match self {
             Style::Silent => "silent",
@@ -65,7 +68,7 @@ impl Style {
         }
     }
 
-    /// What to send at once.
+    /// The bytes to send right after connecting.
     fn first(self) -> &'static [u8] {
         match self {
             Style::SlowBody => {
@@ -91,18 +94,18 @@ impl Style {
     }
 }
 
-/// The hidden flags by which the bench starts itself as the holder.
+/// Hidden flags with which the bench re-executes itself as the slow client.
 #[derive(Debug, Clone, Args)]
 pub struct HoldArgs {
     /// Hold slow connections to this address instead of measuring.
     #[arg(long, hide = true)]
     pub hold: Option<SocketAddr>,
-    /// What they send.
+    /// The behaviour of the slow connections.
     #[arg(long, hide = true, value_enum, default_value_t)]
     pub style: Style,
 }
 
-/// What the holder says each second.
+/// The slow client's report, printed every second.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct ConnectionStats {
     /// Connections open now.
@@ -120,7 +123,7 @@ struct Counts {
     closed: AtomicU64,
 }
 
-/// Holds `count` connections to `address` until nobody reads what it says any more.
+/// Holds `count` connections to `address` until stdout is closed.
 pub async fn hold(address: SocketAddr, style: Style, count: u32) -> Result<()> {
     ensure!(address.ip().is_loopback(), "{address} is not a loopback address");
     let (counts, opening) = (Arc::new(Counts::default()), Arc::new(Semaphore::new(OPENING_MAX)));
@@ -137,11 +140,12 @@ pub async fn hold(address: SocketAddr, style: Style, count: u32) -> Result<()> {
             closed: counts.closed.load(Relaxed),
         };
         let line = serde_json::to_string(&held)?;
-        writeln!(stdout(), "{line}").context("nobody reads what the holder says")?;
+        writeln!(stdout(), "{line}").context("cannot write the report to stdout")?;
     }
 }
 
-/// The loopback address that connection `index` comes from: not that of the normal clients, which are others.
+/// Returns the loopback source address of connection `index`, which differs from that of the normal
+/// clients.
 fn source(index: u32) -> Ipv4Addr {
     let host = u8::try_from(index / PER_SOURCE_MAX).map_or(u8::MAX, |host| host.saturating_add(2));
     Ipv4Addr::new(127, 0, 0, host)
@@ -210,7 +214,8 @@ async fn stay_connected(mut stream: TcpStream, style: Style) {
     }
 }
 
-/// Asks as often as the server allows, and takes none of the answers, until it closes the connection.
+/// Starts as many calls as the server allows and reads no response, until the server closes the
+/// connection.
 async fn request_with_zero_window(stream: TcpStream) {
     let mut builder = h2::client::Builder::new();
     let opened = builder.initial_window_size(0).handshake::<_, Bytes>(stream).await;

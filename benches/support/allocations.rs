@@ -1,4 +1,4 @@
-//! Counts what a server takes from its allocator for each request: from the figures that jemalloc prints when a process ends.
+//! Counts a server's allocations per request, from the statistics that jemalloc prints at exit.
 
 use std::{
     fs::{self, File},
@@ -12,12 +12,13 @@ use serde_json::{Deserializer, Value};
 
 use super::server::{Kind, Server};
 
-/// A short load and a longer one. Their difference is what requests cost, without the start.
+/// A short and a long run. Their difference excludes the cost of startup.
 const LOAD_DURATIONS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
-/// The file in the directory of a server that its allocator's figures go to.
+/// The file in a server's directory that receives the allocator statistics.
 const STATS_FILE: &str = "allocations.json";
 
-/// Returns the allocations of a server for each request. `load` loads it for a time, and says with how many requests.
+/// Returns a server's allocations per request. `load` loads it for a duration and returns the
+/// request count.
 pub async fn per_request(
     kind: Kind,
     scratch: &Path,
@@ -31,7 +32,8 @@ pub async fn per_request(
     per_request_over_runs(kind.name(), lifecycle).await
 }
 
-/// The same of any servers. `lifecycle` starts them, loads them for a time and ends them; it says how many requests and allocations there were.
+/// Like [`per_request`], for any set of servers. `lifecycle` starts them, loads them for a
+/// duration, stops them, and returns the counts of requests and allocations.
 pub async fn per_request_over_runs(
     name: &str,
     lifecycle: impl AsyncFn(Duration) -> Result<(u64, u64)>,
@@ -42,24 +44,24 @@ pub async fn per_request_over_runs(
         seen.push((requests as f64, allocations as f64));
     }
     let [(few, least), (many, most)] = seen[..] else { unreachable!("there are two loads") };
-    ensure!(many > few && most > least, "{name} did not more in a longer time");
+    ensure!(many > few && most > least, "{name} did no more work in the longer run");
     Ok((most - least) / (many - few))
 }
 
-/// Has a server print the figures of its allocator when it ends: as JSON, those of all arenas together.
+/// Makes a server print its allocator statistics at exit, as JSON merged over all arenas.
 pub fn count(command: &mut Command, dir: &Path) -> Result<()> {
     command.env("_RJEM_MALLOC_CONF", "stats_print:true,stats_print_opts:Jdablxehgc");
     command.stderr(File::create(dir.join(STATS_FILE))?);
     Ok(())
 }
 
-/// Reads how many allocations a server has made that has ended.
+/// Reads the allocation count of a server that has exited.
 pub fn read(dir: &Path) -> Result<u64> {
     let mut printed = fs::read_to_string(dir.join(STATS_FILE))?;
-    let begin = printed.find("{\"jemalloc\"").context("the allocator has printed no figures")?;
+    let begin = printed.find("{\"jemalloc\"").context("the allocator printed no statistics")?;
     let stats = printed.split_off(begin);
     let stats = Deserializer::from_str(&stats).into_iter::<Value>().next();
-    let stats = stats.context("the allocator's figures are empty")??;
+    let stats = stats.context("the allocator's statistics are empty")??;
     let of = |size: &str| {
         let path = format!("/jemalloc/stats.arenas/merged/{size}/nrequests");
         stats.pointer(&path).and_then(Value::as_u64).with_context(|| format!("no {path}"))

@@ -1,4 +1,5 @@
-//! Flags that every bench takes, and the hidden ones by which it starts itself as a server.
+//! Flags shared by the benches, including the hidden ones with which a bench re-executes itself as
+//! a server.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -9,10 +10,10 @@ use tempfile::TempDir;
 
 use super::baseline::Baseline;
 
-/// How a bench prints its result.
+/// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Output {
-    /// A table for people.
+    /// A human-readable table.
     #[default]
     Text,
     /// One JSON document.
@@ -22,29 +23,29 @@ pub enum Output {
 /// Flags that every bench takes.
 #[derive(Debug, Clone, Args)]
 pub struct CommonArgs {
-    /// How to print the result.
+    /// Output format.
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     /// Directory for the servers' data; it must be on a real disk, or fsync costs nothing.
     #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
     pub scratch: PathBuf,
-    /// Puts a yardstick in the node's place. Shows how much of a result is noise of the machine: every ratio should be
+    /// Measure a baseline instead of the node, to show the machine's noise: every ratio should be
     /// near 1.
     #[arg(long)]
     pub calibrate: bool,
     /// Set by `cargo bench`. Without it (`cargo test --benches`) nothing is measured.
     #[arg(long, hide = true)]
     pub bench: bool,
-    /// Become this server instead of measuring.
+    /// Run as this server instead of measuring.
     #[arg(long, hide = true, value_enum)]
     pub serve: Option<Baseline>,
-    /// The served data's directory.
+    /// Data directory for `--serve`.
     #[arg(long, hide = true)]
     pub dir: Option<PathBuf>,
 }
 
 impl CommonArgs {
-    /// Whether to measure; says so when not.
+    /// Whether to measure; prints a hint if not.
     pub fn should_run(&self) -> bool {
         if !self.bench {
             println!("nothing measured: run it with cargo bench");
@@ -53,31 +54,31 @@ impl CommonArgs {
     }
 }
 
-/// Flags of the benches that measure rows next to servers of others.
+/// Flags of the benches that compare with third-party systems.
 #[derive(Debug, Clone, Args)]
 pub struct RowArgs {
-    /// How to print the result.
+    /// Output format.
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     /// Directory for the servers' data; it must be on a real disk, or fsync costs nothing.
     #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
     pub scratch: PathBuf,
-    /// Where `benches/peers/install.sh` has put the other servers.
+    /// The directory in which `benches/peers/install.sh` installed the other systems.
     #[arg(long, default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peers"))]
     pub peers: PathBuf,
     /// Only the rows whose name contains this. benches/README.md has the names.
     #[arg(long, value_name = "NAME", default_value = "")]
     pub only: String,
-    /// One short round with few objects: a look, not a result.
+    /// One short round with few objects: a smoke test, not a result.
     #[arg(long)]
     pub quick: bool,
-    /// How often each system of a row is measured. The result says how often it was.
+    /// How often each system of a row is measured. The report shows the value used.
     #[arg(long)]
     rounds: Option<u32>,
-    /// Length of one measurement. The result says this too.
+    /// Length of one measurement. The report shows the value used.
     #[arg(long, value_parser = humantime::parse_duration)]
     duration: Option<Duration>,
-    /// How many objects there are, where their number matters.
+    /// Number of objects, for rows that depend on it.
     #[arg(long)]
     objects: Option<u64>,
     /// Set by `cargo bench`. Without it (`cargo test --benches`) nothing is measured.
@@ -86,7 +87,7 @@ pub struct RowArgs {
 }
 
 impl RowArgs {
-    /// Whether to measure; says so when not.
+    /// Whether to measure; prints a hint if not.
     pub fn should_run(&self) -> bool {
         if !self.bench {
             println!("nothing measured: run it with cargo bench");
@@ -94,31 +95,31 @@ impl RowArgs {
         self.bench
     }
 
-    /// Returns how often each system of a row is measured, if that is usually done so often.
+    /// Returns the number of rounds; `usual` is the default without `--quick`.
     pub fn rounds(&self, usual: u32) -> u32 {
         self.rounds.unwrap_or(if self.quick { 1 } else { usual }).max(1)
     }
 
-    /// Returns the length of one measurement, if this is the usual one.
+    /// Returns the length of one measurement; `usual` is the default without `--quick`.
     pub fn duration(&self, usual: Duration) -> Duration {
         self.duration.unwrap_or(if self.quick { Duration::from_millis(300) } else { usual })
     }
 
-    /// Returns how many objects there are, if that is the usual number, and this the one for a quick look.
+    /// Returns the number of objects, given the defaults without and with `--quick`.
     pub fn objects(&self, usual: u64, quick: u64) -> u64 {
         self.objects.unwrap_or(if self.quick { quick } else { usual })
     }
 
-    /// Makes a directory for the servers' data. It goes when it is dropped.
+    /// Creates a temporary directory for the servers' data.
     pub fn make_dir(&self) -> Result<TempDir> {
         let dir = tempfile::Builder::new().prefix("nomad-bench-").tempdir_in(&self.scratch);
         dir.with_context(|| format!("cannot make a directory in {}", self.scratch.display()))
     }
 
-    /// Prints a result as it is wanted.
+    /// Prints a report in the requested format.
     ///
     /// # Errors
-    /// When some rows did not run.
+    /// Fails if any row did not run.
     pub fn print<R: Serialize>(
         &self,
         report: &R,
@@ -134,7 +135,7 @@ impl RowArgs {
     }
 }
 
-/// Takes note of what did not run, and goes on.
+/// Prints and records the failure of a row.
 pub fn record_failure(failures: &mut Vec<String>, what: &str, error: &anyhow::Error) {
     eprintln!("error: {what}: {error:#}");
     failures.push(format!("{what}: {error:#}"));

@@ -1,4 +1,5 @@
-//! Reads counters of a server: the node's from its `/metrics`, the minimal server's from its own control line.
+//! Reads a server's counters: the node's from `/metrics`, the minimal baseline's through its
+//! control line.
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -11,14 +12,13 @@ use tokio::net::TcpStream;
 /// Counts since a server's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Flushes to the disk.
     pub fsyncs: u64,
-    /// Writes that they made durable.
+    /// Writes made durable.
     pub writes: u64,
 }
 
 impl Counters {
-    /// What was added since `earlier`.
+    /// Returns the increase since `earlier`.
     pub fn since(self, earlier: Counters) -> Counters {
         Counters {
             fsyncs: self.fsyncs.saturating_sub(earlier.fsyncs),
@@ -26,7 +26,7 @@ impl Counters {
         }
     }
 
-    /// Fsyncs for each write; `None` when nothing was written.
+    /// `None` if nothing was written.
     pub fn fsyncs_per_write(self) -> Option<f64> {
         (self.writes > 0).then(|| self.fsyncs as f64 / self.writes as f64)
     }
@@ -57,7 +57,7 @@ fn sample(text: &str, name: &str) -> Option<u64> {
     samples.fold(None, |sum, value| Some(sum.unwrap_or(0.0) + value)).map(|sum| sum as u64)
 }
 
-/// Reads a document of a node as text.
+/// Fetches `path` from a node as text.
 pub async fn get(rest: &str, path: &str) -> Result<String> {
     let stream = TcpStream::connect(rest).await.with_context(|| format!("cannot reach {rest}"))?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
@@ -68,7 +68,7 @@ pub async fn get(rest: &str, path: &str) -> Result<String> {
     let body = response.into_body().collect().await?.to_bytes();
     driving.abort();
     if !status.is_success() {
-        bail!("http://{rest}{path} answered {status}");
+        bail!("http://{rest}{path} returned {status}");
     }
     String::from_utf8(body.to_vec()).with_context(|| format!("http://{rest}{path} is not text"))
 }

@@ -1,6 +1,6 @@
-//! What the benches share: the servers under load as child processes, the yardsticks among them, figures and tables.
+//! Shared bench code: servers as child processes, baselines, statistics and tables.
 //!
-//! Everything here loads 127.0.0.1 only. Children die with the bench: on a normal end, on an error, on a panic and on
+//! All load goes to 127.0.0.1. Child processes die with the bench: on normal exit, error, panic and
 //! Ctrl-C.
 
 pub mod allocations;
@@ -19,11 +19,11 @@ use anyhow::{Context as _, Result, bail};
 use nomad::cli::bench::BenchReport;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The node's allocator, so that the yardsticks and the client pay the same for memory.
+/// The node's allocator, so that the baselines and the client have the same allocation cost.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Runs `bench` on a runtime of the node's shape and turns its end into an exit code.
+/// Runs `bench` on a runtime configured like the node's and maps its result to an exit code.
 pub fn run(bench: impl Future<Output = Result<()>>) -> ExitCode {
     let ended = runtime().and_then(|runtime| {
         runtime.block_on(async {
@@ -48,7 +48,7 @@ pub fn runtime() -> Result<tokio::runtime::Runtime> {
     runtime.context("cannot start a tokio runtime")
 }
 
-/// Shows the first error of each kind that a load met; a result with errors is never a pass.
+/// Prints the first error of each kind. A result with errors never passes.
 pub fn show_errors(what: &str, reports: &[BenchReport]) {
     for (code, example) in reports.iter().flat_map(|report| &report.error_examples) {
         eprintln!("{what}: {code}: {example}");

@@ -11,9 +11,9 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Output lines that nobody has waited for yet; later ones are dropped, so that a talkative child is never blocked.
+/// Capacity of the output line buffer. Further lines are dropped, so that the child never blocks.
 const LINES_MAX: usize = 1024;
-/// The longest silence of a child that is to end.
+/// How long an exiting child may go without output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running child.
@@ -25,7 +25,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command` with its input and output connected to us; its errors go where ours go.
+    /// Starts `command` with piped stdin and stdout. Stderr is left as configured.
     pub fn start(name: &str, mut command: Command) -> Result<Process> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
@@ -36,12 +36,12 @@ impl Process {
         Ok(Process { name: name.to_owned(), child, stdin, lines })
     }
 
-    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Returns what `parse` makes of the first line that it accepts. Waits at most `limit` for each line.
+    /// Returns the first output line that `parse` accepts, parsed. Waits at most `limit` for each
+    /// line.
     pub fn wait_for<T>(&mut self, limit: Duration, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
         let mut last = String::new();
         loop {
@@ -52,7 +52,7 @@ impl Process {
                 },
                 Err(RecvTimeoutError::Timeout) => {
                     bail!(
-                        "{} said nothing useful for {limit:?}; its last line: {last:?}",
+                        "{} printed no expected line for {limit:?}; its last line: {last:?}",
                         self.name
                     )
                 }
@@ -71,7 +71,7 @@ impl Process {
         stdin.flush().with_context(|| format!("{} has closed its input", self.name))
     }
 
-    /// Closes its input, sends it a signal if that does not end it, and waits until it has ended by itself.
+    /// Closes stdin, sends `signal` if given, and waits for the child to exit.
     pub fn end(mut self, signal: Option<Signal>) -> Result<()> {
         drop(self.stdin.take());
         if let Some(signal) = signal {
@@ -80,7 +80,7 @@ impl Process {
         loop {
             match self.lines.recv_timeout(EXIT_TIMEOUT) {
                 Ok(_) => {}
-                Err(RecvTimeoutError::Timeout) => bail!("{} does not end", self.name),
+                Err(RecvTimeoutError::Timeout) => bail!("{} did not exit", self.name),
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
@@ -88,7 +88,7 @@ impl Process {
         Ok(())
     }
 
-    /// Drops the lines that nobody has waited for.
+    /// Discards the buffered output lines.
     pub fn discard_lines(&mut self) {
         while self.lines.try_recv().is_ok() {}
     }
@@ -96,7 +96,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // A child that has already ended is what is wanted, so both results say nothing.
+        // Both calls may fail if the child has already exited, which is fine.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

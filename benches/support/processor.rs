@@ -1,4 +1,4 @@
-//! Where the processors' time goes while a server is loaded: to the server, to the load, or to nobody. From `/proc`.
+//! CPU time of the server, of the load generator and idle, read from `/proc`.
 
 use std::fs;
 
@@ -7,21 +7,21 @@ use serde::Serialize;
 
 use super::stats::Spread;
 
-/// What requests have cost.
+/// CPU cost of requests.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
-    /// Microseconds of all processes of the server, for each request.
+    /// CPU time of all server processes, per request.
     pub server_us: f64,
-    /// The same of the bench, which makes the load.
+    /// CPU time of the load generator, per request.
     pub load_us: f64,
-    /// The share of their time in which the processors had nothing to do, from 0 to 1.
+    /// The idle fraction of all CPUs, from 0 to 1.
     pub idle: f64,
 }
 
 impl Usage {
-    /// The heads of [`cells`](Self::cells).
-    pub const HEADS: [&str; 5] = ["cpu µs", "of yardstick", "of load", "idle", "of yardstick"];
+    /// Column headers for [`cells`](Self::cells).
+    pub const HEADS: [&str; 5] = ["cpu µs", "of baseline", "of load", "idle", "of baseline"];
 
     /// The medians of several rounds.
     pub fn median(rounds: &[Usage]) -> Usage {
@@ -33,7 +33,7 @@ impl Usage {
         }
     }
 
-    /// Shows it beside that of a yardstick.
+    /// Formats the usage next to the baseline's.
     pub fn cells(self, baseline: Option<Usage>) -> [String; 5] {
         let time = |us: f64| format!("{us:.0}");
         let share = |share: f64| format!("{:.0}%", share * 100.0);
@@ -47,7 +47,7 @@ impl Usage {
     }
 }
 
-/// A measurement that has begun.
+/// A measurement in progress.
 pub struct Meter {
     pids: Vec<u32>,
     begun: Ticks,
@@ -62,12 +62,12 @@ struct Ticks {
 }
 
 impl Meter {
-    /// Begins with the processes of a server.
+    /// Starts measuring the given server processes.
     pub fn begin(pids: Vec<u32>) -> Result<Meter> {
         Ok(Meter { begun: Ticks::of(&pids)?, pids })
     }
 
-    /// Ends it after so many requests.
+    /// Ends the measurement and divides by `requests`.
     pub fn end(self, requests: f64) -> Result<Usage> {
         let (begun, now) = (self.begun, Ticks::of(&self.pids)?);
         let tick_us = 1e6 / rustix::param::clock_ticks_per_second() as f64;
@@ -96,7 +96,7 @@ impl Ticks {
     }
 }
 
-/// The time of a process, in the program and in the kernel: see `proc_pid_stat(5)`.
+/// Returns a process's user plus system time in ticks; see `proc_pid_stat(5)`.
 fn ticks_of(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/stat");
     let stat = fs::read_to_string(&path).with_context(|| format!("{path}: the server ended"))?;

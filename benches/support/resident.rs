@@ -1,4 +1,4 @@
-//! How much memory a process has, from `/proc/<pid>/status`.
+//! Resident memory of a process, from `/proc/<pid>/status`.
 
 use std::fs;
 
@@ -11,15 +11,14 @@ const MIB: f64 = 1024.0 * 1024.0;
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Resident {
-    /// All of it.
+    /// `VmRSS`.
     pub total: f64,
-    /// Without pages of files (the program itself).
+    /// `RssAnon`: excludes file-backed pages such as the executable.
     pub anonymous: f64,
-    /// The most that it ever was.
+    /// `VmHWM`: the high-water mark.
     pub peak: f64,
 }
 
-/// Reads it.
 pub fn resident(pid: u32) -> Result<Resident> {
     let path = format!("/proc/{pid}/status");
     let status = fs::read_to_string(&path).with_context(|| format!("{path}: the server ended"))?;

@@ -1,4 +1,4 @@
-//! A server under load: the real node or a yardstick, as a child process with its own fresh data directory.
+//! A server under load: the node or a baseline, as a child process with a fresh data directory.
 
 use std::{env, path::Path, process::Command, time::Duration};
 
@@ -15,22 +15,19 @@ use super::{
     process::Process,
 };
 
-/// The node's command line.
+/// Path of the node's executable.
 const NODE: &str = env!("CARGO_BIN_EXE_nomad");
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What kind of server it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The node of this package.
     Node,
-    /// A server of the bench itself.
     Baseline(Baseline),
 }
 
 impl Kind {
-    /// Its name in tables.
+    /// The name shown in tables.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Node => "node",
@@ -39,7 +36,7 @@ impl Kind {
     }
 }
 
-/// A running server. It ends when it is dropped.
+/// A running server, killed on drop.
 pub struct Server {
     kind: Kind,
     process: Process,
@@ -48,7 +45,7 @@ pub struct Server {
     dir: TempDir,
 }
 
-/// The node's line that says where it serves.
+/// The node's log line with its listen addresses.
 #[derive(Deserialize)]
 struct NodeRunning {
     msg: String,
@@ -63,12 +60,12 @@ impl Server {
         Server::start_with(kind, scratch, false)
     }
 
-    /// The same with an allocator that counts. To be ended with [`end`](Self::end).
+    /// Like [`start`](Self::start), with allocation counting. Finish with [`end`](Self::end).
     pub fn start_counted(kind: Kind, scratch: &Path) -> Result<Server> {
         Server::start_with(kind, scratch, true)
     }
 
-    /// Ends it, and returns how many allocations it has made.
+    /// Stops the server and returns its allocation count.
     pub fn end(self) -> Result<u64> {
         let Server { kind, process, dir, .. } = self;
         process.end((kind == Kind::Node).then_some(Signal::TERM))?;
@@ -83,7 +80,7 @@ impl Server {
         Server::start_in(dir, kind, counts_allocations)
     }
 
-    /// Kills it, and starts it again with the data that it had.
+    /// Kills the server and restarts it on the same data.
     pub fn restart(self) -> Result<Server> {
         let Server { kind, process, dir, .. } = self;
         drop(process);
@@ -100,7 +97,7 @@ impl Server {
     fn start_node(dir: TempDir, counts_allocations: bool) -> Result<Server> {
         let mut command = Command::new(NODE);
         command.arg("start").arg("--data-dir").arg(dir.path().join("data"));
-        // Nothing of the caller's environment configures the node, and its own directory holds no configuration.
+        // Keep the caller's environment and working directory from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
         command
             .env("LOG_LEVEL", "info")
@@ -135,12 +132,10 @@ impl Server {
         Ok(Server { kind, process, rest: ready.rest, storage: ready.storage, dir })
     }
 
-    /// What kind of server it is.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
@@ -167,7 +162,7 @@ impl Server {
         Ok(BenchTarget::Grpc { storage: self.storage()?.parse()? })
     }
 
-    /// Its counters; `None` for a server that writes nothing.
+    /// Reads the counters; `None` for a server that writes nothing.
     pub async fn counters(&mut self) -> Result<Option<Counters>> {
         match self.kind {
             Kind::Node => counters::scrape(self.rest()?).await.map(Some),

@@ -2,19 +2,17 @@
 
 use serde::Serialize;
 
-/// The middle and the ends of repeated measurements.
+/// Median and range of repeated measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// The middle one, or the mean of the two middle ones.
+    /// For an even count, the mean of the two middle values.
     pub median: f64,
-    /// The smallest.
     pub min: f64,
-    /// The largest.
     pub max: f64,
 }
 
 impl Spread {
-    /// Of at least one value; all zero of none.
+    /// All fields are zero if `values` is empty.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Spread {
         let mut sorted: Vec<f64> = values.into_iter().collect();
         sorted.sort_by(f64::total_cmp);
@@ -28,7 +26,7 @@ impl Spread {
     }
 }
 
-/// A count with at most four digits before its unit.
+/// Formats a count, in thousands (`k`) from 100,000 on.
 pub fn short(value: f64) -> String {
     if value >= 100_000.0 { format!("{:.0}k", value / 1000.0) } else { format!("{value:.0}") }
 }
@@ -38,7 +36,8 @@ pub fn pass_label(is_passed: bool) -> &'static str {
     if is_passed { "pass" } else { "FAIL" }
 }
 
-/// Lines up the columns of `rows`; the first row is the head, the first column is text, the others are figures.
+/// Aligns `rows` as a table: the first row is the header, the first column is left-aligned, the
+/// others right-aligned.
 pub fn table(rows: &[Vec<String>]) -> String {
     let column_count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! The storage service over anything that keeps objects; the calls that no bench makes are not implemented.
+//! `GroupStorageService` over any object store. Calls that no bench makes are unimplemented.
 
 use std::future::{Future, ready};
 
@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status};
 
 use super::BARE_VALUE;
 
-/// What a write does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Write {
     /// Creates; refuses an id that exists.
@@ -30,21 +29,20 @@ pub enum Write {
     Delete(String),
 }
 
-/// Something that keeps objects.
+/// An object store.
 pub trait Objects: Send + Sync + 'static {
-    /// Reads one.
     fn get(
         &self,
         id: String,
     ) -> impl Future<Output = Result<Option<GameObjectGrpc>, Status>> + Send;
-    /// Writes one; `false` when it was refused.
+    /// Applies a write; `false` if it was refused.
     fn write(&self, write: Write) -> impl Future<Output = Result<bool, Status>> + Send;
 }
 
 /// The storage service over `T`.
 pub struct Service<T>(pub T);
 
-/// Always the same object.
+/// A store that always returns the same object.
 pub struct Fixed(GameObjectGrpc);
 
 impl Fixed {
@@ -108,40 +106,40 @@ impl<T: Objects> GroupStorageService for Service<T> {
     }
 
     async fn upsert(&self, _: Request<UpsertObjectRequest>) -> RpcResult<UpsertObjectResponse> {
-        Err(Status::unimplemented("no yardstick does this"))
+        Err(Status::unimplemented("not implemented by the baseline"))
     }
 
     type listStream = Empty<Result<ListObjectsResponse, Status>>;
 
     async fn list(&self, _: Request<ListObjectsRequest>) -> RpcResult<Self::listStream> {
-        Err(Status::unimplemented("no yardstick does this"))
+        Err(Status::unimplemented("not implemented by the baseline"))
     }
 
     async fn batch(&self, _: Request<BatchRequest>) -> RpcResult<BatchResponse> {
-        Err(Status::unimplemented("no yardstick does this"))
+        Err(Status::unimplemented("not implemented by the baseline"))
     }
 
     async fn add_to_group_ledger(
         &self,
         _: Request<AddToGroupLedgerRequest>,
     ) -> RpcResult<AddToGroupLedgerResponse> {
-        Err(Status::unimplemented("a yardstick has no ledger"))
+        Err(Status::unimplemented("the baseline has no ledger"))
     }
 
     async fn remove_peer_group_ledger(
         &self,
         _: Request<RemovePeerGroupLedgerRequest>,
     ) -> RpcResult<RemovePeerGroupLedgerResponse> {
-        Err(Status::unimplemented("a yardstick has no ledger"))
+        Err(Status::unimplemented("the baseline has no ledger"))
     }
 
     async fn health_check(&self, _: Request<()>) -> RpcResult<HealthCheckResponse> {
-        Err(Status::unimplemented("a yardstick has no health check"))
+        Err(Status::unimplemented("the baseline has no health check"))
     }
 
     type healthCheckWatchStream = Empty<Result<HealthCheckResponse, Status>>;
 
     async fn health_check_watch(&self, _: Request<()>) -> RpcResult<Self::healthCheckWatchStream> {
-        Err(Status::unimplemented("a yardstick has no health check"))
+        Err(Status::unimplemented("the baseline has no health check"))
     }
 }

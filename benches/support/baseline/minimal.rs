@@ -1,8 +1,9 @@
-//! The least that keeps the node's promise about a durable write: fjall, one writer thread, a group commit. Whatever
-//! waits is written as one batch with one fsync, and each caller is answered after it. Reads go straight to fjall.
+//! The minimal server with the node's durability guarantee: fjall, one writer thread, group commit.
+//! Queued writes are committed as one batch with one fsync, then acknowledged. Reads go straight to
+//! fjall.
 //!
-//! The fjall options and the limits of a batch are the node's (`src/storage/recovery.rs`, `fjall_store.rs`), so that
-//! a ratio compares what surrounds the store and not how it is tuned.
+//! The fjall options and batch limits match the node's (`src/storage/recovery.rs`,
+//! `fjall_store.rs`), so that a ratio compares the code around the store and not its tuning.
 
 use std::{
     collections::HashMap,
@@ -55,7 +56,7 @@ struct Counts {
     writes: AtomicU64,
 }
 
-/// The store and the way to its writer.
+/// The store and the queue to its writer thread.
 pub struct Minimal {
     objects: Keyspace,
     queue: SyncSender<Queued>,
@@ -107,7 +108,7 @@ impl Objects for Arc<Minimal> {
         let sent = self.queue.try_send(Queued { write, reply });
         async move {
             sent.map_err(|error| match error {
-                TrySendError::Full(_) => Status::resource_exhausted("too many writes wait"),
+                TrySendError::Full(_) => Status::resource_exhausted("the write queue is full"),
                 TrySendError::Disconnected(_) => Status::internal("the writer has ended"),
             })?;
             response.await.map_err(|_| Status::internal("the writer has ended"))?
@@ -136,7 +137,8 @@ impl Writer {
         }
     }
 
-    /// Decides all writes, makes those that are not refused durable together, then answers all.
+    /// Checks each write's precondition, commits the accepted ones as one batch, then replies to
+    /// all.
     fn commit(&self, waiting: Vec<Queued>) {
         let mut batch = self.db.batch().durability(Some(PERSIST_MODE));
         let mut pending: HashMap<String, bool> = HashMap::new();
@@ -172,7 +174,7 @@ impl Writer {
         }
         let failure = committed.err().map(internal);
         for (reply, response) in responses {
-            // A caller that has gone needs no answer.
+            // The caller may have gone away.
             let _ = reply.send(failure.clone().map_or(response, Err));
         }
     }
@@ -197,7 +199,7 @@ fn encode(object: &GameObjectGrpc, now: i64) -> Vec<u8> {
 fn decode(id: String, record: Bytes) -> Result<GameObjectGrpc, Status> {
     use bytes::Buf as _;
     if record.len() < HEAD_BYTES {
-        return Err(Status::data_loss(format!("the record of {id:?} is cut short")));
+        return Err(Status::data_loss(format!("the record of {id:?} is truncated")));
     }
     let mut value = record;
     let (creation_time, ttl, last_modified) = (value.get_i64(), value.get_i64(), value.get_i64());

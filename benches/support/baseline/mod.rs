@@ -1,5 +1,5 @@
-//! The servers that the node is measured against. Each runs in a process of its own, started from the bench's binary
-//! with `--serve`, prints one line of JSON when it serves, and ends when its input is closed.
+//! Baseline servers. Each is the bench's own binary run with `--serve`; it prints one line of JSON
+//! when ready and exits when stdin is closed.
 
 mod grpc;
 mod minimal;
@@ -26,22 +26,22 @@ use self::{
 };
 use super::counters::Counters;
 
-/// What the bare servers answer with: 100 bytes.
-const BARE_VALUE: &str = "a fixed answer of one hundred bytes, as long as an object that the node is asked for in the same run";
+/// The 100-byte response of the bare servers.
+const BARE_VALUE: &str = "a canned reply of one hundred bytes, as long as an object that the node is asked for in the same run";
 
 /// A server to measure against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Baseline {
-    /// warp that answers every GET with the same 100 bytes.
+    /// warp, responding to every GET with the same 100 bytes.
     BareWarp,
-    /// tonic that answers every get of the storage service with the same 100-byte object.
+    /// tonic, responding to every storage `get` with the same 100-byte object.
     BareTonic,
     /// The storage service on tonic and fjall with a group commit, and nothing else: no actors, no limits, no traces.
     Minimal,
 }
 
 impl Baseline {
-    /// Its name in tables and for `--serve`.
+    /// The name in tables and for `--serve`.
     pub fn name(self) -> &'static str {
         match self {
             Baseline::BareWarp => "bare-warp",
@@ -51,7 +51,7 @@ impl Baseline {
     }
 }
 
-/// Where a yardstick serves.
+/// A baseline's listen addresses.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ready {
@@ -61,7 +61,7 @@ pub struct Ready {
     pub storage: Option<String>,
 }
 
-/// Serves until the input is closed.
+/// Serves until stdin is closed.
 pub fn serve(baseline: Baseline, dir: &Path) -> ExitCode {
     let served = super::runtime().and_then(|runtime| {
         let counters = runtime.block_on(start(baseline, dir))?;
@@ -76,10 +76,10 @@ pub fn serve(baseline: Baseline, dir: &Path) -> ExitCode {
     }
 }
 
-/// What a control line asks for.
+/// Reads the counters that a control line requests.
 type ReadCounters = dyn Fn() -> Counters;
 
-/// Starts serving in tasks of the runtime and says where.
+/// Spawns the server and prints its addresses.
 async fn start(baseline: Baseline, dir: &Path) -> Result<Box<ReadCounters>> {
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     match baseline {
@@ -115,7 +115,7 @@ fn start_grpc<T: grpc::Objects>(
     print_json(&Ready { rest: None, storage: Some(storage) })
 }
 
-/// Answers each line of the input with the counters, until the input is closed.
+/// Prints the counters for each line on stdin, until it is closed.
 fn serve_control_lines(counters: &ReadCounters) -> Result<()> {
     for line in stdin().lines() {
         line.context("reading a control line")?;
@@ -128,5 +128,5 @@ fn print_json(message: &impl Serialize) -> Result<()> {
     let mut out = stdout().lock();
     serde_json::to_writer(&mut out, message)?;
     out.write_all(b"\n")?;
-    out.flush().context("nobody reads what this server says")
+    out.flush().context("cannot write to stdout")
 }
