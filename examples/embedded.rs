@@ -1,4 +1,4 @@
-//! The store by itself, in a program of one's own: `cargo run --example embedded`.
+//! Embeds the store alone, without a node: `cargo run --example embedded`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
     let store = Store::open(StoreOptions::new(dir.path()))?;
 
-    // Each answer comes after the fsync that covers its write.
+    // Each write returns after the fsync that covers it.
     let version = store.put("item:1", "a sword", None).await?;
     println!("item:1 is at version {version}");
     if let Err(refused) = store.put("item:1", "a shield", None).await {
@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let object = store.get("item:1")?.ok_or("just written")?;
     println!("{} = {:?}, created at {}", object.id, object.value, object.creation_time);
 
-    // A ttl is the Unix time in seconds from which on the object is absent.
+    // The expiry is an absolute Unix time in seconds; from then on the object is absent.
     #[expect(clippy::disallowed_methods, reason = "an example has no clock to drive")]
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     store.put("item:2", "a snowflake", Some(UnixSecs(now + 3600))).await?;

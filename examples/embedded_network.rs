@@ -1,4 +1,4 @@
-//! Three nodes in one process, each a member of one group: `cargo run --example embedded_network`.
+//! Runs a group of three nodes in one process: `cargo run --example embedded_network`.
 
 use anyhow::Context as _;
 use nomad::{Config, Node, ReadOptions, StartOptions, WriteOptions};

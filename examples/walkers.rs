@@ -1,4 +1,5 @@
-//! Players walk over a world of three groups, and each second ask who is near: `cargo run --example walkers`.
+//! Players walk across a world of three groups and query their surroundings every second:
+//! `cargo run --example walkers`.
 
 use std::{f64::consts::TAU, time::Duration};
 
@@ -9,7 +10,7 @@ use nomad::{
     WriteOptions,
 };
 
-/// Where the groups stand, in a world of 10 x 10.
+/// The groups' sites, in a world of 10 x 10.
 const SITES: [(f64, f64); 3] = [(2.0, 2.0), (8.0, 2.0), (5.0, 8.0)];
 const PLAYERS: u32 = 300;
 const SECONDS: u32 = 10;
@@ -30,7 +31,7 @@ impl Player {
         Self { id: format!("player:{number}"), at: Position { x, y }, heading: f64::from(number) }
     }
 
-    /// Goes a step ahead; who comes to the end of the world turns round.
+    /// Takes one step, or turns round at the edge of the world.
     fn walk(&mut self) {
         let x = self.at.x + STEP * self.heading.cos();
         let y = self.at.y + STEP * self.heading.sin();
@@ -41,7 +42,7 @@ impl Player {
         }
     }
 
-    /// Asks for the ten nearest players in sight. The player itself is one of them.
+    /// Builds a query for the ten nearest players in sight, including this one.
     fn nearby_query(&self) -> anyhow::Result<SpatialQuery> {
         let sight = Area::new(Shape::Circle(Circle { centre: self.at, radius: SIGHT }))?;
         let prefix = "player:".to_owned();
@@ -49,13 +50,13 @@ impl Player {
     }
 }
 
-/// Has the players walk and look around.
+/// Moves the players and prints whom they see.
 #[tokio::main]
 pub async fn main() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let nodes = start(dir.path()).await?;
 
-    // Each player plays on one of the nodes. Any node takes any request, wherever the player stands.
+    // Each player uses one node. Any node serves any request, wherever the player is.
     let mut players: Vec<_> = (0..PLAYERS).map(Player::new).collect();
     try_join_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
         let spot = Some(Spot::of(player.at));
@@ -68,7 +69,7 @@ pub async fn main() -> anyhow::Result<()> {
         for _ in 0..STEPS_PER_SECOND {
             ticks.tick().await;
             players.iter_mut().for_each(Player::walk);
-            // A move leaves the value and its version alone.
+            // A move changes neither the value nor its version.
             try_join_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
                 node.move_to(&player.id, Some(Spot::of(player.at)), WriteOptions::fast())
             }))
@@ -80,10 +81,11 @@ pub async fn main() -> anyhow::Result<()> {
         let seen = try_join_all(queries).await?;
         let pairs: usize = seen.iter().map(|seen| seen.items.len().saturating_sub(1)).sum();
         println!("second {second}: {PLAYERS} players see {pairs} others");
-        // An answer says whether it is all: a group may be silent, above all when nobody has asked it before.
+        // A result may be incomplete if a group did not respond in time, most likely on first
+        // contact.
         let parts = seen.iter().filter(|seen| !seen.is_complete).count();
         if parts > 0 {
-            println!("  {parts} of them may see more: a group has not answered them in time");
+            println!("  {parts} of them may see more: a group did not respond in time");
         }
         let (player, seen) = players.iter().zip(&seen).next().context("there are players")?;
         for (group, other) in seen.items.iter().filter(|(_, other)| other.id.as_str() != player.id)
@@ -98,7 +100,8 @@ pub async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a super-peer at each site. Each founds a group, whose cell is all that is nearer to it than to the others.
+/// Starts a super-peer at each site. Each founds a group, whose cell is the area nearer to its site
+/// than to any other.
 async fn start(dir: &std::path::Path) -> anyhow::Result<Vec<Node>> {
     let mut nodes = Vec::<Node>::new();
     for (x, y) in SITES {
@@ -114,7 +117,7 @@ async fn start(dir: &std::path::Path) -> anyhow::Result<Vec<Node>> {
         node.ready().await;
         nodes.push(node);
     }
-    // They hear of each other within a moment.
+    // Wait until the groups have discovered each other.
     while nodes.iter().any(|node| node.status().known_groups + 1 < nodes.len() as u64) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
