@@ -1,203 +1,207 @@
-//! Starts of a node, and what others remember of them (R16 to R20). Stands between the links and `proto::Node`, as it does in
-//! the program: a node does not know of it.
+//! Rollback and clone detection (rules 16 to 20): a node's boots and its records of other nodes'
+//! boots. As in the product, this layer sits between the links and `proto::Node`, which is unaware
+//! of it.
 use crate::proto::{Cfg, Key, Nid, Rules, Set};
 use std::rc::Rc;
 
-/// Who must have taken note of a start before the node takes part.
+/// The acknowledgements that a boot needs before the node takes part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admit {
     Off,
-    /// Mistake: a majority of the replicas, with the node itself.
+    /// Planted bug: a majority of the replicas, counting the node itself.
     Majority,
-    /// n - q + 1 of the other replicas: at least one of any quorum that the node can have been in.
+    /// n - q + 1 of the other replicas, which intersects every quorum that the node can have been
+    /// in.
     Most,
 }
 
-/// The switches of R16 to R20.
+/// Flags for rules 16 to 20.
 #[derive(Clone, Copy, Debug)]
-pub struct LifeRules {
-    pub starts: bool,        // R16: a start has a name; messages of other starts than the one on record do not count
-    pub past: bool,          // R16: a later start must have the one on record in its past; off = a greater number is enough
-    pub marks: bool,         // R17: the past must be as long as what was heard of it
-    pub marks_durable: bool, // R17: what was heard is kept (with what is written anyway)
-    pub admit: Admit,        // R18
-    pub agree: bool,         // R19: answers say which starts their sender knows
-    pub hearsay: bool,       // mistake: what others say of a start takes the place of what is remembered
-    pub words_end: bool,     // R19: the word of a member that is out of reach ends, and what it has answered does not count any more
-    pub runs: bool,          // R20: no later start is noted while the one on record answers
+pub struct BootRules {
+    pub boot_ids: bool,        // rule 16: a boot has a name; messages from a boot other than the recorded one are ignored
+    pub history: bool,          // rule 16: a later boot must have the recorded one in its history; off = a greater number is enough
+    pub seq_check: bool,         // rule 17: the history must reach the observed sequence number
+    pub seq_durable: bool, // rule 17: observed sequence numbers are persisted with the next batch
+    pub admit: Admit,        // rule 18
+    pub agree: bool,         // rule 19: responses list the boots that their sender knows
+    pub hearsay: bool,       // planted bug: other nodes' reports of a boot replace the local record
+    pub reports_expire: bool,     // rule 19: an unreachable member's reports expire, and its responses no longer count
+    pub runs: bool,          // rule 20: no later boot is acknowledged while the recorded one responds
 }
-impl LifeRules {
-    pub const GOOD: LifeRules = LifeRules { starts: true, past: true, marks: true, marks_durable: true, admit: Admit::Most, agree: true, hearsay: false, words_end: true, runs: true };
+impl BootRules {
+    pub const GOOD: BootRules = BootRules { boot_ids: true, history: true, seq_check: true, seq_durable: true, admit: Admit::Most, agree: true, hearsay: false, reports_expire: true, runs: true };
 }
 
-/// What a node remembers of another: its start, how many starts it had before, how far it has got.
+/// A node's record of another's boot: its name, number of predecessors and sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Mem {
-    pub claim: u32,
+pub struct BootRecord {
+    pub incarnation: u32,
     pub name: u32, // 0 = nothing
     pub gen: u32,
     pub seq: u32,
 }
-/// What is durable, in one piece with the state that `seq` counts.
+/// The durable boot state, persisted atomically with the state that `seq` counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
-    pub claim: u32, // rule 13: a node that lost its state, or was taken out, begins empty under another one
+pub struct Persisted {
+    pub incarnation: u32, // rule 13: a node that lost its state or was removed starts empty under a new incarnation
     pub name: u32,
-    pub past: Rc<Vec<(u32, u32)>>, // earlier starts, oldest first, each with the sequence that it ended at
+    pub history: Rc<Vec<(u32, u32)>>, // earlier boots, oldest first, each with its final sequence number
     pub seq: u32,
-    pub known: Vec<Mem>,
+    pub known: Vec<BootRecord>,
 }
 #[derive(Clone, Debug)]
-pub struct Life {
-    pub kept: Kept,
-    pub heard: Vec<Mem>, // ahead of `kept.known` until the next batch
-    pub noted: Set,      // who has taken note of this start
-    pub abreast: Set,    // who of them has said since that its configuration is not newer
-    pub is_in: bool,     // it had nothing to forget, or most others of every set are in `abreast`: no more notes are needed
+pub struct BootState {
+    pub persisted: Persisted,
+    pub observed: Vec<BootRecord>, // ahead of `persisted.known` until the next batch
+    pub acked: Set,      // the nodes that have acknowledged this boot
+    pub up_to_date: Set,    // those of them that have since reported no newer configuration
+    pub is_eligible: bool,     // a first boot, or n - q + 1 others of every set are in `up_to_date`: no more acknowledgements are needed
     pub out: bool,
-    pub beyond: Vec<Vec<(u32, u32)>>, // by hearsay, for each who says so until it has another start itself: a node has a start with so many before it, under this claim
-    pub ideal: Vec<Mem>, // what `kept.known` would be with all rules: decides which faults are within what is promised
+    pub reported: Vec<Vec<(u32, u32)>>, // by node and reporter: the (incarnation, generation) of a later boot; cleared when the reporter has a new boot itself
+    pub ideal: Vec<BootRecord>, // `persisted.known` as it would be with all rules on; decides which faults the guarantees cover
 }
-/// What travels with a message.
+/// The boot metadata of a message.
 #[derive(Clone, Debug)]
 pub struct Stamp {
-    pub claim: u32,
+    pub incarnation: u32,
     pub name: u32,
-    pub past: Rc<Vec<(u32, u32)>>,
+    pub history: Rc<Vec<(u32, u32)>>,
     pub seq: u32,
-    pub rec: Rc<Vec<Mem>>,
+    pub rec: Rc<Vec<BootRecord>>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     Same,
     Later,
     Refused,
-    Overtaken, // others have noted a later start: it does not count, until it is known which one is right
+    Overtaken, // others have acknowledged a later boot: ignored until it is known which one is right
 }
 
-impl Mem {
-    fn order(&self) -> (u32, u32) { (self.claim, self.gen) }
+impl BootRecord {
+    fn order(&self) -> (u32, u32) { (self.incarnation, self.gen) }
 }
-impl Life {
-    pub fn new(name: u32, pool: usize) -> Life {
-        let known = vec![Mem::default(); pool];
-        Life { kept: Kept { claim: 1, name, past: Rc::new(vec![]), seq: 1, known: known.clone() }, heard: known.clone(), noted: 0, abreast: 0, is_in: true, out: false, beyond: vec![vec![(0, 0); pool]; pool], ideal: known }
+impl BootState {
+    pub fn new(name: u32, pool: usize) -> BootState {
+        let known = vec![BootRecord::default(); pool];
+        BootState { persisted: Persisted { incarnation: 1, name, history: Rc::new(vec![]), seq: 1, known: known.clone() }, observed: known.clone(), acked: 0, up_to_date: 0, is_eligible: true, out: false, reported: vec![vec![(0, 0); pool]; pool], ideal: known }
     }
     pub fn stamp(&self) -> Stamp {
-        Stamp { claim: self.kept.claim, name: self.kept.name, past: self.kept.past.clone(), seq: self.kept.seq, rec: Rc::new(self.heard.clone()) }
+        Stamp { incarnation: self.persisted.incarnation, name: self.persisted.name, history: self.persisted.history.clone(), seq: self.persisted.seq, rec: Rc::new(self.observed.clone()) }
     }
-    /// Something was made durable: what was heard rides along.
-    pub fn wrote(&mut self, r: &LifeRules) {
-        self.kept.seq += 1;
-        self.ideal.clone_from(&self.heard);
-        if r.marks_durable {
-            self.kept.known.clone_from(&self.heard);
+    /// Records a durable batch, which also persists the observed sequence numbers.
+    pub fn wrote(&mut self, r: &BootRules) {
+        self.persisted.seq += 1;
+        self.ideal.clone_from(&self.observed);
+        if r.seq_durable {
+            self.persisted.known.clone_from(&self.observed);
         }
     }
-    /// The process ended and another one has begun on what was durable. `anew` = nothing shows that this is the newest state.
+    /// Restarts the process from the durable state. `anew` names a new boot, for when nothing
+    /// proves that this state is the newest.
     pub fn restart(&mut self, anew: Option<u32>) {
-        self.heard.clone_from(&self.kept.known);
+        self.observed.clone_from(&self.persisted.known);
         if let Some(name) = anew {
-            let mut past = (*self.kept.past).clone();
-            past.push((self.kept.name, self.kept.seq));
-            self.kept.past = Rc::new(past);
-            self.kept.name = name;
-            self.kept.seq += 1;
-            self.noted = 0;
-            self.abreast = 0;
-            self.is_in = false;
+            let mut history = (*self.persisted.history).clone();
+            history.push((self.persisted.name, self.persisted.seq));
+            self.persisted.history = Rc::new(history);
+            self.persisted.name = name;
+            self.persisted.seq += 1;
+            self.acked = 0;
+            self.up_to_date = 0;
+            self.is_eligible = false;
         }
     }
-    fn beyond(&self, node: usize) -> (u32, u32) { self.beyond[node].iter().copied().max().unwrap_or_default() }
-    pub fn judge(&self, from: Nid, s: &Stamp, r: &LifeRules) -> Verdict {
-        let m = self.heard[from as usize];
-        let gen = s.past.len() as u32;
-        if !r.starts {
+    fn reported(&self, node: usize) -> (u32, u32) { self.reported[node].iter().copied().max().unwrap_or_default() }
+    pub fn verify(&self, from: Nid, s: &Stamp, r: &BootRules) -> Verdict {
+        let m = self.observed[from as usize];
+        let gen = s.history.len() as u32;
+        if !r.boot_ids {
             return Verdict::Same;
         }
         if m.name == 0 {
             return Verdict::Later;
         }
-        if s.claim != m.claim {
-            return if s.claim > m.claim { Verdict::Later } else { Verdict::Refused };
+        if s.incarnation != m.incarnation {
+            return if s.incarnation > m.incarnation { Verdict::Later } else { Verdict::Refused };
         }
         if s.name == m.name {
-            return if self.beyond(from as usize) > m.order() { Verdict::Overtaken } else { Verdict::Same };
+            return if self.reported(from as usize) > m.order() { Verdict::Overtaken } else { Verdict::Same };
         }
-        if !r.past {
-            return if gen > m.gen && (!r.marks || s.seq >= m.seq) { Verdict::Later } else { Verdict::Refused };
+        if !r.history {
+            return if gen > m.gen && (!r.seq_check || s.seq >= m.seq) { Verdict::Later } else { Verdict::Refused };
         }
-        match s.past.iter().find(|x| x.0 == m.name) {
-            Some((_, end)) if !r.marks || *end >= m.seq => Verdict::Later,
+        match s.history.iter().find(|x| x.0 == m.name) {
+            Some((_, end)) if !r.seq_check || *end >= m.seq => Verdict::Later,
             _ => Verdict::Refused,
         }
     }
-    /// Takes note of a start, durably.
-    pub fn note(&mut self, from: Nid, s: &Stamp, r: &LifeRules) {
-        self.heard[from as usize] = Mem { claim: s.claim, name: s.name, gen: s.past.len() as u32, seq: s.seq };
-        let m = self.heard[from as usize];
-        for said in &mut self.beyond { said[from as usize] = (0, 0); }
-        self.kept.known[from as usize] = m;
+    /// Durably acknowledges a boot.
+    pub fn acknowledge(&mut self, from: Nid, s: &Stamp, r: &BootRules) {
+        self.observed[from as usize] = BootRecord { incarnation: s.incarnation, name: s.name, gen: s.history.len() as u32, seq: s.seq };
+        let m = self.observed[from as usize];
+        for by_reporter in &mut self.reported { by_reporter[from as usize] = (0, 0); }
+        self.persisted.known[from as usize] = m;
         self.wrote(r);
     }
-    /// Hears a mark, and which starts of others the sender knows; with a beat also how far they have got. True = somebody has a later start than was known here.
-    pub fn hear(&mut self, me: Nid, from: Nid, s: &Stamp, beat: bool, r: &LifeRules) -> bool {
-        let m = &mut self.heard[from as usize];
+    /// Records the sender's sequence number and the boots that it knows; from a heartbeat, also
+    /// their sequence numbers. Returns whether some node has a later boot than was known.
+    pub fn observe(&mut self, me: Nid, from: Nid, s: &Stamp, heartbeat: bool, r: &BootRules) -> bool {
+        let m = &mut self.observed[from as usize];
         if m.name == s.name {
             m.seq = m.seq.max(s.seq);
         }
-        let mut news = false;
+        let mut changed = false;
         if r.agree {
             for (j, x) in s.rec.iter().enumerate() {
-                let beyond = self.beyond(j);
-                let h = &mut self.heard[j];
+                let reported = self.reported(j);
+                let h = &mut self.observed[j];
                 if j == me as usize || x.name == 0 {
                     continue;
                 }
                 if x.name == h.name {
-                    if beat {
+                    if heartbeat {
                         h.seq = h.seq.max(x.seq);
                     }
                 } else if h.name == 0 || r.hearsay && x.order() > h.order() {
                     *h = *x;
-                    news = true;
+                    changed = true;
                 } else if x.order() > h.order() {
-                    // it does not take the place of what is remembered: whoever said so may know less
-                    news |= x.order() > beyond;
-                    let said = &mut self.beyond[j][from as usize];
-                    *said = x.order().max(*said);
+                    // a report never replaces the local record: the reporter may know less
+                    changed |= x.order() > reported;
+                    let by_reporter = &mut self.reported[j][from as usize];
+                    *by_reporter = x.order().max(*by_reporter);
                 }
             }
         }
-        news
+        changed
     }
-    /// Ends the words of all but these members. True = there were some.
-    pub fn end_words(&mut self, reached: Set) -> bool {
-        let words = self.beyond.iter_mut().flat_map(|said| said.iter_mut().enumerate());
+    /// Expires the reports of members outside `reached`. Returns whether there were any.
+    pub fn expire_reports(&mut self, reached: Set) -> bool {
+        let reports = self.reported.iter_mut().flat_map(|by_reporter| by_reporter.iter_mut().enumerate());
         let mut ended = false;
-        for (_, word) in words.filter(|(by, word)| reached >> by & 1 == 0 && **word != (0, 0)) {
-            *word = (0, 0);
+        for (_, report) in reports.filter(|(by, report)| reached >> by & 1 == 0 && **report != (0, 0)) {
+            *report = (0, 0);
             ended = true;
         }
         ended
     }
     pub fn admitted(&self, id: Nid, k: Key, cfg: Cfg, r: &Rules, given_up: Set) -> bool {
-        if self.is_in {
+        if self.is_eligible {
             return true;
         }
-        self.most(self.noted | given_up, id, k, cfg, r)
+        self.most(self.acked | given_up, id, k, cfg, r)
     }
-    /// Are these n - q + 1 of the others, in each set?
+    /// Whether `those` include n - q + 1 of the other replicas in each set.
     pub fn most(&self, those: Set, id: Nid, k: Key, cfg: Cfg, r: &Rules) -> bool {
         let of = |m: Set| {
             let set = r.rmask(k, m);
             let others = set & !(1 << id);
             let (n, q) = (set.count_ones(), set.count_ones() / 2 + 1);
-            let noted = (others & those).count_ones();
-            match r.life.admit {
+            let acked = (others & those).count_ones();
+            match r.boot.admit {
                 Admit::Off => true,
-                Admit::Majority => noted + u32::from(others != set) >= q,
-                Admit::Most => noted >= (n - q + 1).min(others.count_ones()),
+                Admit::Majority => acked + u32::from(others != set) >= q,
+                Admit::Most => acked >= (n - q + 1).min(others.count_ones()),
             }
         };
         match cfg {

@@ -1,5 +1,6 @@
-//! Pure state machine of the replicated register. No IO, no clock, no randomness.
-//! Everything in `Node` above the line "volatile" is durable before any output of the step leaves.
+//! The replicated register as a pure state machine: no IO, clock or randomness.
+//!
+//! The durable fields of `Node` are persisted before any output of a step is sent.
 
 pub type Nid = u8;
 pub type Key = u8;
@@ -15,8 +16,8 @@ pub const ZERO: Ballot = Ballot { era: 0, ctr: 0, node: 0 };
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Val {
-    Damaged, // said by an acceptor: what it has accepted does not read back. Never written. Below all others: of equal ballots, whoever has the value counts
-    Lost,    // written by a round that has found that nobody has the newest value any more
+    Damaged, // reported by an acceptor whose accepted value is corrupt; never written. Sorts lowest, so that at equal ballots a readable value wins
+    Lost,    // written by a round that finds the newest value unrecoverable
     Absent,
     Live(u32),
     Tomb(u32),
@@ -48,8 +49,8 @@ pub enum Op {
     Scan,  // rescan identity
     Scrub, // identity that waits for all of R(K)
     Lww(u32, bool),
-    Expire,   // makes an object that has expired a tombstone
-    End(u32), // for the checker alone: this object has ended by itself
+    Expire,   // turns an expired object into a tombstone
+    End(u32), // checker only: the object has expired
 }
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Ret {
@@ -63,7 +64,7 @@ pub enum Ret {
 pub fn apply(op: Op, s: Val) -> (Option<Val>, Ret) {
     let c = s.cur();
     if s == Val::Lost && !matches!(op, Op::Put(_) | Op::Lww(..)) {
-        // nobody has what was there, and nobody can say what it was
+        // the previous value is unrecoverable, so the result is unknown
         return if let Op::Delete(v) = op { (Some(Val::Tomb(v)), Ret::Unknown) } else { (None, Ret::Unknown) };
     }
     match op {
@@ -118,7 +119,8 @@ pub fn apply(op: Op, s: Val) -> (Option<Val>, Ret) {
 pub enum Cfg {
     Stable(Set),
     Joint(Set, Set),
-    /// a joint configuration that goes on without the lost: (old, new, lost); `old` still names them, `new` does not
+    /// A joint configuration that continues without lost members: (old, new, lost). `old` still
+    /// includes them, `new` does not.
     Forced(Set, Set, Set),
 }
 
@@ -142,24 +144,24 @@ pub enum Bulk {
 pub enum DropRule {
     Off,
     Safe,          // all of R(K) acked, exact ballot, floor := max(floor, promised)
-    NoFloor,       // brief's literal rule
+    NoFloor,       // drop without raising the floor
     FloorAcc,      // floor := max(floor, accepted) - forgets the promise
     Majority,      // only a majority acked
 }
-/// What an acceptor answers whose value does not read back.
+/// An acceptor's response when its value is corrupt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
-    Said,   // that it is damaged, and under which ballot it was accepted at most
-    Absent, // mistake: that it has accepted nothing
-    Counts, // mistake: as Said, and it counts as any other answer
-    AnyEpoch, // mistake: as Said, and the new replicas vouch for a value of an earlier epoch too
+    Reported,   // reports the corruption, with an upper bound of the accepted ballot
+    Absent, // planted bug: reports that it has accepted nothing
+    Counts, // planted bug: as Reported, but counted like any other response
+    AnyEpoch, // planted bug: as Reported, but the new replicas also vouch for a value of an earlier epoch
 }
-/// Who says that an object has expired.
+/// The clocks that decide whether an object has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expire {
-    Quorum, // R21: every replica of a quorum, each by its own clock, in phase 1
-    One,    // mistake: the proposer's clock
-    Accept, // mistake: the acceptors refuse in phase 2
+    Quorum, // rule 21: every replica of a quorum, each by its own clock, in phase 1
+    One,    // planted bug: the proposer's clock
+    Accept, // planted bug: the acceptors refuse in phase 2
 }
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
@@ -193,18 +195,18 @@ pub struct Rules {
     pub fast_read: bool,
     pub read_any: bool, // mutation: return the highest of any quorum
     pub silent: bool,
-    pub life: crate::boot::LifeRules,
+    pub boot: crate::boot::BootRules,
     pub damage: Damage,
     pub expire: Expire,
-    pub skew: u32, // R23: a version further ahead of the clock is as if it had not come; 0 = no bound
-    pub own_clock: bool, // R22: a deadline is set only by a clock that agrees with the others'
-    pub force_sees_all: bool, // false = mutation: of a forced key, a majority of the new set is heard, not everybody who is left
-    pub force_all_ack: bool,  // false = mutation: after a force, as many may miss the rescan as otherwise
-    pub force_reduced: bool,  // mutation: the old majority is one of those who are left, also where it was not lost
+    pub skew: u32, // rule 23: a version further ahead of the clock is ignored; 0 = no bound
+    pub own_clock: bool, // rule 22: only a clock that agrees with the others may set an expiry
+    pub force_sees_all: bool, // false = mutation: a forced key needs only a majority of the new set, not all remaining replicas
+    pub force_all_ack: bool,  // false = mutation: after a force, as many members may miss the rescan as in a normal change
+    pub force_reduced: bool,  // mutation: the old majority is counted among the remaining replicas, even where it was not lost
     pub force_new_ack: bool,  // false = mutation: after a force, only the old members have to acknowledge
-    pub fence: bool, // false = mutation: those whom the super-peer takes for lost go on among themselves
-    pub leave_to_marked: bool, // mutation: who is marked as silent gets leave before the mark is taken back
-    pub mark_at_once: bool,    // mutation: a new super-peer marks whom it does not hear while the last one may still give leave
+    pub fence: bool, // false = mutation: members that are declared lost continue among themselves
+    pub lease_to_marked: bool, // mutation: a member marked unreachable gets a lease before the mark is cleared
+    pub mark_at_once: bool,    // mutation: a new super-peer marks members unreachable while the previous one may still grant leases
 }
 pub fn hash_rank(k: Key, n: Nid) -> u64 {
     let mut x = (k as u64 + 1).wrapping_mul(0x9E3779B97F4A7C15) ^ (n as u64 + 7).wrapping_mul(0xC2B2AE3D27D4EB4F);
@@ -249,8 +251,8 @@ impl Rules {
             fast_read: true,
             read_any: false,
             silent: false,
-            life: crate::boot::LifeRules::GOOD,
-            damage: Damage::Said,
+            boot: crate::boot::BootRules::GOOD,
+            damage: Damage::Reported,
             expire: Expire::Quorum,
             skew: 0,
             own_clock: true,
@@ -259,11 +261,11 @@ impl Rules {
             force_reduced: false,
             force_new_ack: true,
             fence: true,
-            leave_to_marked: false,
+            lease_to_marked: false,
             mark_at_once: false,
         }
     }
-    /// replicas, best rank first
+    /// Returns the replicas of a key, best rank first.
     pub fn rset(&self, k: Key, m: Set) -> Vec<Nid> {
         let mut v: Vec<Nid> = (0..16).filter(|i| m >> i & 1 == 1).collect();
         v.sort_by_key(|n| (self.rank)(k, *n));
@@ -284,7 +286,7 @@ impl Rules {
             Cfg::Forced(a, b, lost) => self.rmask(k, a) & !lost | self.rmask(k, b),
         }
     }
-    /// has the key lost the majority of its old replicas?
+    /// Whether the key has lost the majority of its old replicas.
     pub fn is_forced(&self, k: Key, c: Cfg) -> bool {
         match c {
             Cfg::Forced(a, _, lost) => {
@@ -294,7 +296,8 @@ impl Rules {
             _ => false,
         }
     }
-    /// do the answers of `s` show everything that was decided? Of a forced key, what a quorum had may be on one node alone.
+    /// Whether the responses of `s` reveal every chosen value. For a forced key, a chosen value may
+    /// survive on a single node.
     pub fn sees(&self, k: Key, c: Cfg, s: Set) -> bool {
         if self.is_forced(k, c) && self.force_sees_all {
             self.targets(k, c) & !s == 0
@@ -302,8 +305,9 @@ impl Rules {
             self.quorum(k, c, s)
         }
     }
-    /// Could something have been decided without these? Then it may be newer than what they have. `is_recent`: what they have is
-    /// of this epoch, so anything newer was decided under this configuration.
+    /// Whether a value could have been chosen without the nodes in `s`, and so be newer than
+    /// theirs. `is_recent`: their value is of this epoch, so anything newer was chosen under this
+    /// configuration.
     pub fn decided_without(&self, k: Key, c: Cfg, s: Set, is_recent: bool) -> bool {
         let is_recent = is_recent || self.damage == Damage::AnyEpoch;
         let maj = |m: Set| {
@@ -341,7 +345,7 @@ impl Rules {
             Cfg::Forced(a, b, lost) => (self.rmask(k, a) & !lost & s).count_ones() > self.rmask(k, a).count_ones() / 2 && maj(b),
         }
     }
-    /// may the source leave Joint(a, b), given the members that acknowledged?
+    /// Whether the joint configuration may end, given the members that acknowledged the rescan.
     pub fn acked_enough(&self, keys: u8, a: Set, acks: Set) -> bool {
         if !self.rescan {
             return true;
@@ -353,11 +357,12 @@ impl Rules {
             miss <= if self.relaxed_ack { n / 2 } else { (n - 1) / 2 }
         })
     }
-    /// the same for a forced configuration: where keys have lost their old majority, nobody who is left may be missing
+    /// Like `acked_enough`, for a forced configuration: if a key has lost its old majority, every
+    /// remaining member must acknowledge.
     pub fn forced_enough(&self, keys: u8, (a, b, lost): (Set, Set, Set), acks: Set) -> bool {
         let any = (0..keys).any(|k| self.is_forced(k, Cfg::Forced(a, b, lost)));
         if any && !self.force_all_ack {
-            // as many of those who are left as otherwise of all
+            // tolerate the usual share of missing members, counted among those remaining
             return (0..keys).all(|k| {
                 let left = self.rmask(k, a) & !lost;
                 (left & !acks).count_ones() <= left.count_ones() / 2
@@ -368,7 +373,7 @@ impl Rules {
         }
         (a | if self.force_new_ack { b } else { 0 }) & !lost & !acks == 0
     }
-    /// can the change not end without a force, if `gone` never come back?
+    /// Whether the change needs a force to complete if `gone` never return.
     pub fn needs_force(&self, c: Cfg, gone: Set) -> bool {
         let (a, b, lost) = match c {
             Cfg::Stable(_) => return false,
@@ -434,37 +439,38 @@ pub enum Out {
     ScanAck { epoch: u16 },
     Bulk, // statistics only
     DropReady { key: Key, b: Ballot, val: Val },
-    Ended { key: Key, ver: u32 }, // a round has found an object expired, and ends it
-    GivenUp { key: Key, acc: Ballot }, // a round has found that nobody has the newest value any more
+    Ended { key: Key, ver: u32 }, // a round has found an object expired and deletes it
+    GivenUp { key: Key, acc: Ballot }, // a round has found the newest value unrecoverable
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Node {
     pub id: Nid,
-    // ---- durable
+    // Durable state.
     pub epoch: u16,
     pub ents: Vec<(Key, Ent)>, // sorted
     pub floor: Ballot,
     pub ctr: u16,
-    // ---- volatile
-    pub agrees: bool, // R22: the clock agrees with the others', set by whoever steps the node
-    pub clock: u32, // the wall clock, set by whoever steps the node
+    // Volatile state.
+    pub agrees: bool, // rule 22: the clock agrees with the others; set by the driver
+    pub clock: u32, // the wall clock; set by the driver
     pub seen: u16,
     pub rounds: Vec<(Key, Round)>,            // at most one per key
     pub cache: Vec<(Key, u16, Ballot, Val)>, // key, epoch, next ballot, state
     pub pull: Option<(u16, Set, u16)>,       // epoch, members that listed their keys, keys listed
     pub scan: Option<Vec<Key>>,              // keys still to rescan in this Joint epoch
-    // ---- only for the "not durable" mutations
+    // Only for the "not durable" mutations.
     pub undo: Vec<(Key, Option<Ent>)>,
     pub epoch0: u16,
 }
 
-/// Those whose answers to a first phase show all that they had accepted, or that it is not newer than what another one has.
+/// Returns the acceptors whose phase 1 response is readable, or corrupt but no newer than a
+/// readable one.
 fn seen(ps: &[(Nid, Ballot, Val, Ballot, u32)]) -> Set {
     let newest = ps.iter().filter(|p| p.2 != Val::Damaged).map(|p| p.1).max();
     ps.iter().filter(|p| p.2 != Val::Damaged || Some(p.1) <= newest).fold(0, |a, p| a | 1 << p.0)
 }
-fn said_of(acc: Ballot, val: Val, r: &Rules) -> (Ballot, Val) {
+fn reported_state(acc: Ballot, val: Val, r: &Rules) -> (Ballot, Val) {
     if val == Val::Damaged && r.damage == Damage::Absent { (ZERO, Val::Absent) } else { (acc, val) }
 }
 
@@ -552,9 +558,8 @@ impl Node {
         Ballot { era: if env.r.era { self.epoch } else { 0 }, ctr: c, node: self.id }
     }
 
-    // ------------------------------------------------------------ config
-    /// Learn that epoch `e` exists. In order: every config in between is processed.
-    pub fn adopt(&mut self, e: u16, env: &Env, out: &mut Vec<Out>) {
+    /// Installs the configurations up to epoch `e`, in order.
+    pub fn install_config(&mut self, e: u16, env: &Env, out: &mut Vec<Out>) {
         if e <= self.epoch {
             return;
         }
@@ -621,7 +626,7 @@ impl Node {
         }
         r.phase = Phase::Parked;
     }
-    /// start rescan rounds for keys that are free; acknowledge when none is left
+    /// Starts rescan rounds for idle keys, and acknowledges the rescan when none is left.
     pub fn kick(&mut self, env: &Env, out: &mut Vec<Out>) {
         let todo = match &self.scan {
             Some(t) => t.clone(),
@@ -639,7 +644,7 @@ impl Node {
             }
         }
     }
-    /// crash + restart with what was durable
+    /// Crashes and restarts from the durable state.
     pub fn crash(&mut self, env: &Env, lose: usize) {
         if !env.r.durable {
             for _ in 0..lose {
@@ -671,8 +676,8 @@ impl Node {
         self.pull = None;
         self.rescan_init(env);
     }
-    /// What it has accepted of a key does not read back any more. `top` = nor does the ballot, nor what it has promised: then both count as
-    /// the highest that they can be.
+    /// Corrupts the accepted value of a key. With `top`, its ballot and promise are unreadable too,
+    /// and both count as the highest possible.
     pub fn damage(&mut self, k: Key, top: Option<Ballot>) {
         for e in self.ents.iter_mut().filter(|e| e.0 == k) {
             e.1.val = Val::Damaged;
@@ -681,13 +686,12 @@ impl Node {
             }
         }
     }
-    /// loses everything and comes back under the same identity
+    /// Loses all state and returns under the same identity.
     pub fn amnesia(&mut self) {
         *self = Node { epoch0: self.epoch0, ..Node::new(self.id, self.epoch0) };
     }
 
-    // ------------------------------------------------------------ proposer
-    /// the caller guarantees that no round runs on this key here
+    /// Starts a round. The caller guarantees that none runs for this key at this node.
     pub fn start(&mut self, opid: u32, k: Key, op: Op, env: &Env, out: &mut Vec<Out>) {
         debug_assert!(self.round(k).is_none());
         let mut r = Round { opid, op, b: ZERO, tried: vec![], ep: 0, phase: Phase::Parked };
@@ -738,7 +742,7 @@ impl Node {
         self.set_round(k, r);
         self.retry(k, env, out);
     }
-    /// timeout or conflict: begin again with a new ballot
+    /// Restarts the round with a new ballot, after a timeout or conflict.
     pub fn retry(&mut self, k: Key, env: &Env, out: &mut Vec<Out>) {
         let mut r = match self.take_round(k) {
             Some(r) => r,
@@ -787,8 +791,8 @@ impl Node {
             _ => unreachable!(),
         };
         let (mut mb, mut mv) = ps.iter().filter(|p| p.2 != Val::Damaged).map(|p| (p.1, p.2)).max().unwrap_or((ZERO, Val::Absent));
-        if matches!(env.r.damage, Damage::Said | Damage::AnyEpoch) && env.r.decided_without(k, self.cfg(env), seen(&ps), mb.era == self.epoch) {
-            // everybody was heard
+        if matches!(env.r.damage, Damage::Reported | Damage::AnyEpoch) && env.r.decided_without(k, self.cfg(env), seen(&ps), mb.era == self.epoch) {
+            // all replicas have responded
             (mb, mv) = (ps.iter().map(|p| p.1).max().unwrap(), Val::Lost);
             out.push(Out::GivenUp { key: k, acc: mb });
             if r.op != Op::Scan {
@@ -803,8 +807,8 @@ impl Node {
                 // my own earlier attempt is the highest: finish it under the new ballot
                 return self.phase2(k, r, mv, ret, true, false, env, out);
             } else if r.tried.iter().all(|t| (t.1 == me || env.r.dead_any_epoch) && mb.max(floor) < t.0) {
-                // never chosen so far; it may still be picked up by others until a higher ballot is
-                // chosen, so `tried` is kept and a refusal below must write back
+                // not chosen so far; others may still pick it up until a higher ballot is chosen,
+                // so `tried` is retained and a refusal below must write back
                 if env.r.dead_clears {
                     r.tried.clear();
                 }
@@ -886,7 +890,7 @@ impl Node {
             let s = rs.iter().filter(|x| x.1 == *b).fold(0, |a, x| a | 1u16 << x.0);
             if *v != Val::Damaged && env.r.sees(k, cfg, s) {
                 if env.due(*v) != 0 && self.clock >= env.due(*v) {
-                    return self.retry(k, env, out); // it may be over: a round asks all of a quorum
+                    return self.retry(k, env, out); // it may have expired: a round checks the clocks of a quorum
                 }
                 let r = self.take_round(k).unwrap();
                 return self.done(k, r, Ret::Value(v.cur()), env, out);
@@ -902,7 +906,6 @@ impl Node {
         }
     }
 
-    // ------------------------------------------------------------ acceptor
     fn try_accept(&mut self, k: Key, b: Ballot, v: Val, bulk: bool, r: &Rules) -> bool {
         let p = self.promised(k);
         let ok = match (bulk, r.bulk) {
@@ -929,11 +932,11 @@ impl Node {
             }
             return;
         }
-        self.adopt(m.epoch, env, out);
+        self.install_config(m.epoch, env, out);
         if let Body::Accept { v, .. } = m.body {
-            // what follows on what is here already is nothing new
+            // measure the skew from the stored version if that is ahead of the clock
             let here = self.ent(k).map_or(0, |e| e.val.ver() >> 4);
-            // and a change of the members takes along what there is, however it came to be
+            // a reconfiguration transfers any value, whatever its version
             let is_stable = matches!(self.cfg(env), Cfg::Stable(_));
             if is_stable && env.r.skew != 0 && v.ver() >> 4 > self.clock.max(here) + env.r.skew {
                 return;
@@ -950,7 +953,7 @@ impl Node {
                 if b > p {
                     let (acc, val) = self.ent(k).map(|e| (e.acc, e.val)).unwrap_or((ZERO, Val::Absent));
                     self.put(k, Ent { promised: b, acc, val }, env.r);
-                    let (acc, val) = said_of(acc, val, env.r);
+                    let (acc, val) = reported_state(acc, val, env.r);
                     let floor = self.floor;
                     let now = self.clock;
                     reply(self, Body::Promise { b, acc, val, floor, now }, out);
@@ -968,7 +971,7 @@ impl Node {
             }
             Body::ReadQ { rid } => {
                 let (acc, val) = self.ent(k).map(|e| (e.acc, e.val)).unwrap_or((ZERO, Val::Absent));
-                let (acc, val) = said_of(acc, val, env.r);
+                let (acc, val) = reported_state(acc, val, env.r);
                 reply(self, Body::ReadR { rid, acc, val }, out);
             }
             Body::Drop { b } => {
@@ -1003,10 +1006,11 @@ impl Node {
                             ps.push((m.from, acc, val, floor, now));
                             ps.sort();
                             let s = ps.iter().fold(0, |a, x| a | 1u16 << x.0);
-                            let far = |v: Val| env.r.skew != 0 && v.ver() >> 4 > self.clock + env.r.skew;
+                            let ahead = |v: Val| env.r.skew != 0 && v.ver() >> 4 > self.clock + env.r.skew;
                             let all = env.r.targets(k, cfg);
-                            let mut aside = ps.iter().filter(|p| far(p.2)).fold(0, |a, x| a | 1u16 << x.0);
-                            // unless there is no quorum without them: so many clocks are not wrong
+                            let mut aside = ps.iter().filter(|p| ahead(p.2)).fold(0, |a, x| a | 1u16 << x.0);
+                            // count them if there is no quorum without them: a majority of clocks
+                            // is assumed correct
                             if !env.r.sees(k, cfg, all & !aside) {
                                 aside = 0;
                             }

@@ -1,7 +1,8 @@
 use crate::{boot::Admit, proto::*};
-/// How far right clocks may differ, in the steps of the simulation.
+/// The maximum skew between correct clocks, in simulation steps.
 pub const SKEW: u32 = 60;
-/// name -> rules. "good*" must hold, everything else is broken on purpose (or a literal reading of the brief).
+/// Returns a named rule set. The `good*` sets must hold; the others have a planted bug or a weaker
+/// design.
 pub fn rules(name: &str, rf: usize) -> Rules {
     let mut r = Rules::good(rf);
     match name {
@@ -9,7 +10,7 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "good-nopiggy" => r.piggy = false,
         "good-nodrop" => r.drop = DropRule::Off,
         "good-noera-promised" => { r.era = false; r.rescan_promised = true; r.drop = DropRule::Off }
-        "noera" => { r.era = false; r.drop = DropRule::Off } // brief: ballot=(counter,node), rescan of held keys
+        "noera" => { r.era = false; r.drop = DropRule::Off } // ballot = (counter, node); rescan of held keys
         "noera-drop" => { r.era = false; r.rescan_promised = true }
         "bulk-pull" => r.bulk = Bulk::Pull,
         "bulk-pullmin" => r.bulk = Bulk::PullMin,
@@ -46,16 +47,16 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "nopurge-nodrop" => { r.purge = false; r.drop = DropRule::Off }
         "skip-nodrop" => { r.in_order = false; r.drop = DropRule::Off }
         "good-starts" | "good-starts-backup" | "starts-any" => {}
-        "starts-none" => r.life.starts = false,
-        "starts-number" => r.life.past = false,
-        "starts-nomarks" => r.life.marks = false,
-        "starts-marks-volatile" => r.life.marks_durable = false,
-        "starts-noadmit" => r.life.admit = Admit::Off,
-        "starts-majority" => r.life.admit = Admit::Majority,
-        "starts-noagree" => r.life.agree = false,
-        "starts-hearsay" => r.life.hearsay = true,
-        "starts-words-stay" => r.life.words_end = false,
-        "starts-noruns" => r.life.runs = false,
+        "starts-none" => r.boot.boot_ids = false,
+        "starts-number" => r.boot.history = false,
+        "starts-nomarks" => r.boot.seq_check = false,
+        "starts-marks-volatile" => r.boot.seq_durable = false,
+        "starts-noadmit" => r.boot.admit = Admit::Off,
+        "starts-majority" => r.boot.admit = Admit::Majority,
+        "starts-noagree" => r.boot.agree = false,
+        "starts-hearsay" => r.boot.hearsay = true,
+        "starts-words-stay" => r.boot.reports_expire = false,
+        "starts-noruns" => r.boot.runs = false,
         "good-clocks" => r.skew = SKEW,
         "clocks-one" => { r.skew = SKEW; r.expire = Expire::One }
         "clocks-accept" => { r.skew = SKEW; r.expire = Expire::Accept }
@@ -71,7 +72,7 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "force-old-ack" => r.force_new_ack = false,
         "force-reduced" => r.force_reduced = true,
         "force-unfenced" => r.fence = false,
-        "force-leave-to-marked" => r.leave_to_marked = true,
+        "force-leave-to-marked" => r.lease_to_marked = true,
         "force-mark-at-once" => r.mark_at_once = true,
         "amnesia" | "perm-death" | "fast-nowm" => {}
         _ => panic!("unknown scenario {name}"),

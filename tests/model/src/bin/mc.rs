@@ -81,7 +81,7 @@ impl M {
                     s.bad |= !h.is_consistent();
                     s.hist = Arc::new(h);
                 }
-                Out::Bulk | Out::Ended { .. } => {}
+                Out::Bulk | Out::Ended { .. } | Out::GivenUp { .. } => {}
                 Out::ScanAck { epoch } => if epoch == s.cur as u16 + 1 { s.acks |= 1 << n },
                 Out::DropReady { key, b, .. } => {
                     s.drops += 1;
@@ -161,7 +161,7 @@ impl Model for M {
                 self.on(&mut s, n, false, |nd, e, o| nd.start(i as u32 + 1, 0, op, e, o));
             }
             Act::Retry(n) => { s.retries[n as usize] += 1; self.on(&mut s, n, false, |nd, e, o| { nd.abort_scrub(0); nd.retry(0, e, o) }) }
-            Act::Poll(n) => { let e1 = if self.r.in_order { s.nodes[n as usize].epoch + 1 } else { s.cur as u16 + 1 }; self.on(&mut s, n, false, |nd, e, o| nd.adopt(e1, e, o)) }
+            Act::Poll(n) => { let e1 = if self.r.in_order { s.nodes[n as usize].epoch + 1 } else { s.cur as u16 + 1 }; self.on(&mut s, n, false, |nd, e, o| nd.install_config(e1, e, o)) }
             Act::Source => { s.cur += 1; s.acks = 0; }
             Act::Crash(n) => { s.crashes += 1; self.on(&mut s, n, false, |nd, e, o| { nd.crash(e, 1); nd.kick(e, o) }) }
             Act::Amnesia(n) => { s.crashes += 1; self.on(&mut s, n, false, |nd, _, _| nd.amnesia()) }
@@ -186,7 +186,7 @@ fn model(name: &str, rules: &str) -> M {
     let _ = &rc3b;
     use Op::*;
     match name {
-        // ---- no reconfiguration
+        // No reconfiguration.
         "cc" => m.ops = vec![(0, Create(1), None, 0), (1, Create(2), None, 0)],
         "ccr" => m.ops = vec![(0, Create(1), None, 0), (1, Create(2), None, 0), (2, Read, None, 0)],
         "ccr-full" => { m.ops = vec![(0, Create(1), None, 0), (1, Create(2), None, 0), (2, Read, None, 0)]; m.eager = false; m.retries = vec![0, 0, 0] }
@@ -196,7 +196,7 @@ fn model(name: &str, rules: &str) -> M {
         "piggy" => { m.ops = vec![(0, Create(1), None, 0), (0, Cas(1, 2), Some(0), 0), (1, Put(3), None, 0), (2, Read, None, 0)]; m.retries = vec![1, 1, 0] }
         "crash" => { m.ops = vec![(0, Create(1), None, 0), (1, Create(2), None, 0), (0, Read, None, 0)]; m.crashes = 1; m.crash_nodes = 0b011; m.retries = vec![1, 1, 0] }
         "ctr" => { m.ops = vec![(0, Put(1), None, 0), (1, Read, None, 0), (0, Put(3), None, 0), (2, Read, Some(1), 0)]; m.crashes = 1; m.crash_nodes = 1; m.retries = vec![0, 1, 1]; m.eager = false; m.gc = false; m.r.fast_read = true }
-        // ---- one reconfiguration
+        // One reconfiguration.
         "rc2" => { m.r = base(2); m.hist = rc2; m.ops = vec![(0, Create(1), None, 0), (2, Create(2), None, 0)]; m.retries = vec![0, 1, 1] }
         "rc2-r" => { m.r = base(2); m.hist = rc2; m.ops = vec![(0, Create(1), None, 0), (2, Read, None, 0), (1, Read, Some(1), 0)]; m.retries = vec![1, 0, 0] }
         "rc3" => { m.hist = rc3; m.n = 4; m.ops = vec![(0, Create(1), None, 0), (3, Create(2), None, 0)]; m.retries = vec![0, 0, 0, 0] }
@@ -204,14 +204,15 @@ fn model(name: &str, rules: &str) -> M {
         "rc3-1" => { m.hist = rc3; m.n = 4; m.ops = vec![(1, Create(1), None, 0), (3, Create(2), None, 3)]; m.retries = vec![0, 0, 0, 0] }
         // stale minority with a high ballot that never acknowledged
         "minority" => { m.hist = rc3; m.n = 4; m.ops = vec![(2, Create(1), None, 0), (1, Create(2), None, 3), (3, Read, Some(1), 3)]; m.retries = vec![0, 0, 0, 1] }
-        // piggyback across epochs (brief: same epoch only)
+        // piggyback across epochs (the protocol allows it within one epoch only)
         "piggyrc" => { m.r = base(2); m.hist = rc2; m.ops = vec![(1, Put(1), None, 0), (2, Put(2), None, 3), (1, Cas(1, 3), Some(0), 0)]; m.retries = vec![0, 0, 1] }
-        // ---- there and back again, with a delete and a removal
+        // A reconfiguration and its reverse, with a delete and a tombstone purge.
         "back" => { m.r = base(2); m.hist = vec![Cfg::Stable(0b011), Cfg::Joint(0b011, 0b110), Cfg::Stable(0b110), Cfg::Joint(0b110, 0b011), Cfg::Stable(0b011)]; m.ops = vec![(1, Create(1), None, 0), (1, Delete(2), Some(0), 3), (2, Read, Some(1), 5)]; m.retries = vec![0; 3]; m.scrubs = 1; m.scrub_nodes = 0b110; }
-        // ---- removal inside one epoch
+        // A tombstone purge within one epoch.
         "drop" => { m.ops = vec![(0, Create(1), None, 0), (0, Delete(2), Some(0), 0), (1, Create(3), None, 0), (2, Read, None, 0)]; m.retries = vec![0, 1, 1]; m.scrubs = 1; m.scrub_nodes = 1 }
         "drop2" => { m.ops = vec![(0, Create(1), None, 0), (0, Delete(2), Some(0), 0), (1, Create(3), Some(1), 0), (2, Create(4), Some(1), 0)]; m.retries = vec![0, 1, 1]; m.scrubs = 1; m.scrub_nodes = 1; m.r.piggy = false }
-        // ---- bulk: key exists from an earlier epoch, primary 0 missed it (config change that does not touch R(K))
+        // Bulk: the key exists from an earlier epoch and primary 0 missed it (a change that does
+        // not touch R(K)).
         "bulk" => { m.r = base(3); m.n = 4; m.hist = vec![Cfg::Stable(0b0111), Cfg::Joint(0b0111, 0b1111), Cfg::Stable(0b1111)]; m.ops = vec![(1, Create(1), None, 0), (0, Create(2), Some(0), 3), (2, Read, Some(0), 3)]; m.retries = vec![0, 0, 1, 0]; }
         "bulk1" => { m.ops = vec![(1, Create(1), None, 0), (0, Create(2), None, 0), (2, Read, None, 0)]; m.retries = vec![1, 1, 1]; }
         "bulkdrop" => { m.ops = vec![(0, Create(1), None, 0), (1, Delete(2), Some(0), 0), (0, Create(3), Some(1), 0), (2, Read, None, 0)]; m.retries = vec![0, 1, 1]; m.scrubs = 1; m.scrub_nodes = 2 }

@@ -11,11 +11,11 @@ impl Rng {
     fn below(&mut self, n: usize) -> usize { (self.next() % n as u64) as usize }
     fn pct(&mut self, p: f64) -> bool { (self.next() >> 11) as f64 / (1u64 << 53) as f64 * 100.0 < p }
 }
-const GRACE: u64 = 200; // how long a member takes part after it has asked a super-peer, by its own clock
-const DRIFT: u64 = 10; // what two clocks may differ by meanwhile
-const SILENT: u64 = 60; // how long nobody has reached a member that is marked as silent
-const STALE: u64 = 40; // how long a super-peer of before may take itself for the present one
-const POOL: usize = 9; // one more place behind them is for a second copy of one of them
+const GRACE: u64 = 200; // lease length, by the member's own clock
+const DRIFT: u64 = 10; // maximum clock drift during a lease
+const SILENT: u64 = 60; // time without contact before a member is marked unreachable
+const STALE: u64 = 40; // how long a former super-peer may believe that it still leads
+const POOL: usize = 9; // one extra slot after these holds a clone (twin) of one node
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 static NSK: AtomicU8 = AtomicU8::new(4); // strict keys; two fast keys follow
 fn sk() -> u8 { NSK.load(Relaxed) }
@@ -27,16 +27,17 @@ struct Sim<'a> {
     net: Vec<Pkt>, recs: Vec<Vec<lin::Rec>>, ops: Vec<(Key, usize)>, acks: Set, t: u64, st: Stats,
     vers: Vec<u32>, outbox: Vec<Vec<(u32, Key, bool)>>, done_fast: Vec<(usize, u32)>, hlc: Vec<u32>, wm: Vec<u32>, fastmax: Vec<(u32, bool)>, skew: Vec<u32>,
     trace: bool, lossless: bool, fast_on: bool, ever: Set, force: bool, broken: Vec<bool>,
-    // rule 14: until when each one takes part; when the super-peer has heard it last; since when the table has it marked as silent; since when this super-peer leads
+    // Rule 14: each node's lease end, last contact with the super-peer and time of being marked
+    // unreachable; the start of the current term.
     acts: Vec<u64>, reached: Vec<u64>, mark: Vec<u64>, led_at: u64,
-    // starts
-    healed: bool, lives: bool, life: Vec<Life>, twin: Option<usize>, frozen: Vec<u64>, story: Option<(usize, u64, (Node, Kept))>, faulty: Set, snaps: Vec<Vec<(Node, Kept)>>, names: u32, side: Vec<u8>, parted: u64,
+    // boots
+    healed: bool, boots_on: bool, boot: Vec<BootState>, twin: Option<usize>, frozen: Vec<u64>, story: Option<(usize, u64, (Node, Persisted))>, faulty: Set, snaps: Vec<Vec<(Node, Persisted)>>, names: u32, side: Vec<u8>, partition_end: u64,
     // clocks
     clocks: bool, off: Vec<i64>, due: Vec<u32>, due_true: Vec<u64>, ended: Vec<u32>, err: Option<String>, fasts: Vec<(u32, Key, bool)>,
 }
 #[derive(Clone)]
 struct Pkt { m: Msg, src: usize, stamp: Option<Stamp> }
-/// What is durable of a node, apart from its start.
+/// Returns a node's durable state, excluding its boot.
 fn durable(n: &Node) -> (u16, u16, Ballot, Vec<(Key, Ent)>) { (n.epoch, n.ctr, n.floor, n.ents.clone()) }
 impl<'a> Sim<'a> {
     fn cur(&self) -> Cfg { *self.hist.last().unwrap() }
@@ -46,41 +47,41 @@ impl<'a> Sim<'a> {
     fn is_fenced(&self, n: usize) -> bool { self.force && self.r.fence && self.t >= self.acts[n] }
     fn admitted(&self, n: usize, k: Key) -> bool {
         if self.is_fenced(n) { return false; }
-        !self.lives || !self.life[n].out && self.life[n].admitted(self.id(n) as Nid, k, self.hist[self.nodes[n].epoch as usize - 1], self.r, if self.healed { self.dead } else { 0 })
+        !self.boots_on || !self.boot[n].out && self.boot[n].admitted(self.id(n) as Nid, k, self.hist[self.nodes[n].epoch as usize - 1], self.r, if self.healed { self.dead } else { 0 })
     }
     fn all_admitted(&self, n: usize) -> bool { (0..keys()).all(|k| self.admitted(n, k)) }
-    fn apart(&self, a: usize, b: usize) -> bool { (self.lives || self.force) && self.parted > self.t && self.side[a] != self.side[b] }
-    /// The member that it was meant for, or the second copy of it.
-    fn place(&mut self, to: usize) -> usize { if self.twin == Some(to) && self.rng.pct(50.0) { POOL } else { to } }
-    /// A node has been told that it is not the one that the others know.
+    fn partitioned(&self, a: usize, b: usize) -> bool { (self.boots_on || self.force) && self.partition_end > self.t && self.side[a] != self.side[b] }
+    /// Picks the addressed member or its clone.
+    fn pick_instance(&mut self, to: usize) -> usize { if self.twin == Some(to) && self.rng.pct(50.0) { POOL } else { to } }
+    /// Fences a node.
     fn out(&mut self, n: usize) {
-        if self.life[n].out { return; }
+        if self.boot[n].out { return; }
         let id = self.id(n);
         if self.trace { println!("{} OUT n{n} (node {id})", self.t); }
         self.st.outs += 1;
-        self.life[n].out = true;
+        self.boot[n].out = true;
         self.nodes[n].rounds.clear();
         if n == POOL { self.twin = None; self.faulty &= !(1 << id); } else if self.twin == Some(id) { self.swap(); self.twin = None; } else { self.dead |= 1 << id; self.faulty &= !(1 << id); }
     }
     fn swap(&mut self) {
         let Some(id) = self.twin else { return };
-        self.nodes.swap(id, POOL); self.life.swap(id, POOL); self.frozen.swap(id, POOL); self.down.swap(id, POOL); self.slow.swap(id, POOL); self.side.swap(id, POOL);
+        self.nodes.swap(id, POOL); self.boot.swap(id, POOL); self.frozen.swap(id, POOL); self.down.swap(id, POOL); self.slow.swap(id, POOL); self.side.swap(id, POOL);
     }
-    /// Looks at a link's other end: true = what it says counts.
-    fn look(&mut self, t: usize, f: Nid, stamp: &Stamp, beat: bool) -> bool {
-        let r = self.r.life;
-        // the process that says so, if it still runs
-        let src = (0..self.slots()).find(|&i| self.nodes[i].id == f && self.life[i].kept.name == stamp.name && !self.life[i].out);
-        let mut v = self.life[t].judge(f, stamp, &r);
+    /// Verifies a peer's boot. Returns whether its message counts.
+    fn check_peer(&mut self, t: usize, f: Nid, stamp: &Stamp, heartbeat: bool) -> bool {
+        let r = self.r.boot;
+        // the sending process, if it still runs
+        let src = (0..self.slots()).find(|&i| self.nodes[i].id == f && self.boot[i].persisted.name == stamp.name && !self.boot[i].out);
+        let mut v = self.boot[t].verify(f, stamp, &r);
         if v == Verdict::Later {
             if src.is_none() { return false; }
-            let m = self.life[t].heard[f as usize];
-            let old = (0..self.slots()).find(|&i| m.name != 0 && self.nodes[i].id == f && self.life[i].kept.name == m.name && !self.life[i].out);
-            if old.is_some_and(|i| r.runs && self.up(i) && !self.apart(t, i)) {
+            let m = self.boot[t].observed[f as usize];
+            let old = (0..self.slots()).find(|&i| m.name != 0 && self.nodes[i].id == f && self.boot[i].persisted.name == m.name && !self.boot[i].out);
+            if old.is_some_and(|i| r.runs && self.up(i) && !self.partitioned(t, i)) {
                 v = Verdict::Refused;
             } else {
-                if self.trace && m.name != 0 { println!("{} n{t} notes start {} of node {f}", self.t, stamp.name); }
-                self.life[t].note(f, stamp, &r);
+                if self.trace && m.name != 0 { println!("{} n{t} acknowledges boot {} of node {f}", self.t, stamp.name); }
+                self.boot[t].acknowledge(f, stamp, &r);
                 self.abandon(t);
             }
         }
@@ -88,67 +89,69 @@ impl<'a> Sim<'a> {
             return false;
         }
         if v == Verdict::Refused {
-            if let Some(i) = src { if r.starts { self.out(i) } }
+            if let Some(i) = src { if r.boot_ids { self.out(i) } }
             return false;
         }
         let me = self.nodes[t].id;
-        if self.life[t].hear(me, f, stamp, beat, &r) { self.abandon(t); }
+        if self.boot[t].observe(me, f, stamp, heartbeat, &r) { self.abandon(t); }
         true
     }
-    /// Somebody has another start: what was counted of rounds under way may be of the old one.
+    /// Restarts the rounds in flight after a node's boot changed, since they may have counted the
+    /// old boot.
     fn abandon(&mut self, t: usize) {
-        if !self.r.life.agree { return; }
+        if !self.r.boot.agree { return; }
         for k in 0..keys() { self.act(t, |nd, e, o| { nd.abort_scrub(k); nd.retry(k, e, o) }); }
         self.nodes[t].cache.clear();
     }
-    /// Ends the words of those that this process has no link to.
-    fn end_words(&mut self, t: usize) {
-        if !self.r.life.words_end || self.life[t].out || !self.up(t) { return; }
-        let reached = (0..self.slots()).filter(|&i| i == t || self.up(i) && !self.life[i].out && !self.apart(t, i)).fold(0, |set, i| set | 1 << self.id(i));
-        if self.life[t].end_words(reached) { self.abandon(t); }
+    /// Expires the reports of members that this process cannot reach.
+    fn expire_reports(&mut self, t: usize) {
+        if !self.r.boot.reports_expire || self.boot[t].out || !self.up(t) { return; }
+        let reached = (0..self.slots()).filter(|&i| i == t || self.up(i) && !self.boot[i].out && !self.partitioned(t, i)).fold(0, |set, i| set | 1 << self.id(i));
+        if self.boot[t].expire_reports(reached) { self.abandon(t); }
     }
-    /// Another one has taken note of this start, and says which configuration it has.
-    fn noted(&mut self, n: usize, by: usize) {
+    /// Records that `by` has acknowledged this boot and reported its configuration.
+    fn acked(&mut self, n: usize, by: usize) {
         let (id, epoch) = (self.id(by), self.nodes[n].epoch);
-        self.life[n].noted |= 1 << id;
-        if self.nodes[by].epoch <= epoch { self.life[n].abreast |= 1 << id; }
-        let (me, cfg, life) = (self.id(n) as Nid, self.hist[epoch as usize - 1], &self.life[n]);
-        let is_in = (0..keys()).all(|k| life.most(life.abreast, me, k, cfg, self.r));
-        self.life[n].is_in |= is_in;
+        self.boot[n].acked |= 1 << id;
+        if self.nodes[by].epoch <= epoch { self.boot[n].up_to_date |= 1 << id; }
+        let (me, cfg, boot) = (self.id(n) as Nid, self.hist[epoch as usize - 1], &self.boot[n]);
+        let is_eligible = (0..keys()).all(|k| boot.most(boot.up_to_date, me, k, cfg, self.r));
+        self.boot[n].is_eligible |= is_eligible;
     }
-    /// A member that was taken out comes back under another claim, with nothing.
-    fn claim_anew(&mut self, n: usize) {
-        if self.force { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.adopt(h, e, o)); }
-        if !self.lives || self.faulty >> n & 1 == 1 || self.twin == Some(n) || self.life[n].out { return; }
-        let life = &mut self.life[n];
+    /// A removed member returns empty, under a new incarnation.
+    fn new_incarnation(&mut self, n: usize) {
+        if self.force { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.install_config(h, e, o)); }
+        if !self.boots_on || self.faulty >> n & 1 == 1 || self.twin == Some(n) || self.boot[n].out { return; }
+        let boot = &mut self.boot[n];
         self.names += 1;
-        life.kept = Kept { claim: life.kept.claim + 1, name: self.names, past: std::rc::Rc::new(vec![]), ..life.kept.clone() };
-        life.noted = 0;
-        life.is_in = true;
+        boot.persisted = Persisted { incarnation: boot.persisted.incarnation + 1, name: self.names, history: std::rc::Rc::new(vec![]), ..boot.persisted.clone() };
+        boot.acked = 0;
+        boot.is_eligible = true;
         self.snaps[n].clear();
         if self.story.as_ref().is_some_and(|s| s.0 == n) { self.story = None; }
     }
-    /// Two processes make a link, or say over one how far they are.
+    /// Two processes open a link, or exchange heartbeats over one.
     fn meet(&mut self, a: usize, b: usize) {
-        if a == b || self.id(a) == self.id(b) || !self.up(a) || !self.up(b) || self.apart(a, b) { return; }
+        if a == b || self.id(a) == self.id(b) || !self.up(a) || !self.up(b) || self.partitioned(a, b) { return; }
         for (x, y) in [(a, b), (b, a)] {
-            if self.life[x].out || self.life[y].out { return; }
-            let (stamp, name) = (self.life[x].stamp(), self.life[x].kept.name);
+            if self.boot[x].out || self.boot[y].out { return; }
+            let (stamp, name) = (self.boot[x].stamp(), self.boot[x].persisted.name);
             let f = self.nodes[x].id;
-            let ok = self.look(y, f, &stamp, true);
-            if ok && self.life[x].kept.name == name && !self.life[x].out { self.noted(x, y); }
+            let ok = self.check_peer(y, f, &stamp, true);
+            if ok && self.boot[x].persisted.name == name && !self.boot[x].out { self.acked(x, y); }
         }
     }
     fn restart(&mut self, n: usize, anew: bool) {
         let name = anew.then(|| { self.names += 1; self.names });
-        self.life[n].restart(name);
-        for o in 0..self.slots() { if self.rng.pct(60.0) && self.life[n].heard[self.id(o)].name != 0 { self.meet(n, o); } }
+        self.boot[n].restart(name);
+        for o in 0..self.slots() { if self.rng.pct(60.0) && self.boot[n].observed[self.id(o)].name != 0 { self.meet(n, o); } }
     }
-    /// Would whoever is asked find out that this copy is old? At least one of any n - q + 1 other replicas knows better, durably.
-    fn known_better(&self, id: usize, k: &Kept, epoch: u16) -> bool {
+    /// Whether this copy is detectably stale: any n - q + 1 other replicas include one that has
+    /// persisted a later state of the node.
+    fn known_better(&self, id: usize, k: &Persisted, epoch: u16) -> bool {
         let kb = (0..POOL).filter(|&j| j != id && (self.dead | self.faulty) >> j & 1 == 0).filter(|&j| {
-            let m = self.life[j].ideal[id];
-            m.name != 0 && if m.name == k.name { m.seq > k.seq } else { !k.past.iter().any(|x| x.0 == m.name) }
+            let m = self.boot[j].ideal[id];
+            m.name != 0 && if m.name == k.name { m.seq > k.seq } else { !k.history.iter().any(|x| x.0 == m.name) }
         }).fold(0, |a, j| a | 1u16 << j);
         self.hist[epoch as usize - 1..].iter().all(|c| {
             let sets = match *c { Cfg::Stable(m) => vec![m], Cfg::Joint(a, b) | Cfg::Forced(a, b, _) => vec![a, b] };
@@ -161,107 +164,109 @@ impl<'a> Sim<'a> {
         })
     }
     fn quiet(&self) -> bool { !self.name.ends_with("backup") && matches!(self.cur(), Cfg::Stable(a) if a & (self.dead | self.faulty) == 0) && self.dead.count_ones() < 4 && self.twin.is_none() }
-    /// The directory of a node is put back from an older copy.
-    fn roll_back(&mut self, n: usize, node: Node, kept: Kept) {
-        let is_now = durable(&node) == durable(&self.nodes[n]) && kept.seq == self.life[n].kept.seq && kept.name == self.life[n].kept.name;
-        if is_now || self.name != "starts-any" && !self.known_better(n, &kept, node.epoch) { return; }
-        if self.trace { println!("{} ROLLBACK n{n} seq {} to {}", self.t, self.life[n].kept.seq, kept.seq); }
+    /// Rolls a node's directory back to an older copy.
+    fn roll_back(&mut self, n: usize, node: Node, persisted: Persisted) {
+        let is_now = durable(&node) == durable(&self.nodes[n]) && persisted.seq == self.boot[n].persisted.seq && persisted.name == self.boot[n].persisted.name;
+        if is_now || self.name != "starts-any" && !self.known_better(n, &persisted, node.epoch) { return; }
+        if self.trace { println!("{} ROLLBACK n{n} seq {} to {}", self.t, self.boot[n].persisted.seq, persisted.seq); }
         self.st.rolled += 1;
         self.faulty |= 1 << n;
         self.nodes[n] = node;
-        self.life[n].kept = kept;
+        self.boot[n].persisted = persisted;
         self.act(n, |nd, e, _| nd.crash(e, 1));
-        // it may be started some times before anybody is met
+        // it may boot several times before it meets another node
         let most = if self.rng.pct(30.0) { 60 } else { 3 };
-        for _ in 0..self.rng.below(most) { self.names += 1; let name = self.names; self.life[n].restart(Some(name)); }
+        for _ in 0..self.rng.below(most) { self.names += 1; let name = self.names; self.boot[n].restart(Some(name)); }
         self.restart(n, true);
     }
-    /// Some members miss what the others decide; then a node that was with the others is put back, or copied, and those that know are away.
+    /// A directed fault: some members miss what the others decide; then one of the others is rolled
+    /// back while the informed members are unreachable.
     fn story(&mut self) {
         let len = 60 + self.rng.below(500) as u64;
         match self.story.take() {
             None => {
                 let n = self.rng.below(POOL);
-                if !self.quiet() || !self.up(n) || self.life[n].out || self.faulty != 0 { return; }
-                let c = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.life[n].kept.clone());
+                if !self.quiet() || !self.up(n) || self.boot[n].out || self.faulty != 0 { return; }
+                let c = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.boot[n].persisted.clone());
                 for i in 0..=POOL { self.side[i] = u8::from(i != n && self.rng.pct(35.0)); }
-                self.parted = self.t + len;
+                self.partition_end = self.t + len;
                 self.story = Some((n, self.t + len, c));
             }
             Some((_, until, _)) if self.t < until && !self.rng.pct(3.0) => {}
-            Some((n, _, (node, kept))) => {
-                if !self.quiet() || self.life[n].out { return; }
+            Some((n, _, (node, persisted))) => {
+                if !self.quiet() || self.boot[n].out { return; }
                 if self.rng.pct(35.0) {
                     // a full stop
-                    self.parted = 0;
+                    self.partition_end = 0;
                     for i in 0..POOL { if i != n && self.dead >> i & 1 == 0 { self.crash(i); } }
                 } else {
                     for i in 0..=POOL { self.side[i] = u8::from(i != n && self.side[i] == 0 && self.rng.pct(55.0)); }
                     self.side[POOL] = 0;
-                    self.parted = self.t + len;
+                    self.partition_end = self.t + len;
                 }
-                if self.quiet() && !self.life[n].out { self.roll_back(n, node, kept); }
+                if self.quiet() && !self.boot[n].out { self.roll_back(n, node, persisted); }
             }
         }
     }
-    /// One of the faults and chores that starts have to do with.
+    /// Performs one random fault or periodic task of the boot rules.
     fn chance(&mut self) {
         let x = self.rng.below(1000);
         let n = self.rng.below(self.slots());
         if self.story.as_ref().is_some_and(|s| s.1 <= self.t) || x >= 990 { let s = self.story.take(); self.story = s; self.story(); }
-        if x < 60 { let m = self.rng.below(self.slots()); self.meet(n, m); let n = n.min(self.slots() - 1); self.end_words(n); }
-        else if x < 130 { if n < POOL && self.faulty >> n & 1 == 0 && !self.life[n].out {
-            let c = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.life[n].kept.clone());
+        if x < 60 { let m = self.rng.below(self.slots()); self.meet(n, m); let n = n.min(self.slots() - 1); self.expire_reports(n); }
+        else if x < 130 { if n < POOL && self.faulty >> n & 1 == 0 && !self.boot[n].out {
+            let c = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.boot[n].persisted.clone());
             self.snaps[n].push(c); if self.snaps[n].len() > 4 { let i = self.rng.below(4); self.snaps[n].remove(i); } } }
-        else if x < 134 { if self.parted <= self.t { for i in 0..=POOL { self.side[i] = self.rng.below(2) as u8; } self.parted = self.t + self.rng.below(400) as u64; } }
+        else if x < 134 { if self.partition_end <= self.t { for i in 0..=POOL { self.side[i] = self.rng.below(2) as u8; } self.partition_end = self.t + self.rng.below(400) as u64; } }
         else if x < 139 {
-            if n >= POOL || !self.quiet() || self.life[n].out || self.snaps[n].is_empty() { return; }
+            if n >= POOL || !self.quiet() || self.boot[n].out || self.snaps[n].is_empty() { return; }
             let i = self.rng.below(self.snaps[n].len());
-            let (node, kept) = self.snaps[n][i].clone();
-            self.roll_back(n, node, kept);
+            let (node, persisted) = self.snaps[n][i].clone();
+            self.roll_back(n, node, persisted);
         } else if x < 143 {
-            // a second copy is started
-            if n >= POOL || !self.quiet() || self.life[n].out { return; }
-            let now = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.life[n].kept.clone());
+            // start a clone
+            if n >= POOL || !self.quiet() || self.boot[n].out { return; }
+            let now = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.boot[n].persisted.clone());
             let old = self.rng.pct(40.0) && !self.snaps[n].is_empty();
-            let (node, kept) = if old { let i = self.rng.below(self.snaps[n].len()); self.snaps[n][i].clone() } else { now };
-            let is_now = kept.seq == self.life[n].kept.seq && kept.name == self.life[n].kept.name;
+            let (node, persisted) = if old { let i = self.rng.below(self.snaps[n].len()); self.snaps[n][i].clone() } else { now };
+            let is_now = persisted.seq == self.boot[n].persisted.seq && persisted.name == self.boot[n].persisted.name;
             let runs = self.up(n);
-            if !is_now && !self.known_better(n, &kept, node.epoch) { return; }
-            if self.trace { println!("{} TWIN of n{n} seq {} of {} runs {runs}", self.t, kept.seq, self.life[n].kept.seq); }
+            if !is_now && !self.known_better(n, &persisted, node.epoch) { return; }
+            if self.trace { println!("{} TWIN of n{n} seq {} of {} runs {runs}", self.t, persisted.seq, self.boot[n].persisted.seq); }
             self.st.twins += 1;
-            let mut life = self.life[n].clone();
-            life.kept = kept; life.noted = 0; life.is_in = false;
+            let mut boot = self.boot[n].clone();
+            boot.persisted = persisted; boot.acked = 0; boot.is_eligible = false;
             self.twin = Some(n);
             self.faulty |= 1 << n;
-            self.nodes[POOL] = node; self.life[POOL] = life; self.down[POOL] = 0; self.slow[POOL] = 0; self.frozen[POOL] = 0; self.side[POOL] = self.rng.below(2) as u8;
+            self.nodes[POOL] = node; self.boot[POOL] = boot; self.down[POOL] = 0; self.slow[POOL] = 0; self.frozen[POOL] = 0; self.side[POOL] = self.rng.below(2) as u8;
             self.act(POOL, |nd, e, _| nd.crash(e, 1));
-            if !self.r.life.starts || !self.r.life.runs {
+            if !self.r.boot.boot_ids || !self.r.boot.runs {
                 self.names += 1;
-                self.life[POOL].restart(Some(self.names));
-            } else if runs && self.parted <= self.t && self.rng.pct(70.0) {
-                // the first one runs, and says so to whoever the second one meets
+                self.boot[POOL].restart(Some(self.names));
+            } else if runs && self.partition_end <= self.t && self.rng.pct(70.0) {
+                // the original runs, and responds to every node that the clone meets
                 self.restart(POOL, true);
                 for o in 0..POOL { if self.twin.is_some() { self.meet(POOL, o); } }
                 if self.twin.is_some() { self.out(POOL); }
             } else {
-                // the first one stands still until the second one's fate is settled: see README, "limits"
+                // the original is paused until the clone is accepted or fenced: see "Limits" in the
+                // README
                 self.frozen[n] = u64::MAX;
                 self.restart(POOL, true);
             }
         } else if x < 160 {
-            // a second copy that has come in takes the place; the first one wakes up some time
+            // an admitted clone replaces the original, which resumes at some point
             if let Some(id) = self.twin {
                 let taken = self.frozen[id] == u64::MAX && self.all_admitted(POOL);
                 if taken { self.swap(); self.st.taken += 1; self.faulty &= !(1 << id); if self.trace { println!("{} TAKEN n{id}", self.t); } }
                 if self.frozen[POOL] == u64::MAX && self.rng.pct(20.0) {
                     if self.trace { println!("{} WAKES first copy of n{id}", self.t); }
-                    self.frozen[POOL] = 0; self.slow[POOL] = 0; self.down[POOL] = 0; self.parted = 0;
-                    // those that have not heard of the second one go on with the first one
-                    let name = self.life[POOL].kept.name;
+                    self.frozen[POOL] = 0; self.slow[POOL] = 0; self.down[POOL] = 0; self.partition_end = 0;
+                    // nodes that do not know of the clone continue with the original
+                    let name = self.boot[POOL].persisted.name;
                     for p in 0..POOL {
                         let k = self.rng.below(sk() as usize) as u8;
-                        if self.life[p].heard[id].name == name && self.up(p) && self.admitted(p, k) && self.nodes[p].round(k).is_none() && self.recs[k as usize].len() < 40 && self.rng.pct(60.0) {
+                        if self.boot[p].observed[id].name == name && self.up(p) && self.admitted(p, k) && self.nodes[p].round(k).is_none() && self.recs[k as usize].len() < 40 && self.rng.pct(60.0) {
                             let v = self.ops.len() as u32;
                             let op = if self.rng.pct(50.0) { Op::Put(v) } else { Op::Create(v) };
                             self.client(p, k, op);
@@ -274,23 +279,24 @@ impl<'a> Sim<'a> {
         }
     }
     fn is_wrong(&self, n: usize) -> bool { self.off[n].abs() > i64::from(scen::SKEW) / 2 }
-    /// Sets a clock right. Fast writes that it had put into the future, which nobody has taken, get new versions.
+    /// Corrects a clock. Its unaccepted fast writes with future versions get new versions.
     fn set_right(&mut self, n: usize) {
         self.off[n] = self.rng.below(20) as i64;
-        let far = (self.t as u32 + 2 * scen::SKEW) << 4;
-        let mut h = self.hlc[n].min(far);
+        let ahead = (self.t as u32 + 2 * scen::SKEW) << 4;
+        let mut h = self.hlc[n].min(ahead);
         let mut moved = vec![];
-        for x in &mut self.outbox[n] { if x.0 > far {
+        for x in &mut self.outbox[n] { if x.0 > ahead {
             h += 16; let v = (h & !15) | n as u32;
             moved.push((x.0, v));
-            // it has made no offer: a quorum of clocks would not have let it
+            // it was never proposed: a quorum of clocks would have prevented that
             self.nodes[n].rounds.retain(|r| !matches!(r.1.op, Op::Lww(w, _) if w == x.0));
             x.0 = v;
         } }
         for f in &mut self.fasts { if let Some(m) = moved.iter().find(|m| m.0 == f.0) { f.0 = m.1 } }
         self.hlc[n] = h;
     }
-    /// What one replica has accepted of a key does not read back any more: of one at a time, and where another one has it.
+    /// Corrupts one replica's value of a key: one replica at a time, and only if the key has
+    /// another.
     fn damage(&mut self) {
         let (n, k) = (self.rng.below(POOL), self.rng.below(keys() as usize) as u8);
         let (Cfg::Stable(m) | Cfg::Joint(m, _)) = self.cur() else { return };
@@ -304,15 +310,15 @@ impl<'a> Sim<'a> {
         if self.trace { println!("{} DAMAGE n{n} k{k} {top:?}", self.t); }
         self.nodes[n].damage(k, top);
     }
-    /// A clock leaps or is set right, or a node looks for objects that have expired.
+    /// Makes a clock jump, corrects it, or runs an expiry check.
     fn leap(&mut self) {
         let x = self.rng.below(1000);
         let n = self.slot();
         if x < 8 {
             if self.is_wrong(n) { self.set_right(n); return; }
             if (0..POOL).any(|i| self.is_wrong(i)) { return; } // one at a time is a minority of every replica set
-            let far = 100 + self.rng.below(3000) as i64;
-            self.off[n] = if self.rng.pct(50.0) { far } else { -far };
+            let ahead = 100 + self.rng.below(3000) as i64;
+            self.off[n] = if self.rng.pct(50.0) { ahead } else { -ahead };
             self.st.jumps += 1;
         } else if x < 120 && self.up(n) {
             let k = self.rng.below(sk() as usize) as u8;
@@ -337,7 +343,8 @@ impl<'a> Sim<'a> {
                 },
                 Out::GivenUp { key, acc } => {
                     self.st.given_up += 1;
-                    // it is given up only if nobody who counts has it, and only where two replicas were lost
+                    // a value may be given up only if no replica has it, and only where two
+                    // replicas were lost
                     let has = (0..POOL).any(|i| self.hist[self.nodes[n].epoch as usize - 1..].iter().any(|c| self.r.targets(key, *c) >> i & 1 == 1) && self.dead >> i & 1 == 0 && self.nodes[i].ent(key).is_some_and(|e| e.acc >= acc && !matches!(e.val, Val::Damaged | Val::Lost)));
                     if has || !self.force { self.err.get_or_insert(format!("key {key} is given up at {acc:?}")); }
                     if key < sk() { self.broken[key as usize] = true; }
@@ -357,7 +364,7 @@ impl<'a> Sim<'a> {
                         }
                     }
                 }
-                Out::ScanAck { epoch } => if epoch as usize == self.hist.len() && !self.is_fenced(n) && !self.is_cut(n) && (!self.lives || self.all_admitted(n) && (n < POOL || !self.r.life.starts)) { self.acks |= 1 << self.id(n) },
+                Out::ScanAck { epoch } => if epoch as usize == self.hist.len() && !self.is_fenced(n) && !self.is_cut(n) && (!self.boots_on || self.all_admitted(n) && (n < POOL || !self.r.boot.boot_ids)) { self.acks |= 1 << self.id(n) },
                 Out::DropReady { key, b, val } => {
                     let go = self.admitted(n, key) && (key < sk() || self.name == "fast-nowm" || (0..POOL).all(|i| self.wm[i] >= val.ver()));
                     if go {
@@ -373,28 +380,28 @@ impl<'a> Sim<'a> {
     fn act<F: FnOnce(&mut Node, &Env, &mut Vec<Out>)>(&mut self, n: usize, f: F) {
         self.t += 1;
         let mut out = vec![];
-        let before = self.lives.then(|| durable(&self.nodes[n]));
+        let before = self.boots_on.then(|| durable(&self.nodes[n]));
         let epoch = self.nodes[n].epoch;
         if self.clocks { self.nodes[n].clock = (self.t as i64 + self.off[n]).max(0) as u32; self.nodes[n].agrees = n < POOL && !self.is_wrong(n); }
         f(&mut self.nodes[n], &Env { r: self.r, hist: &self.hist, due: &self.due }, &mut out);
-        if before.is_some_and(|b| b != durable(&self.nodes[n])) { self.life[n].wrote(&self.r.life); }
-        if self.lives && self.nodes[n].epoch != epoch { self.life[n].abreast = 0; }
+        if before.is_some_and(|b| b != durable(&self.nodes[n])) { self.boot[n].wrote(&self.r.boot); }
+        if self.boots_on && self.nodes[n].epoch != epoch { self.boot[n].up_to_date = 0; }
         self.run_out(n, out);
     }
     fn send(&mut self, n: usize, m: Msg) {
         if !self.admitted(n, m.key) { self.st.unadm += 1; return; }
-        let stamp = self.lives.then(|| self.life[n].stamp());
+        let stamp = self.boots_on.then(|| self.boot[n].stamp());
         self.net.push(Pkt { m, src: n, stamp });
     }
-    fn deliver(&mut self, i: usize, keep: bool, t: usize) {
-        let Pkt { m, src, stamp } = if keep { self.net[i].clone() } else { self.net.swap_remove(i) };
+    fn deliver(&mut self, i: usize, duplicate: bool, t: usize) {
+        let Pkt { m, src, stamp } = if duplicate { self.net[i].clone() } else { self.net.swap_remove(i) };
         self.st.msgs += 1;
-        if self.force && (self.apart(src, t) || self.is_fenced(t)) { return; }
+        if self.force && (self.partitioned(src, t) || self.is_fenced(t)) { return; }
         if self.trace { println!("{} deliver to {t} {:?}", self.t, m); }
         if let Some(stamp) = stamp {
-            if self.life[t].out || self.apart(src.min(self.slots() - 1), t) { return; }
-            if m.from == m.to { if stamp.name != self.life[t].kept.name && self.r.life.starts { return; } }
-            else if !self.look(t, m.from, &stamp, false) || self.life[t].out { return; }
+            if self.boot[t].out || self.partitioned(src.min(self.slots() - 1), t) { return; }
+            if m.from == m.to { if stamp.name != self.boot[t].persisted.name && self.r.boot.boot_ids { return; } }
+            else if !self.check_peer(t, m.from, &stamp, false) || self.boot[t].out { return; }
             let is_request = matches!(m.body, Body::Prepare { .. } | Body::Accept { .. } | Body::ReadQ { .. } | Body::Drop { .. });
             if is_request && !self.admitted(t, m.key) { self.st.unadm += 1; return; }
         }
@@ -423,7 +430,7 @@ impl<'a> Sim<'a> {
         if self.trace { println!("{} CRASH n{n}", self.t); }
         let am = self.name == "amnesia" && self.rng.pct(30.0);
         self.act(n, |nd, e, _| { if am { nd.amnesia() } else { nd.crash(e, lose) } });
-        if self.lives { let anew = self.rng.pct(40.0); self.restart(n, anew); }
+        if self.boots_on { let anew = self.rng.pct(40.0); self.restart(n, anew); }
         self.done_fast.retain(|x| x.0 != n);
     }
     fn up(&self, n: usize) -> bool { self.frozen[n] <= self.t && self.dead >> n & 1 == 0 && self.down[n] <= self.t && self.slow[n] <= self.t }
@@ -443,7 +450,7 @@ impl<'a> Sim<'a> {
                 let ins: Vec<usize> = (0..POOL).filter(|i| a >> i & 1 == 1).collect();
                 let deadin: Vec<usize> = ins.iter().copied().filter(|&i| self.dead >> i & 1 == 1 || self.mark[i] != 0).collect();
                 let kind = if !deadin.is_empty() { 0 } else { self.rng.below(4) };
-                if kind != 1 && !outs.is_empty() && (ins.len() < 6 || kind == 0) { let x = outs[self.rng.below(outs.len())]; if self.ever >> x & 1 == 1 { self.st.rejoin += 1 } self.claim_anew(x); b |= 1 << x }
+                if kind != 1 && !outs.is_empty() && (ins.len() < 6 || kind == 0) { let x = outs[self.rng.below(outs.len())]; if self.ever >> x & 1 == 1 { self.st.rejoin += 1 } self.new_incarnation(x); b |= 1 << x }
                 if kind != 2 && (ins.len() > 3 || kind == 0) { let x = if deadin.is_empty() { ins[self.rng.below(ins.len())] } else { deadin[0] }; b &= !(1 << x) }
                 if kind == 3 && self.rng.pct(30.0) && b.count_ones() > 3 { let x = ins[self.rng.below(ins.len())]; b &= !(1 << x) }
                 if b != a && b.count_ones() >= 3 {
@@ -454,46 +461,47 @@ impl<'a> Sim<'a> {
             }
         }
     }
-    /// The others have the super-peer.
-    fn is_cut(&self, n: usize) -> bool { self.force && self.parted > self.t && self.side[n] == 1 }
-    /// Members ask the super-peer, and may take part for a while from then on. Whom it does not hear any more it marks as silent, in the
-    /// table. From then on that one gets no leave, whoever leads; so each super-peer can count from there.
-    fn ask_for_leave(&mut self) {
+    /// Whether the node is partitioned from the super-peer.
+    fn is_cut(&self, n: usize) -> bool { self.force && self.partition_end > self.t && self.side[n] == 1 }
+    /// Renews leases from the super-peer, which marks unreachable members in the table. A marked
+    /// member gets no lease from any super-peer, so each can count the lease's end from the mark.
+    fn renew_leases(&mut self) {
         let x = self.rng.below(100);
-        if x < 4 && self.parted <= self.t {
+        if x < 4 && self.partition_end <= self.t {
             for i in 0..=POOL { self.side[i] = u8::from(self.rng.pct(35.0)); }
-            self.parted = self.t + self.rng.below(1500) as u64;
+            self.partition_end = self.t + self.rng.below(1500) as u64;
         } else if x < 8 {
-            // it does not know whom the last one has reached
+            // a new super-peer does not know whom the previous one reached
             self.led_at = self.t;
             self.reached.fill(self.t);
         }
         let members = match self.cur() { Cfg::Stable(a) => a, Cfg::Joint(a, b) => a | b, Cfg::Forced(a, b, lost) => a & !lost | b };
         for n in 0..POOL {
-            let is_heard = self.up(n) && !self.is_cut(n);
-            if is_heard { self.reached[n] = self.t; }
+            let is_reached = self.up(n) && !self.is_cut(n);
+            if is_reached { self.reached[n] = self.t; }
             let (mark, was_marked) = (self.mark[n], self.mark[n] != 0 && self.mark[n] < self.led_at);
-            // who led before does not know what has been marked since
+            // the previous super-peer does not know of later marks
             let by_last = self.up(n) && self.t < self.led_at + STALE && !was_marked;
-            if by_last || is_heard && (mark == 0 || self.r.leave_to_marked) {
-                // whoever is a member no more is told so
-                if is_heard && members >> n & 1 == 0 { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.adopt(h, e, o)); }
+            if by_last || is_reached && (mark == 0 || self.r.lease_to_marked) {
+                // a removed member learns of its removal
+                if is_reached && members >> n & 1 == 0 { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.install_config(h, e, o)); }
                 self.acts[n] = self.t + GRACE + self.rng.below(DRIFT as usize) as u64;
             }
             let silent = if self.r.mark_at_once { 0 } else { SILENT };
-            if mark != 0 && is_heard {
-                if !self.r.leave_to_marked || self.rng.pct(5.0) { self.mark[n] = 0; }
-            } else if mark == 0 && !is_heard && self.t > self.reached[n] + silent { self.mark[n] = self.t; }
+            if mark != 0 && is_reached {
+                if !self.r.lease_to_marked || self.rng.pct(5.0) { self.mark[n] = 0; }
+            } else if mark == 0 && !is_reached && self.t > self.reached[n] + silent { self.mark[n] = self.t; }
         }
     }
-    /// The dead are taken for lost, and those that have been silent for longer than they may take part. Of a key that has lost its old
-    /// majority, the last value may be lost with them: such a key is not checked any more. All others are.
+    /// Forces the change: dead members, and those unreachable for longer than their lease, are
+    /// declared lost. A key that has lost its old majority may lose its last value with them, and
+    /// is then no longer checked. All other keys are.
     fn force(&mut self) {
         let (a, b, lost) = match self.cur() { Cfg::Joint(a, b) => (a, b, 0), Cfg::Forced(a, b, l) => (a, b, l), _ => return };
         if !self.force || !self.rng.pct(30.0) { return; }
         let mut gone = self.dead & (a | b) & !lost;
         for n in 0..POOL { if self.mark[n] != 0 && self.t > self.mark[n] + GRACE + DRIFT { gone |= 1 << n & (a | b) & !lost } }
-        // where nobody is left to go on to, the change is taken back
+        // if no new member is left, revert the change
         let new = if b & !gone == 0 { a & !(lost | gone) } else { b & !gone };
         if !self.r.needs_force(self.cur(), gone) || new == 0 { return; }
         if b & !gone == 0 { self.st.back += 1 }
@@ -501,7 +509,7 @@ impl<'a> Sim<'a> {
         for k in 0..sk() {
             if !self.r.is_forced(k, next) { continue; }
             self.st.forced += 1;
-            // what a new replica has from before this change, it will yet delete
+            // a new replica will delete what it holds from before this change
             let stable = self.hist.iter().rposition(|c| matches!(c, Cfg::Stable(_))).unwrap_or(0) as u16 + 1;
             let ra = self.r.rmask(k, a);
             let counts = |n: &usize, acc: Ballot| ra >> n & 1 == 1 || acc.era > stable;
@@ -515,12 +523,12 @@ impl<'a> Sim<'a> {
         let mut g = 0;
         while !self.net.is_empty() && g < 20000 { g += 1; let i = self.rng.below(self.net.len()); 
             if self.dead >> self.net[i].m.to & 1 == 1 { self.net.swap_remove(i); continue; }
-            let t = self.place(self.net[i].m.to as usize); self.deliver(i, false, t); }
+            let t = self.pick_instance(self.net[i].m.to as usize); self.deliver(i, false, t); }
     }
-    fn poll_all(&mut self) { for n in 0..self.slots() { if n < self.slots() && self.dead >> n & 1 == 0 { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.adopt(h, e, o)); } } }
-    fn settle(&mut self) -> bool {
+    fn poll_all(&mut self) { for n in 0..self.slots() { if n < self.slots() && self.dead >> n & 1 == 0 { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.install_config(h, e, o)); } } }
+    fn converge(&mut self) -> bool {
         for _ in 0..60 {
-            if self.lives { for a in 0..self.slots() { if a < self.slots() { self.act(a, |nd, e, o| nd.kick(e, o)); } for b in 0..a { if a < self.slots() { self.meet(a, b) } } } for n in 0..self.slots() { self.end_words(n); } if let Some(id) = self.twin { if self.frozen[id] == u64::MAX { if self.all_admitted(POOL) { self.swap(); self.st.taken += 1; self.frozen[POOL] = 0; } else { self.out(POOL); self.frozen[id] = 0; } } } for i in 0..POOL { if self.frozen[i] == u64::MAX && self.twin.is_none() { self.frozen[i] = 0 } } }
+            if self.boots_on { for a in 0..self.slots() { if a < self.slots() { self.act(a, |nd, e, o| nd.kick(e, o)); } for b in 0..a { if a < self.slots() { self.meet(a, b) } } } for n in 0..self.slots() { self.expire_reports(n); } if let Some(id) = self.twin { if self.frozen[id] == u64::MAX { if self.all_admitted(POOL) { self.swap(); self.st.taken += 1; self.frozen[POOL] = 0; } else { self.out(POOL); self.frozen[id] = 0; } } } for i in 0..POOL { if self.frozen[i] == u64::MAX && self.twin.is_none() { self.frozen[i] = 0 } } }
             self.poll_all();
             self.drain();
             match self.cur() { Cfg::Stable(a) => if self.force && a & self.dead != 0 { self.source() }, _ => self.source() }
@@ -554,7 +562,7 @@ impl<'a> Sim<'a> {
     }
 }
 impl Sim<'_> {
-    /// Delivers what these places have to say to each other; the rest is lost.
+    /// Delivers the messages among these slots and drops the rest.
     fn pump(&mut self, among: &[usize]) {
         while let Some((i, t)) = (0..self.net.len()).find_map(|i| {
             let p = &self.net[i];
@@ -563,51 +571,53 @@ impl Sim<'_> {
         }) { self.deliver(i, false, t); }
         self.net.clear();
     }
-    fn copy(&self, n: usize) -> (Node, Kept) { (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.life[n].kept.clone()) }
+    fn copy(&self, n: usize) -> (Node, Persisted) { (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.boot[n].persisted.clone()) }
 }
-/// Directed traces of what random search does not find: node 0 acknowledges something together with node 1 and without node 2; then an
-/// old state of node 0 and node 2 are asked. Three members, replication factor 3; node 3 is no replica.
+/// Directed traces that random search does not find: node 0 acknowledges a write with node 1 but
+/// without node 2; then an old state of node 0 forms a quorum with node 2. Three members,
+/// replication factor 3; node 3 is not a replica.
 fn script(s: &mut Sim<'_>, which: &str) -> Result<(), String> {
     s.hist = vec![Cfg::Stable(0b111)];
     let old = s.copy(0);
     let met = |s: &mut Sim<'_>| for a in 0..s.slots() { for b in 0..a { if a < s.slots() { s.meet(a, b); } } };
     match which {
-        // all stop after node 1 has heard of it and has written something; then the old copy is put back
+        // all stop after node 1 has observed and persisted node 0's sequence number; then node 0 is
+        // rolled back
         "memory" => {
             s.client(0, 0, Op::Create(1)); s.pump(&[0, 1]);
             s.meet(0, 1);
-            let r = s.r.life; s.life[1].wrote(&r);
-            for n in 0..POOL { s.nodes[n].rounds.clear(); s.life[n].restart(None); }
-            s.nodes[0] = old.0; s.life[0].kept = old.1;
-            s.names += 1; s.life[0].restart(Some(s.names));
+            let r = s.r.boot; s.boot[1].wrote(&r);
+            for n in 0..POOL { s.nodes[n].rounds.clear(); s.boot[n].restart(None); }
+            s.nodes[0] = old.0; s.boot[0].persisted = old.1;
+            s.names += 1; s.boot[0].restart(Some(s.names));
             met(s);
             s.client(2, 0, Op::Create(2)); s.pump(&[0, 2]);
         }
-        // a copy is started while node 0 runs and has told a proposer alone
+        // a clone starts while node 0 runs and has responded only to a proposer
         "twin" => {
             s.client(3, 0, Op::Create(1)); s.pump(&[0, 1, 3]);
-            s.twin = Some(0); s.nodes[POOL] = old.0; s.life[POOL] = s.life[0].clone(); s.life[POOL].kept = old.1;
-            s.names += 1; s.life[POOL].restart(Some(s.names));
+            s.twin = Some(0); s.nodes[POOL] = old.0; s.boot[POOL] = s.boot[0].clone(); s.boot[POOL].persisted = old.1;
+            s.names += 1; s.boot[POOL].restart(Some(s.names));
             for o in [1, 2] { if s.twin.is_some() { s.meet(POOL, o); } }
             let among: &[usize] = if s.twin.is_some() { &[POOL, 2] } else { &[0, 2] };
             s.client(2, 0, Op::Create(2)); s.pump(among);
         }
-        // the limit: as before, but node 0 and the proposer have ended before they told anybody
+        // the known limit: as before, but node 0 and the proposer stop before their next heartbeat
         "limit" => {
             s.client(3, 0, Op::Create(1)); s.pump(&[0, 1, 3]);
             s.down[3] = u64::MAX;
-            s.nodes[0] = old.0; s.life[0].kept = old.1;
-            s.names += 1; s.life[0].restart(Some(s.names));
+            s.nodes[0] = old.0; s.boot[0].persisted = old.1;
+            s.names += 1; s.boot[0].restart(Some(s.names));
             met(s);
             s.client(2, 0, Op::Create(2)); s.pump(&[0, 2]);
         }
-        // node 1 is away when the old copy comes, and node 2 was away before
+        // node 1 is down during the rollback, and node 2 missed the write
         "away" => {
             s.client(0, 0, Op::Create(1)); s.pump(&[0, 1]);
             s.meet(0, 1);
             s.down[1] = u64::MAX;
-            s.nodes[0] = old.0; s.life[0].kept = old.1;
-            s.names += 1; s.life[0].restart(Some(s.names));
+            s.nodes[0] = old.0; s.boot[0].persisted = old.1;
+            s.names += 1; s.boot[0].restart(Some(s.names));
             met(s);
             s.client(2, 0, Op::Create(2)); s.pump(&[0, 2]);
         }
@@ -625,12 +635,12 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
     let hot = rng.pct(50.0);
     let bulk = name.starts_with("bulk");
     let perm = name == "perm-death";
-    let (lives, clocks) = (name.contains("starts"), name.contains("clocks"));
+    let (boots_on, clocks) = (name.contains("starts"), name.contains("clocks"));
     let force = name.contains("force");
-    let mut s = Sim { rng, r, name, hist: vec![Cfg::Stable(m0)], nodes: (0..=POOL).map(|i| Node::new((i % POOL) as u8, 1)).collect(), down: vec![0; POOL + 1], slow: vec![0; POOL + 1], dead: 0, net: vec![], recs: vec![vec![]; sk() as usize], ops: vec![(0, 0)], acks: 0, t: 0, st: Stats::default(), vers: vec![], outbox: vec![vec![]; POOL + 1], done_fast: vec![], hlc: vec![0; POOL + 1], wm: vec![0; POOL + 1], fastmax: vec![(0, true); keys() as usize], skew: (0..=POOL).map(|i| (i as u32 * 37) % 100).collect(), trace, lossless: false, force, broken: vec![false; sk() as usize], acts: vec![GRACE; POOL + 1], reached: vec![0; POOL + 1], mark: vec![0; POOL + 1], led_at: 0, fast_on: !perm && !force && !lives && name != "amnesia" && name != "nodurable", ever: m0,
-        healed: false, lives, life: (0..=POOL).map(|i| Life::new(1 + i as u32, POOL)).collect(), twin: None, frozen: vec![0; POOL + 1], story: None, faulty: 0, snaps: vec![vec![]; POOL], names: 100, side: vec![0; POOL + 1], parted: 0,
+    let mut s = Sim { rng, r, name, hist: vec![Cfg::Stable(m0)], nodes: (0..=POOL).map(|i| Node::new((i % POOL) as u8, 1)).collect(), down: vec![0; POOL + 1], slow: vec![0; POOL + 1], dead: 0, net: vec![], recs: vec![vec![]; sk() as usize], ops: vec![(0, 0)], acks: 0, t: 0, st: Stats::default(), vers: vec![], outbox: vec![vec![]; POOL + 1], done_fast: vec![], hlc: vec![0; POOL + 1], wm: vec![0; POOL + 1], fastmax: vec![(0, true); keys() as usize], skew: (0..=POOL).map(|i| (i as u32 * 37) % 100).collect(), trace, lossless: false, force, broken: vec![false; sk() as usize], acts: vec![GRACE; POOL + 1], reached: vec![0; POOL + 1], mark: vec![0; POOL + 1], led_at: 0, fast_on: !perm && !force && !boots_on && name != "amnesia" && name != "nodurable", ever: m0,
+        healed: false, boots_on, boot: (0..=POOL).map(|i| BootState::new(1 + i as u32, POOL)).collect(), twin: None, frozen: vec![0; POOL + 1], story: None, faulty: 0, snaps: vec![vec![]; POOL], names: 100, side: vec![0; POOL + 1], partition_end: 0,
         clocks, off: vec![0; POOL + 1], due: vec![0], due_true: vec![0], ended: vec![], err: None, fasts: vec![] };
-    if lives && s.rng.pct(50.0) { for _ in 0..2 { for a in 0..POOL { for b in 0..a { s.meet(a, b); } } } }
+    if boots_on && s.rng.pct(50.0) { for _ in 0..2 { for a in 0..POOL { for b in 0..a { s.meet(a, b); } } } }
     let _ = (&s.vers, s.lossless);
     if s.clocks { s.t = 100 }
     if let Ok(which) = std::env::var("SCRIPT") { return (script(&mut s, &which), s.st); }
@@ -638,13 +648,13 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
     let mut backup = None;
     for step in 0..steps {
         if name.ends_with("backup") && step == steps / 3 {
-            // all have stopped, and are copied
+            // stop and back up all nodes
             let lens: Vec<usize> = s.recs.iter().map(Vec::len).collect();
-            backup = Some((s.nodes.clone(), s.life.clone(), s.hist.clone(), s.acks, lens, s.t));
+            backup = Some((s.nodes.clone(), s.boot.clone(), s.hist.clone(), s.acks, lens, s.t));
         }
-        if let (Some((nodes, life, hist, acks, lens, at)), true) = (&backup, step == steps * 2 / 3) {
-            // all are put back: what was done since is gone, by intent
-            s.nodes.clone_from(nodes); s.life.clone_from(life); s.hist.clone_from(hist); s.acks = *acks;
+        if let (Some((nodes, boot, hist, acks, lens, at)), true) = (&backup, step == steps * 2 / 3) {
+            // restore all nodes: later writes are lost by design
+            s.nodes.clone_from(nodes); s.boot.clone_from(boot); s.hist.clone_from(hist); s.acks = *acks;
             s.net.clear();
             for (r, len) in s.recs.iter_mut().zip(lens) {
                 r.truncate(*len);
@@ -654,9 +664,9 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
             s.st.rolled += 1;
         }
         if step >= next { burst = !burst; next = step + if burst { 20 + s.rng.below(60) } else { s.rng.below(steps / 12 + 1) }; }
-        if s.lives && s.rng.pct(25.0) { s.chance(); }
+        if s.boots_on && s.rng.pct(25.0) { s.chance(); }
         if s.clocks && s.rng.pct(25.0) { s.leap(); }
-        if force && s.rng.pct(5.0) { s.ask_for_leave(); }
+        if force && s.rng.pct(5.0) { s.renew_leases(); }
         if name.contains("damage") && s.rng.pct(2.0) { s.damage(); }
         let x = s.rng.below(1000);
         if x < 640 {
@@ -664,17 +674,17 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
             let i = s.rng.below(s.net.len());
             let f = s.net[i].src.min(s.slots() - 1);
             let t = s.net[i].m.to as usize;
-            let t = s.place(t);
-            if s.dead >> t & 1 == 1 || s.frozen[t] > s.t { s.net.swap_remove(i); s.t += u64::from(s.lives); continue; }
+            let t = s.pick_instance(t);
+            if s.dead >> t & 1 == 1 || s.frozen[t] > s.t { s.net.swap_remove(i); s.t += u64::from(s.boots_on); continue; }
             if s.rng.pct(loss) { s.net.swap_remove(i); continue; }
             if s.down[t] > s.t { if s.rng.pct(50.0) { s.net.swap_remove(i); } s.t += 1; continue; }
             if (s.slow[t] > s.t || s.slow[f] > s.t) && !s.rng.pct(3.0) { s.t += 1; continue; }
-            let keep = s.rng.pct(dup);
-            s.deliver(i, keep, t);
+            let duplicate = s.rng.pct(dup);
+            s.deliver(i, duplicate, t);
         } else if x < 740 {
             let mut n = s.slot();
-            if let (Some(id), false) = (s.twin, s.r.life.runs) { if s.rng.pct(40.0) { n = id } }
-            if s.lives { let p = if s.parted > s.t { 40.0 } else { 5.0 }; if !s.rng.pct(p) { continue; } } else if !burst { continue; }
+            if let (Some(id), false) = (s.twin, s.r.boot.runs) { if s.rng.pct(40.0) { n = id } }
+            if s.boots_on { let p = if s.partition_end > s.t { 40.0 } else { 5.0 }; if !s.rng.pct(p) { continue; } } else if !burst { continue; }
             let k = if hot && s.rng.pct(70.0) { 0 } else { s.rng.below(sk() as usize) as u8 };
             let mut n = n; let mut force = false;
             if bulk && s.rng.pct(60.0) { if let Cfg::Stable(m) = s.cur() { n = s.r.rset(k, m)[0] as usize; force = s.rng.pct(70.0) && s.nodes[n].ent(k).is_none(); } }
@@ -696,7 +706,7 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
             if parked || s.rng.pct(15.0) { s.act(n, |nd, e, o| { nd.abort_scrub(k); nd.retry(k, e, o); nd.kick(e, o) }); }
         } else if x < 830 {
             let n = s.slot();
-            if s.up(n) && !s.is_cut(n) { let h = s.hist.len() as u16; if s.rng.pct(30.0) { s.act(n, |nd, e, o| { nd.adopt(h, e, o); nd.kick(e, o); nd.pull_start(e, o) }); } }
+            if s.up(n) && !s.is_cut(n) { let h = s.hist.len() as u16; if s.rng.pct(30.0) { s.act(n, |nd, e, o| { nd.install_config(h, e, o); nd.kick(e, o); nd.pull_start(e, o) }); } }
         } else if x < 870 {
             if burst && s.rng.pct(70.0) { continue; }
             if s.r.drop == DropRule::Off { continue; }
@@ -725,7 +735,7 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
         } else {
             if s.rng.pct(psrc * 30.0) || !matches!(s.cur(), Cfg::Stable(_)) { s.source(); }
             if force && s.rng.pct(10.0) {
-                // one or two die for good; two stay, at least, of those who count
+                // one or two members die permanently; at least two remain
                 let m = match s.cur() { Cfg::Stable(a) => a, Cfg::Joint(a, b) => a | b, Cfg::Forced(a, b, lost) => (a | b) & !lost };
                 for _ in 0..2 {
                     let n = s.rng.below(POOL);
@@ -739,12 +749,12 @@ fn run(r: &Rules, name: &str, seed: u64, trace: bool, steps: usize) -> (Result<(
     }
     // heal
     let t = s.t; for i in 0..=POOL { s.down[i] = t; s.slow[i] = t; if s.clocks && i < POOL && s.is_wrong(i) { s.set_right(i) } }
-    s.parted = 0; s.healed = true; s.acts.fill(u64::MAX); s.mark.fill(0);
-    if !s.settle() { s.st.stuck += 1; if std::env::var("STUCK").is_ok() { println!("STUCK seed {seed} cur {:?} ep {} acks {:b} dead {:b} net {}", s.cur(), s.hist.len(), s.acks, s.dead, s.net.len()); for n in &s.nodes { println!("  n{} e{} rounds {:?} scan {:?} outbox {:?}", n.id, n.epoch, n.rounds, n.scan, s.outbox[n.id as usize]) } } }
+    s.partition_end = 0; s.healed = true; s.acts.fill(u64::MAX); s.mark.fill(0);
+    if !s.converge() { s.st.stuck += 1; if std::env::var("STUCK").is_ok() { println!("STUCK seed {seed} cur {:?} ep {} acks {:b} dead {:b} net {}", s.cur(), s.hist.len(), s.acks, s.dead, s.net.len()); for n in &s.nodes { println!("  n{} e{} rounds {:?} scan {:?} outbox {:?}", n.id, n.epoch, n.rounds, n.scan, s.outbox[n.id as usize]) } } }
     else {
         let m = match s.cur() { Cfg::Stable(m) => m, _ => 0 };
         for k in 0..sk() { for n in 0..POOL { if m >> n & 1 == 1 && s.dead >> n & 1 == 0 && s.nodes[n].round(k).is_none() { s.client(n, k, Op::Read); s.drain(); } } }
-        s.settle();
+        s.converge();
         if s.fast_on {
             for k in sk()..keys() {
                 let lead = s.r.rset(k, m)[0] as usize;
