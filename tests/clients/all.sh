@@ -1,8 +1,9 @@
 #!/bin/sh
-# Starts a group of three nodes, puts load on it, and runs every client here against it. Exits 0 if all of them do.
+# Starts a group of three nodes under load and runs every client test against it. Exits 0 if all
+# pass.
 # Usage: tests/clients/all.sh [path of nomad]        (target/debug/nomad by default: cargo build)
-# Needs what the other scripts need: python3 with venv, Java for the TypeScript client, node and npm; Swagger UI is left out where there
-# is no Chromium.
+# Needs what the other scripts need: python3 with venv, Java for the TypeScript client, node and
+# npm. Skips Swagger UI if Chromium is missing.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -11,7 +12,7 @@ work=${NOMAD_CLIENTS_DIR:-$root/target/clients}
 mkdir -p "$work"
 dir=$(mktemp -d "$work/group.XXXXXX")
 nodes=""
-# Ends what was started here, and keeps the logs of a run that failed.
+# Stops what this script started, and retains the logs of a failed run.
 stop() {
     status=$?
     trap - EXIT INT TERM
@@ -26,7 +27,7 @@ trap stop EXIT INT TERM
 NETWORK_NAME="clients-$$" BOOTSTRAP_MDNS=false BOOTSTRAP_DISCOVERYWINDOW=1s LOG_FORMAT=json
 export NETWORK_NAME BOOTSTRAP_MDNS BOOTSTRAP_DISCOVERYWINDOW LOG_FORMAT
 
-# field NUMBER NAME: what the node's line "Node running" says.
+# field NUMBER NAME: prints a field of the node's "Node running" line.
 field() {
     sed -n '/"msg":"Node running"/s/.*"'"$2"'":"\([^"]*\)".*/\1/p' "$dir/$1.log" | head -n 1
 }
@@ -83,7 +84,7 @@ if [ -n "${CHROMIUM:-$(command -v chromium || true)}" ]; then
         [ "$tries" -lt 300 ] || { echo "the second group is not on the map" >&2; exit 1; }
         sleep 0.1
     done
-    # The third node is killed: the first one leads, the second one draws.
+    # The third node is killed; the first one leads and the second one serves the map.
     "$here/world.sh" "$rest" "$rest" "$(echo "$nodes" | cut -d' ' -f4)"
 fi
 echo "all clients passed"

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Runs the examples of docs/rest.md as they stand, in one shell, and looks whether each is answered as the remark beside it says.
+# Runs the examples of docs/rest.md verbatim in one shell, and checks each response against its
+# trailing comment.
 # Usage: tests/clients/examples.sh REST_HOST:PORT      (the group must not have the objects of the examples yet)
 # Needs curl.
 set -eu
@@ -9,8 +10,8 @@ if [ $# -ne 1 ]; then
 fi
 root=$(cd "$(dirname "$0")/../.." && pwd)
 
-# look REMARK: compares it with what was printed. It is a status, a JSON document in which .. stands for anything, or
-# words, which stand for any success.
+# look REMARK: compares the last output with REMARK, which is a status, a JSON document in which ..
+# matches anything, or prose, which matches any success.
 look() {
     count=$((count + 1))
     status=$(printf '%s\n' "$printed" | sed -n '1s/^HTTP[^ ]* \([0-9]*\).*/\1/p')
@@ -28,7 +29,7 @@ curl() {
     command curl --silent --show-error "$@"
 }
 
-# A line with a remark becomes two: what it prints is kept, then looked at.
+# A line with a remark becomes two: one captures the output, one checks it.
 examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/rest.md" | sed "/^\`\`\`/d; s/localhost:8080/$1/g" | awk '
     /^curl .* # / {
         at = match($0, / +# /)

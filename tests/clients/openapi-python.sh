@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes a Python client of a running node's OpenAPI document as it stands, and uses it. A part of the document that the generator cannot
-# take is an error.
+# Generates a Python client from a running node's unmodified OpenAPI document, and tests it. Any
+# part of the document that the generator cannot handle is an error.
 # Usage: tests/clients/openapi-python.sh REST_HOST:PORT
 # Needs python3 with venv; installs openapi-python-client under target/clients (or $NOMAD_CLIENTS_DIR).
 set -eu
@@ -14,7 +14,7 @@ work=${NOMAD_CLIENTS_DIR:-$root/target/clients}
 mkdir -p "$work"
 [ -x "$work/venv/bin/python" ] || python3 -m venv "$work/venv"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check 'openapi-python-client>=0.26,<1'
-# The generator formats what it has made with ruff, which is beside it.
+# The generator formats its output with ruff, which is in the same venv.
 PATH="$work/venv/bin:$PATH" "$work/venv/bin/openapi-python-client" generate --url "http://$1/nomad/openapi.json" \
     --output-path "$work/openapi-python" --overwrite --config "$here/openapi-python.yaml" --fail-on-warning
 PYTHONPATH="$work/openapi-python" exec "$work/venv/bin/python" "$here/openapi-python.py" "http://$1"

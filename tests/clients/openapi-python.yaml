@@ -1,3 +1,3 @@
-# The generator takes no type that it does not know, but may be told what it is like.
+# The generator rejects unknown media types unless they are mapped to known ones.
 content_type_overrides:
   application/openmetrics-text: text/plain

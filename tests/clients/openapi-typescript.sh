@@ -1,5 +1,6 @@
 #!/bin/sh
-# Makes a TypeScript client (typescript-fetch) of a running node's OpenAPI document as it stands, and has the compiler check it.
+# Generates a TypeScript client (typescript-fetch) from a running node's unmodified OpenAPI
+# document, and type-checks it.
 # Usage: tests/clients/openapi-typescript.sh REST_HOST:PORT
 # Needs python3 with venv, Java 11 and npm; installs openapi-generator and TypeScript under target/clients (or $NOMAD_CLIENTS_DIR).
 set -eu
@@ -23,6 +24,6 @@ rm -rf "$made"
     exit 1
 }
 "$work/node_modules/.bin/tsc" --noEmit --strict --target es2020 --module esnext --moduleResolution node --lib es2020,dom "$made/index.ts"
-# What a get gives are bytes.
+# A get must return bytes.
 grep -q 'async getObject(.*Promise<runtime.HttpFile>' "$made/apis/ObjectsApi.ts"
 echo "ok: the TypeScript client compiles"

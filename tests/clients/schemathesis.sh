@@ -1,8 +1,9 @@
 #!/bin/sh
-# Runs Schemathesis on a running node: bounded, and with a fixed seed, so that a finding can be had again.
+# Runs Schemathesis against a running node, bounded and with a fixed seed so that findings are
+# reproducible.
 # Usage: tests/clients/schemathesis.sh REST_HOST:PORT [further options of "schemathesis run"]
-# Not asked: `trace`, which answers as late as its parameter `wait` says, up to 30 s, and `leave`, after which the
-# node refuses everything else.
+# Excluded: `trace`, which blocks for its `wait` parameter (up to 30 s), and `leave`, after which
+# the node refuses everything else.
 # It writes objects and changes settings: use a node made for it. NOMAD_EXAMPLES (40) cases per operation,
 # NOMAD_SEED (2006). Needs python3 with venv; installs under target/clients (or $NOMAD_CLIENTS_DIR).
 set -eu

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Uses a running node's Swagger UI as a person does, in headless Chromium: "Try it out" on put and on get.
+# Tests a running node's Swagger UI in headless Chromium: "Try it out" on put and on get.
 # Usage: tests/clients/swagger.sh REST_HOST:PORT [directory for the screenshots]
 # Needs node, npm and Chromium ($CHROMIUM, else "chromium" on the PATH: apt-get install chromium). Installs playwright-core
 # under target/clients (or $NOMAD_CLIENTS_DIR).

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Looks at the map of a running node in headless Chromium: cells, a node that walks, and one that is killed.
+# Tests a running node's map in headless Chromium: cells, a moving node and a killed node.
 # Usage: tests/clients/world.sh REST_HOST:PORT WALKER VICTIM [directory for the pictures]
 # WALKER is the REST address of another peer, VICTIM the process id of a third member of its group. There have to be two groups.
 # Needs node, npm and Chromium, as swagger.sh does.

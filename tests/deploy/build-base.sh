@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes an image to build in, where the registry of the official one is out of reach: Debian's C compiler and this machine's Rust. As
-# root, with debootstrap and podman. Then:
+# Builds a builder image from Debian's C compiler and this machine's Rust, for when the official
+# image's registry is unreachable. Run as root, with debootstrap and podman. Then:
 #
 #   deploy/build-image.sh nomad --build-arg BUILD_IMAGE=localhost/rust --network host
 set -eu

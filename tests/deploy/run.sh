@@ -1,5 +1,5 @@
 #!/bin/sh
-# Tries what is in deploy/, with containers of podman on this machine, and says what it does.
+# Tests deploy/ with podman containers on this machine.
 #
 #   tests/deploy/run.sh [--binary FILE] [manifests|image|compose|statefulset ..]
 #
@@ -21,7 +21,7 @@ mkdir -p "$work"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check --requirement tests/deploy/requirements.txt
 PATH=$work/venv/bin:$PATH
 
-# Plain files and runc: they also work where this runs in a container itself.
+# Plain files and runc also work when this script itself runs in a container.
 cat > "$work/containers.conf" <<'CONF'
 [containers]
 default_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]

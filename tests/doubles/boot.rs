@@ -1,4 +1,4 @@
-//! A node that says of its start what a test likes, and takes whatever others say.
+//! A stub `BootTracker` that introduces a fixed boot and accepts every peer's.
 
 use futures::future::BoxFuture;
 
@@ -8,12 +8,12 @@ use nomad_core::{
 };
 use nomad_ports::{BootTracker, boot_registry::BootUpdate};
 
-/// The node's start. It remembers nothing.
+/// A stateless boot registry that introduces the given boot.
 #[derive(Debug)]
 pub struct StubBootRegistry(pub BootIntroduction);
 
 impl StubBootRegistry {
-    /// A start that nobody has heard of.
+    /// Creates a registry with a first boot named `name`.
     pub fn new(name: u64) -> Self {
         Self(BootHistory::first(1, name, DurableSeq::default()).introduce(DurableSeq::default()))
     }

@@ -1,11 +1,11 @@
-//! A clock that stands still until a test moves it.
+//! A manually driven clock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nomad_core::model::time::{MonotonicUs, UnixMs};
 use nomad_ports::Clock;
 
-/// A clock that goes only when it is told to, either way.
+/// A clock that changes only when a test sets or advances it.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     wall_ms: AtomicU64,
@@ -18,12 +18,12 @@ impl ManualClock {
         Self { wall_ms: AtomicU64::new(wall.0), monotonic_us: AtomicU64::new(1_000_000) }
     }
 
-    /// Sets the wall clock, also back; the monotonic clock stays.
+    /// Sets the wall clock, possibly backwards. The monotonic clock is unaffected.
     pub fn set_wall(&self, wall: UnixMs) {
         self.wall_ms.store(wall.0, Ordering::SeqCst);
     }
 
-    /// Moves both clocks on.
+    /// Advances both clocks.
     pub fn advance_ms(&self, ms: u64) {
         self.wall_ms.fetch_add(ms, Ordering::SeqCst);
         self.monotonic_us.fetch_add(ms * 1000, Ordering::SeqCst);

@@ -1,7 +1,8 @@
-//! Stand-ins for ports that only tests use: a network without sockets, a clock that stands still. Also the
+//! Test doubles for ports: an in-memory network, a manual clock and a stub boot registry. Also the
 //! checks of golden bytes.
 //!
-//! They are a crate of their own, so that several rooms can test with them and none of them is in the program.
+//! They form a separate crate so that several crates can test with them while none ends up in the
+//! binary.
 
 mod boot;
 mod clock;

@@ -1,7 +1,8 @@
-//! The links between the nodes of one process, without sockets: for tests, and under paused time.
+//! In-memory links between the nodes of one process, for tests, including those under paused time.
 //!
-//! Every message is encoded and decoded on its way. Links can be cut, healed and delayed; a node can be removed and come
-//! back. A link is open while both nodes are there, one of them wants to keep the other, and the link is not cut.
+//! Every message is encoded and decoded in transit. Links can be cut, healed and delayed; a node
+//! can be killed and rejoin. A link is up while both nodes are present, one of them maintains it,
+//! and it is not cut.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,10 +26,10 @@ use nomad_ports::{
     peer_transport::{LinkError, LinkEvent, Service},
 };
 
-/// The most link events that wait to be looked at; more are lost.
+/// Capacity of a node's link event queue; further events are dropped.
 const EVENTS_MAX: usize = 4_096;
 
-/// A message as it travels.
+/// An encoded message in transit.
 #[derive(Serialize, Deserialize)]
 struct Frame {
     from: NodeId,
@@ -37,18 +38,18 @@ struct Frame {
     body: Vec<u8>,
 }
 
-/// What a node has sent to another one.
+/// Traffic from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sent {
-    /// How many messages, answers included.
+    /// Number of messages, including responses.
     pub messages: u64,
-    /// How many bytes their bodies had.
+    /// Total size of their bodies.
     pub bytes: u64,
 }
 
 struct Endpoint {
     address: String,
-    /// Which stay of the node in the network this is: what an earlier one left under way is lost.
+    /// Distinguishes a node's successive joins. Messages in flight from an earlier one are lost.
     generation: u64,
     maintained: BTreeSet<NodeId>,
     handlers: BTreeMap<Service, Arc<dyn PeerHandler>>,
@@ -61,14 +62,14 @@ struct NetworkState {
     cut: BTreeSet<(NodeId, NodeId)>,
     delays: BTreeMap<(NodeId, NodeId), Duration>,
     sent: BTreeMap<(NodeId, NodeId), Sent>,
-    /// How many questions are under way to an address, by link.
+    /// Number of `ask_address` requests in flight, per link.
     transient_links: BTreeMap<(NodeId, NodeId), u32>,
-    /// The links that stand, by the number of times that they have been made.
+    /// The links that are up, each with its generation.
     up: BTreeMap<(NodeId, NodeId), u64>,
     next_generation: u64,
 }
 
-/// A network of one process.
+/// An in-process network.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
@@ -83,7 +84,7 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
 }
 
 impl NetworkState {
-    /// Makes and breaks links as it should be now, and tells both ends.
+    /// Opens and closes links to match the desired state, and notifies both ends.
     fn sync_links(&mut self, reason: &str) {
         let mut wanted: BTreeSet<_> = self.transient_links.keys().copied().collect();
         wanted.retain(|(a, b)| self.endpoints.contains_key(a) && self.endpoints.contains_key(b));
@@ -138,7 +139,7 @@ impl MemoryNetwork {
         self.0.lock()
     }
 
-    /// Puts a node into the network, or puts it there again; returns its links and what becomes of them.
+    /// Adds a node, replacing any earlier instance. Returns its transport and its link events.
     pub fn join(
         &self,
         node: NodeId,
@@ -162,7 +163,7 @@ impl MemoryNetwork {
         (Arc::new(MemoryLinks { network: self.clone(), node, generation }), receiver)
     }
 
-    /// Takes a node away, as if its process had been killed.
+    /// Removes a node as if its process had been killed.
     pub fn kill(&self, node: NodeId) {
         let mut net = self.lock();
         net.endpoints.remove(&node);
@@ -176,7 +177,7 @@ impl MemoryNetwork {
         net.sync_links("the link was cut");
     }
 
-    /// Allows the link between two nodes again.
+    /// Heals the link between two nodes.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.lock();
         net.cut.remove(&pair(a, b));
@@ -195,19 +196,19 @@ impl MemoryNetwork {
         net.sync_links("the network was cut");
     }
 
-    /// Heals all that was cut.
+    /// Heals all links.
     pub fn heal_all(&self) {
         let mut net = self.lock();
         net.cut.clear();
         net.sync_links("");
     }
 
-    /// Sets how long a message takes between two nodes, each way.
+    /// Sets the one-way latency between two nodes.
     pub fn delay(&self, a: NodeId, b: NodeId, delay: Duration) {
         self.lock().delays.insert(pair(a, b), delay);
     }
 
-    /// Returns what a node has sent to another one since it was asked last.
+    /// Returns and resets the traffic counters from one node to another.
     pub fn take_sent(&self, from: NodeId, to: NodeId) -> Sent {
         self.lock().sent.remove(&(from, to)).unwrap_or_default()
     }
@@ -222,7 +223,7 @@ pub struct MemoryLinks {
 }
 
 impl MemoryLinks {
-    /// Sets who answers the messages for a service.
+    /// Registers the handler of a service.
     pub fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
         let mut net = self.network.lock();
         if let Some(endpoint) = net
@@ -248,7 +249,7 @@ impl MemoryLinks {
                 link_generation,
             }),
             _ => {
-                let reason = "none stands".to_owned();
+                let reason = "no link is up".to_owned();
                 Err(LinkError::Unreachable { to: to.to_string(), reason })
             }
         }
@@ -261,7 +262,7 @@ impl MemoryLinks {
     }
 }
 
-/// A link as it stood when a message was sent.
+/// The generation of a link on which a message was sent.
 #[derive(Clone)]
 struct Connection {
     network: MemoryNetwork,
@@ -275,7 +276,7 @@ impl Connection {
         LinkError::Broken { to: self.to.to_string() }
     }
 
-    /// Carries a body from one end to the other.
+    /// Simulates the transit of `bytes`; fails if the link broke meanwhile.
     async fn transmit(&self, from: NodeId, to: NodeId, bytes: usize) -> Result<(), LinkError> {
         let delay = {
             let mut net = self.network.lock();
@@ -306,7 +307,7 @@ impl Connection {
     async fn ask(self, frame: Vec<u8>, body_len: usize) -> Result<Bytes, LinkError> {
         self.transmit(self.from, self.to, body_len).await?;
         let (handler, frame) = self.decode(&frame)?;
-        // The other node goes on with it, whoever waits.
+        // The handler runs to completion even if the caller stops waiting.
         let (from, trace, body) = (frame.from, frame.trace(), frame.body.into());
         let response =
             tokio::spawn(async move { handler.handle_request(from, trace, body).await }).await;
@@ -317,7 +318,7 @@ impl Connection {
     }
 }
 
-/// Keeps a link for one question to an address.
+/// Holds a link open for one `ask_address` request.
 struct TransientLink {
     network: MemoryNetwork,
     link: (NodeId, NodeId),
@@ -364,7 +365,7 @@ impl PeerTransport for MemoryLinks {
         {
             endpoint.maintained = peers.into_keys().collect();
         }
-        net.sync_links("nobody keeps the link");
+        net.sync_links("the link is no longer maintained");
     }
 
     fn ask(
@@ -430,7 +431,7 @@ impl PeerTransport for MemoryLinks {
                     .find(|(_, endpoint)| is_current && endpoint.address == address);
                 endpoint.map(|(&to, _)| to)
             };
-            let Some(to) = found else { return unreachable("nobody answers there") };
+            let Some(to) = found else { return unreachable("no node at this address") };
             let transient = TransientLink::new(&network, node, to);
             let link_generation = network.lock().up.get(&transient.link).copied();
             let Some(link_generation) = link_generation else {
@@ -553,7 +554,7 @@ mod tests {
         assert_eq!(events.recv().await, Some(LinkEvent::Up(id(2))));
         assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));
         let trace = TraceContext::default();
-        let nobody = one.ask_address("three:3".into(), Service::Log, trace, body, SECOND).await;
-        assert!(matches!(nobody, Err(LinkError::Unreachable { .. })));
+        let unreachable = one.ask_address("three:3".into(), Service::Log, trace, body, SECOND).await;
+        assert!(matches!(unreachable, Err(LinkError::Unreachable { .. })));
     }
 }

@@ -1,4 +1,4 @@
-//! Lists the actors of a node by name, and kills them.
+//! Lists and kills a node's actors by name.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ const REQUIRED: [&str; 14] = [
     "grpc",
 ];
 
-/// The names of the actors that run, without the part that names the node.
+/// Returns the names of the running actors, without the node prefix.
 pub async fn names(node: &Node) -> BTreeSet<String> {
     let tree = nomad(["actors", "--output", "json"]).on(node).ok().await.json();
     let names = all(&tree, "name").into_iter().chain(all(&tree, "actor"));
@@ -49,7 +49,7 @@ pub async fn names(node: &Node) -> BTreeSet<String> {
     names
 }
 
-/// How often it was started again; `None` when the node does not say, or it is not there.
+/// Returns an actor's restart count; `None` if the node does not respond or has no such actor.
 async fn restarts(node: &Node, name: &str) -> Option<u64> {
     let ran = nomad(["actors", "--output", "json"]).on(node).run().await;
     if ran.code != 0 {
@@ -60,15 +60,15 @@ async fn restarts(node: &Node, name: &str) -> Option<u64> {
     found.iter().filter_map(|actor| actor["restarts"].as_u64()).max()
 }
 
-/// Kills it, and waits until it runs again in the same process.
+/// Kills an actor and waits for its restart within the same process.
 pub async fn kill(node: &Node, name: &str) {
     let Some(was) = restarts(node, name).await else {
-        // A link to a member that has gone meanwhile.
-        assert!(name.starts_with("link"), "{name} is not there any more");
+        // The link's peer has gone in the meantime.
+        assert!(name.starts_with("link"), "{name} no longer exists");
         return;
     };
     let ran = nomad(["debug", "kill", name]).on(node).run().await;
-    // An edge may take the answer with it; a link may have gone by itself.
+    // Killing the edge may lose the response; a link may have closed by itself.
     let may_fail = ["edge", "rest"].contains(&name) || name.starts_with("link");
     assert!(ran.code == 0 || may_fail, "{name}: {}", ran.combined_output());
     eventually(&format!("the restart of {name}"), CONVERGE_TIMEOUT, async || {

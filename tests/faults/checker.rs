@@ -51,7 +51,7 @@ fn assert_linearizable(history: &[Entry]) {
 fn assert_violation(history: &[Entry], named: &str) {
     assert_eq!(check(history), Verdict::NotLinearizable, "{history:?}");
     let first_violation = first_violation(history).expect("no operation is named").to_string();
-    assert!(first_violation.contains(named), "{named} is expected, and not {first_violation}");
+    assert!(first_violation.contains(named), "expected {named}, got {first_violation}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn lost_write_is_detected() {
         ],
         "Found(Some(1))",
     );
-    // Also when it is another write that shows it.
+    // A later write can reveal the loss too.
     assert_violation(
         &[completed(Create(1), Created, 0, 1), completed(Upsert(2), Created, 2, 3)],
         "Upsert(2)",
@@ -103,7 +103,8 @@ fn lost_write_is_detected() {
 
 #[test]
 fn stale_read_is_detected() {
-    // Both reads run beside the write; the one that begins after the other ended may not go back.
+    // Both reads overlap the write, but a read that starts after another has ended must not see an
+    // older value.
     let write = completed(Upsert(2), Replaced, 10, 100);
     let first = completed(Create(1), Created, 0, 1);
     let new = completed(Read, Found(Some(2)), 20, 30);
@@ -116,7 +117,7 @@ fn stale_read_is_detected() {
 fn double_create_is_detected() {
     let both = [completed(Create(1), Created, 0, 10), completed(Create(2), Created, 5, 15)];
     assert_violation(&both, "Create");
-    // With a delete between them it is none.
+    // A delete between them makes it legal.
     assert_linearizable(&[both[0].clone(), both[1].clone(), completed(Delete, Removed, 6, 12)]);
 }
 
@@ -158,14 +159,14 @@ fn unknown_outcome_applies_late_or_never() {
         completed(Read, Found(None), 6, 7),
         completed(Read, Found(Some(1)), 900, 901),
     ]);
-    // Once only, and not before it was asked.
+    // It applies at most once, and not before it was invoked.
     let found = completed(Read, Found(Some(1)), 6, 7);
     let gone = completed(Delete, Removed, 8, 9);
     let again = completed(Read, Found(Some(1)), 10, 11);
     assert_linearizable(&[lost.clone(), found.clone(), gone.clone()]);
     assert_violation(&[lost.clone(), found, gone, again], "Found(Some(1))");
     assert_violation(&[lost, completed(Read, Found(Some(1)), 1, 2)], "Found(Some(1))");
-    // A delete of which nobody knows explains an absence.
+    // A delete with an unknown outcome explains an absence.
     assert_linearizable(&[
         completed(Create(1), Created, 0, 1),
         Entry::unknown(Delete, 2),
@@ -190,8 +191,8 @@ fn apply(state: State, operation: Operation) -> (State, Response) {
     (state, Ended(outcome))
 }
 
-/// A history of `count` operations of five clients on such a copy: each takes effect somewhere between its call and its
-/// return, some of the outcomes are lost.
+/// Generates a history of `count` operations by five clients on a single copy. Each takes effect
+/// between its call and its return; some outcomes are unknown.
 fn history(rng: &mut SmallRng, count: u64) -> Vec<Entry> {
     let mut free = [0_u64; 5];
     let mut planned: Vec<(u64, u64, u64)> = Vec::new();
@@ -217,7 +218,7 @@ fn history(rng: &mut SmallRng, count: u64) -> Vec<Entry> {
             _ => Read,
         };
         if rng.random_ratio(1, 25) {
-            // Lost on the way, or on the way back.
+            // Either the request or the response is lost.
             if rng.random() {
                 state = apply(state, operation).0;
             }
@@ -231,7 +232,7 @@ fn history(rng: &mut SmallRng, count: u64) -> Vec<Entry> {
     entries
 }
 
-/// A history of what really happened is always accepted, however long it is.
+/// A history of a real single copy is always accepted, at any length.
 #[test]
 fn single_copy_history_is_linearizable() {
     let mut rng = SmallRng::seed_from_u64(seed());
@@ -244,14 +245,14 @@ fn single_copy_history_is_linearizable() {
     }
 }
 
-/// Whether a response fits the expected one. Some refusals cannot be told apart.
+/// Whether a response matches the expected one. Some refusals are indistinguishable.
 fn fits(response: Response, expected: Response) -> bool {
     let refusal = |response| matches!(response, Ended(Exists | Missing | VersionMismatch | Unmet));
     let is_unspecified = |response| matches!(response, Ended(Exists | VersionMismatch | Unmet));
     response == expected || (is_unspecified(response) && refusal(expected))
 }
 
-/// Whether some order explains it, by trying them all.
+/// Checks linearizability by trying every order.
 fn brute_force(left: &[Entry], state: State) -> bool {
     if left.iter().all(|entry| entry.returned_at == NEVER) {
         return true;
@@ -266,7 +267,7 @@ fn brute_force(left: &[Entry], state: State) -> bool {
     })
 }
 
-/// Short histories with one answer changed: the search and brute force always agree.
+/// The checker agrees with brute force on short histories with one altered response.
 #[test]
 fn checker_agrees_with_brute_force() {
     let mut rng = SmallRng::seed_from_u64(seed() ^ 1);
@@ -291,5 +292,5 @@ fn checker_agrees_with_brute_force() {
         assert_eq!(verdict == Verdict::Linearizable, expected, "{verdict:?}\n{history:?}");
         if expected { good += 1 } else { bad += 1 }
     }
-    assert!(good > 200 && bad > 200, "{good} right, {bad} wrong: the test shows too little");
+    assert!(good > 200 && bad > 200, "too few cases: {good} linearizable, {bad} not");
 }

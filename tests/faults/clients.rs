@@ -1,5 +1,5 @@
-//! The clients: each sends requests to any member that runs, over any edge, and records the answers. A failure that the API
-//! contract does not allow fails the test at once.
+//! Workload clients. Each sends requests to any running member over any API and records the
+//! responses. A failure that the API contract does not allow fails the test at once.
 
 use std::sync::{
     Arc,
@@ -22,24 +22,25 @@ use crate::{
     },
 };
 
-/// How many objects clients use at a time.
+/// Number of objects in use at a time.
 const SAFE_OBJECTS: usize = 10;
 const FAST_OBJECTS_EACH: usize = 6;
 const MIXED_OBJECTS: usize = 12;
 
-/// The pause of a client after a failed request.
+/// A client's delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Two writes of one object at two nodes within a millisecond of the wall clock have no order.
+/// Delay between fast writes: writes to one object at two nodes within the same wall-clock
+/// millisecond are unordered.
 const CLOCK_STEP: Duration = Duration::from_millis(2);
 
-/// What all clients share.
+/// State shared by all clients.
 pub struct Workload {
-    /// The members that run.
+    /// The running members.
     pub addresses: Addresses,
-    /// What safe operations did.
+    /// Histories of the safe operations.
     pub histories: Histories,
-    /// What objects of the other clients may hold.
+    /// The allowed final states of the fast and mixed objects.
     pub allowed: AllowedStates,
     next: AtomicU64,
     stop: AtomicBool,
@@ -47,7 +48,6 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// No member is known, and nothing was sent yet.
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             addresses: Addresses::default(),
@@ -59,12 +59,12 @@ impl Workload {
         })
     }
 
-    /// Tells all clients to end after their current request.
+    /// Stops all clients after their current request.
     pub fn stop(&self) {
         self.stop.store(true, Relaxed);
     }
 
-    /// How many requests were answered so far.
+    /// Returns the number of completed requests.
     pub fn acks(&self) -> u64 {
         self.acks.load(Relaxed)
     }
@@ -78,7 +78,7 @@ impl Workload {
     }
 }
 
-/// Starts so many clients of each kind.
+/// Starts the given numbers of safe, fast and mixed clients.
 pub fn start(
     workload: &Arc<Workload>,
     seed: u64,
@@ -100,9 +100,8 @@ pub fn start(
     tasks
 }
 
-// ---- safe ----
 
-/// What a safe client does next, and over which edge.
+/// Picks a safe client's next operation and API.
 fn plan(rng: &mut SmallRng, value: Value, known: Option<&(Value, String)>) -> (Operation, Edge) {
     let any = *Edge::ALL.choose(rng).unwrap();
     match (rng.random_range(0..20), known) {
@@ -128,7 +127,7 @@ fn precondition(operation: Operation, known: Option<&(Value, String)>) -> Precon
     }
 }
 
-/// What an operation writes.
+/// Returns the value that an operation writes, if any.
 fn written_state(operation: Operation) -> State {
     match operation {
         Operation::Create(value) | Operation::Upsert(value) | Operation::Replace(value) => {
@@ -139,8 +138,8 @@ fn written_state(operation: Operation) -> State {
     }
 }
 
-/// Sends safe operations of every kind for a few objects that all safe clients share. Now and then it reads in another mode:
-/// that has to return something that was written.
+/// Sends safe operations of every kind on a few objects that all safe clients share. Occasionally
+/// reads in a weaker mode, which must return a value that was written.
 async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
     let mut clients = Clients::default();
     while !workload.is_stopped() {
@@ -210,7 +209,7 @@ async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
                 );
                 workload.acks.fetch_add(1, Relaxed);
             }
-            // Nothing was done, and nothing will be done. So it is not part of the history.
+            // The operation definitely had no effect, so it is not part of the history.
             Err(RequestError::NotApplied(text)) => {
                 let entry = Entry { returned_at, ..Entry::unknown(operation, called_at) };
                 histories
@@ -231,9 +230,9 @@ fn is_written(outcome: WriteOutcome) -> bool {
     matches!(outcome, WriteOutcome::Created | WriteOutcome::Replaced)
 }
 
-// ---- fast, one writer of each object ----
 
-/// Sends fast writes and deletes of objects that only this client writes: one after the other, each to another member.
+/// Sends sequential fast writes and deletes, each to a random member, on objects that only this
+/// client writes.
 async fn fast_client(workload: Arc<Workload>, mut rng: SmallRng, number: usize) {
     let mut clients = Clients::default();
     let mut turns = [0; FAST_OBJECTS_EACH];
@@ -294,7 +293,7 @@ fn record_fast_write(
             fast.acknowledged = state;
             (fast.at, fast.may_be_lost) = (Some(at), false);
         }
-        // Refused because of what this member knew about the object. Nothing was done.
+        // Refused on the basis of this member's local state; no effect.
         Ok(_) | Err(RequestError::NotApplied(_)) => {}
         Err(RequestError::Unknown(_)) => {
             fast.unknown.insert(state);
@@ -302,16 +301,16 @@ fn record_fast_write(
     }
 }
 
-// ---- any mode, many writers ----
 
-/// Whether a version is of a clock that is ahead. Its first twelve digits are milliseconds of the wall clock.
+/// Whether a version comes from a clock that runs ahead. Its first twelve hex digits are wall-clock
+/// milliseconds.
 fn is_ahead(version: &str) -> bool {
     let time = i64::from_str_radix(&version[..12], 16).unwrap() / 1_000;
     time > unix_now() + 1
 }
 
-/// Writes in both modes to objects that all such clients share. Every write returns its version. The greatest version has to
-/// win.
+/// Writes in both modes to objects that all mixed clients share. Every write returns its version,
+/// and the greatest must win.
 async fn mixed_client(workload: Arc<Workload>, mut rng: SmallRng) {
     let mut clients = Clients::default();
     while !workload.is_stopped() {
@@ -330,14 +329,14 @@ async fn mixed_client(workload: Arc<Workload>, mut rng: SmallRng) {
             let mut mixed = workload.allowed.mixed.lock().unwrap();
             let mixed = mixed.entry(id).or_default();
             match ended {
-                // Rule 23: once that node's clock is right again, the write gets another version.
+                // By rule 23, the write gets a new version once that node's clock is correct again.
                 Ok(WriteResponse { version: Some(version), .. }) if is_ahead(&version) => {
                     mixed.unknown.insert(value);
                     workload.acks.fetch_add(1, Relaxed);
                 }
                 Ok(WriteResponse { version: Some(version), .. }) => {
                     let other = mixed.acknowledged.insert(version.clone(), (value, generation.0));
-                    assert_eq!(other, None, "the version {version} was given twice");
+                    assert_eq!(other, None, "the version {version} was assigned twice");
                     workload.acks.fetch_add(1, Relaxed);
                 }
                 Ok(done) => panic!("no version: {done:?}"),
@@ -350,7 +349,7 @@ async fn mixed_client(workload: Arc<Workload>, mut rng: SmallRng) {
         if failed {
             sleep(RETRY_DELAY).await;
         }
-        // Whatever is read, in any mode, was written as a whole.
+        // No mode may return a torn value.
         let mode = *Mode::ALL.choose(&mut rng).unwrap();
         let id = format!("mixed/{}", rng.random_range(0..MIXED_OBJECTS));
         if let Ok(Some(ReadValue { value, .. })) = client.read(Edge::Grpc, mode, &id).await {

@@ -1,5 +1,5 @@
-//! A wall clock for each node that the test moves, where Debian's libfaketime is installed (`apt-get install faketime`).
-//! The monotonic clock is not changed, as on a real machine whose wall clock is set.
+//! Per-node wall clocks that a test can set, using libfaketime (`apt-get install faketime`). The
+//! monotonic clock is unaffected, as on a real machine.
 
 use std::{
     fs,
@@ -17,8 +17,8 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// Clocks that can be moved, or `None` after saying why not. `NOMAD_FAKETIME` names the library where it is not in its
-    /// usual place.
+    /// Returns `None`, after reporting the skip, if libfaketime is missing. `NOMAD_FAKETIME`
+    /// overrides the library's path.
     pub fn new(test: &str) -> Option<Self> {
         let usual = || {
             let roots = fs::read_dir("/usr/lib").ok()?.flatten();
@@ -38,7 +38,7 @@ impl Clocks {
         self.dir.path().join(format!("clock-{node}"))
     }
 
-    /// Starts a node under its clock, which is right at first.
+    /// Configures a node to use its fake clock, initially without offset.
     pub fn with_clock(&self, node: usize, builder: Builder) -> Builder {
         self.set(node, 0);
         builder
@@ -49,9 +49,9 @@ impl Clocks {
             .env("DONT_FAKE_MONOTONIC", 1)
     }
 
-    /// Moves a node's clock to so many seconds from the right time.
+    /// Sets a node's offset from the real time.
     pub fn set(&self, node: usize, seconds: i64) {
-        // A rename, so that nobody reads a file that is half written.
+        // Rename, so that the node never reads a half-written file.
         let new: &Path = &self.dir.path().join("new");
         fs::write(new, format!("{seconds:+}\n")).unwrap();
         fs::rename(new, self.file(node)).unwrap();

@@ -1,5 +1,5 @@
-//! The history of safe operations on one object, as clients saw it, and whether it is linearizable. No two operations write the
-//! same value.
+//! The client-observed history of safe operations on one object, and its linearizability check. No
+//! two operations write the same value.
 
 use std::fmt;
 
@@ -11,60 +11,56 @@ use crate::{
 /// A number that stands for the bytes that were written.
 pub type Value = u64;
 
-/// What the object holds.
+/// The object's value; `None` if it is absent.
 pub type State = Option<Value>;
 
-/// The moment of an operation that never returned.
+/// The return time of an operation that never returned.
 pub const NEVER: u64 = u64::MAX;
 
 /// Steps after which the search gives up.
 const STEPS_MAX: usize = 3_000_000;
 
-/// What was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// What is it?
     Read,
-    /// Write it if there is nothing.
+    /// Writes if the object is absent.
     Create(Value),
-    /// Write it whatever there is.
+    /// Writes unconditionally.
     Upsert(Value),
-    /// Write it if there is something.
+    /// Writes if the object exists.
     Replace(Value),
-    /// Write it if the first value is there.
+    /// Compare-and-swap from the first value to the second.
     Swap(Value, Value),
-    /// Remove what there is.
+    /// Deletes unconditionally.
     Delete,
-    /// Remove this value.
+    /// Deletes if the object has this value.
     DeleteIf(Value),
 }
 
-/// What the client got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response {
-    /// The answer to a read.
+    /// The result of a read.
     Found(State),
-    /// The answer to a write or a delete.
+    /// The result of a write or delete.
     Ended(WriteOutcome),
 }
 
 /// One operation of a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// What was asked for.
     pub operation: Operation,
-    /// What was answered; `None` = the outcome is unknown.
+    /// `None` if the outcome is unknown.
     pub response: Option<Response>,
-    /// When it was asked.
+    /// Invocation time.
     pub called_at: u64,
-    /// When it was answered; [`NEVER`] with an unknown outcome.
+    /// Response time; [`NEVER`] if the outcome is unknown.
     pub returned_at: u64,
-    /// Who asked whom, for a history that is shown.
+    /// The API and member used, for display.
     pub label: String,
 }
 
 impl Entry {
-    /// An operation that was answered.
+    /// An operation with a known outcome.
     pub fn completed(
         operation: Operation,
         response: Response,
@@ -74,7 +70,7 @@ impl Entry {
         Self { operation, response: Some(response), called_at, returned_at, label: String::new() }
     }
 
-    /// An operation whose outcome nobody knows.
+    /// An operation with an unknown outcome.
     pub fn unknown(operation: Operation, called_at: u64) -> Self {
         Self { operation, response: None, called_at, returned_at: NEVER, label: String::new() }
     }
@@ -125,13 +121,13 @@ impl fmt::Display for Entry {
     }
 }
 
-/// Looks for an order that explains a history.
+/// Searches for a linearization of a history.
 pub fn check(entries: &[Entry]) -> Verdict {
     let operations = entries.iter().map(Entry::step).collect();
     History { operations, ..History::default() }.check(STEPS_MAX)
 }
 
-/// The history up to this moment. Operations that had not returned yet have an unknown outcome.
+/// Returns the history up to `moment`. Operations still in flight then have an unknown outcome.
 fn up_to(entries: &[Entry], moment: u64) -> Vec<Entry> {
     let begun = entries.iter().filter(|entry| entry.called_at <= moment);
     let cut = begun.map(|entry| match entry.returned_at <= moment {
@@ -141,18 +137,18 @@ fn up_to(entries: &[Entry], moment: u64) -> Vec<Entry> {
     cut.collect()
 }
 
-/// The first answer that breaks linearizability: without it, an order exists that explains all earlier answers.
+/// Returns the first response that makes the history non-linearizable.
 pub fn first_violation(entries: &[Entry]) -> Option<&Entry> {
     let mut ended: Vec<_> = entries.iter().filter(|entry| entry.response.is_some()).collect();
     ended.sort_by_key(|entry| entry.returned_at);
     let wrong =
         |entry: &&Entry| check(&up_to(entries, entry.returned_at)) == Verdict::NotLinearizable;
-    // A history that is not linearizable stays so, whatever comes later.
+    // Binary search is valid: no extension of a non-linearizable history is linearizable.
     let first = ended.partition_point(|entry| !wrong(entry));
     ended.get(first).copied()
 }
 
-/// A history in lines, in the order of the requests. The first violation is marked.
+/// Formats a history in invocation order, marking the first violation.
 pub fn format_history(entries: &[Entry]) -> String {
     let first_violation = first_violation(entries);
     let mut sorted: Vec<_> = entries.iter().collect();

@@ -1,5 +1,5 @@
-//! Injects faults: members are killed, paused, stopped, wiped, copied, put back, added and removed, one or several at once. The seed chooses
-//! one fault at a time. After each fault all members run again.
+//! Fault injection: kills, pauses, stops, wipes, clones, rolls back, adds and removes members, one
+//! or several at once. The seed picks one fault at a time. After each fault all members run again.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -19,45 +19,45 @@ use crate::{
     },
 };
 
-/// How long a group may take until it is healthy again.
+/// Deadline for the group to become healthy.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number under which clients know a copy of a member.
+/// The member number under which clients address a clone.
 const CLONE_NUMBER: usize = 100;
 
-/// How many probe objects there are. Their replicas show whether the group is healthy.
+/// Number of probe objects, whose replicas show whether the group is healthy.
 const PROBES: usize = 20;
 
-/// One kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// One is killed, and comes back.
+    /// One member is killed and restarted.
     Kill,
-    /// The super-peer is killed, and comes back.
+    /// The super-peer is killed and restarted.
     KillSuperPeer,
-    /// Two are killed at once, and come back.
+    /// Two members are killed at once and restarted.
     KillTwo,
-    /// All are killed at once, and come back.
+    /// All members are killed at once and restarted.
     KillAll,
-    /// One is paused (`SIGSTOP`), and resumed.
+    /// One member is paused (`SIGSTOP`) and resumed.
     Pause,
-    /// Two are paused, and resumed.
+    /// Two members are paused and resumed.
     PauseTwo,
-    /// One is shut down cleanly, and comes back.
+    /// One member is shut down cleanly and restarted.
     Stop,
-    /// One loses its disk, and comes back with a new node id.
+    /// One member loses its disk and returns with a new node id.
     Wipe,
-    /// One gets an older copy of its disk back. The others refuse it, and it comes back with a new node id.
+    /// One member's disk is rolled back to an older copy. It is fenced, and returns with a new node
+    /// id.
     Rollback,
-    /// A copy of one runs beside it, on another machine. The others refuse the copy.
+    /// A clone of one member runs beside it, as if on another host, and is fenced.
     RunClone,
     /// The guest member joins, or leaves.
     JoinOrLeave,
-    /// The number of replicas changes.
+    /// The replication factor changes.
     ReplicationFactor,
 }
 
-/// The faults that take seconds. Some stand here twice or more, so that they are chosen more often.
+/// The faults that take only seconds. Repeated entries are chosen more often.
 pub const FAULTS: [Fault; 16] = [
     Fault::Kill,
     Fault::Kill,
@@ -79,11 +79,10 @@ pub const FAULTS: [Fault; 16] = [
 
 /// Injects faults into a cluster while clients use it.
 pub struct FaultInjector {
-    /// The members: first those that stay, then the guest, which joins and leaves.
+    /// The permanent members, followed by the guest, which joins and leaves.
     pub cluster: Cluster,
-    /// How many stay.
     pub permanent_count: usize,
-    /// How many replicas each object has.
+    /// The current replication factor.
     pub factor: usize,
     workload: Arc<Workload>,
     rng: SmallRng,
@@ -92,7 +91,7 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// For a group that is healthy.
+    /// The group must be healthy.
     pub fn new(
         cluster: Cluster,
         workload: Arc<Workload>,
@@ -108,7 +107,7 @@ impl FaultInjector {
     pub async fn write_probes(&self) {
         let mut client = Client::of(&self.cluster.member(0));
         for id in probe_ids() {
-            // On a busy machine a try may come to nothing, or be answered too late.
+            // On a busy machine an attempt may fail or time out.
             let written = async || {
                 let put = client.write(
                     Edge::Grpc,
@@ -127,13 +126,13 @@ impl FaultInjector {
         }
     }
 
-    /// Waits for a random time, at most so many seconds.
+    /// Sleeps for a random time of at most `seconds`.
     async fn random_sleep(&mut self, seconds: u64) {
         let span = Duration::from_millis(self.rng.random_range(1..=seconds * 1_000));
         sleep(span).await;
     }
 
-    /// One of the members that stay.
+    /// Picks a permanent member.
     fn random_member(&mut self) -> usize {
         self.rng.random_range(0..self.permanent_count)
     }
@@ -203,7 +202,7 @@ impl FaultInjector {
 
     async fn kill(&mut self, victims: &[usize], seconds: u64) {
         self.log("kill -9", victims);
-        // Clients go on sending requests to killed members until they learn of other members, as real clients do.
+        // Like real clients, ours go on sending to killed members until the addresses are updated.
         for victim in victims {
             self.cluster.kill_9(*victim);
         }
@@ -211,7 +210,8 @@ impl FaultInjector {
         self.restart(victims).await;
     }
 
-    /// Starts them again. All nodes bootstrap from the overlay address of the first one, so that address stays the same.
+    /// Restarts members. The first node's overlay address is stable, since all nodes bootstrap from
+    /// it.
     async fn restart(&mut self, victims: &[usize]) {
         self.cluster.start(victims.iter().copied()).await;
         self.workload.addresses.update(&self.cluster);
@@ -230,8 +230,8 @@ impl FaultInjector {
         self.log("resumed", victims);
     }
 
-    /// Waits until all members agree, and every probe has all its replicas. After that the loss of one disk is not the loss of
-    /// a majority of any object's replicas.
+    /// Waits until all members agree and every probe is fully replicated. After that, losing one
+    /// disk cannot lose a majority of any object's replicas.
     pub async fn wait_until_healthy(&self) {
         let running = self.cluster.running();
         self.cluster.wait_for_group(running.iter().copied(), HEALTHY_TIMEOUT).await;
@@ -279,7 +279,7 @@ impl FaultInjector {
         self.workload.addresses.forget(victim);
         self.cluster.kill_9(victim);
         self.workload.allowed.disk_lost(victim);
-        self.log("has the disk that was copied", &[victim]);
+        self.log("is rolled back", &[victim]);
         copy(&copied, &node_data_dir(&self.cluster, victim));
         drop(
             builder_on_other_host(&self.cluster, &node_data_dir(&self.cluster, victim))
@@ -296,9 +296,9 @@ impl FaultInjector {
         let victim = self.random_member();
         let copied = self.copy_disk(victim).await;
         let clone = builder_on_other_host(&self.cluster, &copied).start_fenced().await;
-        self.log("has a twin", &[victim]);
-        // What clients ask of it has to be refused, or to be true.
-        self.workload.addresses.add(CLONE_NUMBER, Member::of("twin", &clone));
+        self.log("has a clone", &[victim]);
+        // The clone must refuse each request or serve it correctly.
+        self.workload.addresses.add(CLONE_NUMBER, Member::of("clone", &clone));
         self.random_sleep(3).await;
         self.workload.addresses.forget(CLONE_NUMBER);
     }
@@ -333,7 +333,7 @@ impl FaultInjector {
         let http = self.cluster.node(target).http();
         let body = json!({ "replicationFactor": factor });
         self.cluster
-            .eventually("the factor is taken", HEALTHY_TIMEOUT, async || {
+            .eventually("the replication factor is accepted", HEALTHY_TIMEOUT, async || {
                 let path = "/nomad/config/groups/replication-factor";
                 let response = http.post(path, &body).await;
                 (response.status == 200).then_some(())
@@ -343,13 +343,13 @@ impl FaultInjector {
         self.wait_until_healthy().await;
     }
 
-    /// Fails as soon as a client has failed: what happens later would only hide the reason.
+    /// Fails as soon as a client has failed, since later events would only obscure the cause.
     fn assert_clients_run(&self) {
         let ended = self.tasks.iter().filter(|task| task.is_finished()).count();
-        assert_eq!(ended, 0, "{ended} clients met something that the contract does not allow");
+        assert_eq!(ended, 0, "{ended} clients saw a contract violation");
     }
 
-    /// Injects faults for so long, with a short pause before each.
+    /// Injects faults for `span`, with a short delay before each.
     pub async fn inject_faults(&mut self, faults: &[Fault], span: Duration) {
         let end = self.workload.histories.now() + u64::try_from(span.as_nanos()).unwrap();
         while self.workload.histories.now() < end {
@@ -362,18 +362,19 @@ impl FaultInjector {
                 counts
             });
         report(&format!(
-            "{} faults: {counts:?}, {} requests answered",
+            "{} faults: {counts:?}, {} requests completed",
             self.injected.len(),
             self.workload.acks()
         ));
     }
 
-    /// Ends the clients, starts what is down, and returns the healthy group with its replication factor.
+    /// Stops the clients, restarts stopped members, and returns the healthy group with its
+    /// replication factor.
     pub async fn stop_faults_and_heal(mut self) -> (Cluster, usize) {
         self.assert_clients_run();
         self.workload.stop();
         for task in std::mem::take(&mut self.tasks) {
-            task.await.expect("a client met something that the contract does not allow");
+            task.await.expect("a client saw a contract violation");
         }
         let down: Vec<_> =
             (0..self.permanent_count).filter(|n| !self.cluster.running().contains(n)).collect();

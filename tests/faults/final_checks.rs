@@ -1,5 +1,5 @@
-//! What has to hold after the last fault: the safe operations on each object are linearizable, the newest fast write has won, all members
-//! hold the same, and nothing that was deleted has come back.
+//! Invariants after the last fault: each object's safe operations are linearizable, the newest fast
+//! write has won, all members have converged, and no deleted object is resurrected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,13 +21,13 @@ use crate::{
     },
 };
 
-/// How long replicas may take until they hold the same.
+/// Deadline for the replicas to converge.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// In so many seconds, repairs and clean-ups have gone over all objects.
+/// Time for repair and cleanup to pass over all objects.
 const REPAIRS_SECS: i64 = 8;
 
-/// Makes all final checks. The group is healthy, and no client writes any more.
+/// Runs all final checks. The group must be healthy and the clients stopped.
 pub async fn check_final_state(cluster: &Cluster, workload: &Workload, seed: u64, factor: usize) {
     read_all_safely(cluster, workload).await;
     let first = wait_until_converged(cluster, workload, seed).await;
@@ -36,7 +36,7 @@ pub async fn check_final_state(cluster: &Cluster, workload: &Workload, seed: u64
     read_all_safely(cluster, workload).await;
     let second = wait_until_converged(cluster, workload, seed).await;
     for (id, held) in &first {
-        assert_eq!(second.get(id), Some(held), "NOMAD_SEED={seed}: {id} changed by itself");
+        assert_eq!(second.get(id), Some(held), "NOMAD_SEED={seed}: {id} changed without a write");
     }
     report(&workload.histories.assert_linearizable(seed));
     report(&format!("{} objects in all, the same at every member and after repairs", first.len()));
@@ -69,7 +69,7 @@ async fn read_all_safely(cluster: &Cluster, workload: &Workload) {
                 );
                 workload
                     .histories
-                    .record(id, Entry { label: format!("at last {member_name}"), ..entry });
+                    .record(id, Entry { label: format!("final read at {member_name}"), ..entry });
                 Some(())
             })
             .await;
@@ -78,7 +78,7 @@ async fn read_all_safely(cluster: &Cluster, workload: &Workload) {
     join_all(readers).await;
 }
 
-/// Waits until all members give the same for every object in every mode. Returns the objects.
+/// Waits until all members agree on every object in every mode, and returns the objects.
 async fn wait_until_converged(
     cluster: &Cluster,
     workload: &Workload,
@@ -126,7 +126,7 @@ async fn wait_until_converged(
     found
 }
 
-/// Waits until all members give the same for an object in all modes. Returns it.
+/// Waits until all members agree on one object in every mode, and returns it.
 async fn wait_until_members_agree(
     cluster: &Cluster,
     clients: &mut [Client],
@@ -162,8 +162,8 @@ async fn wait_until_members_agree(
     }
 }
 
-/// Asserts that the ledger shows the right number of holders for every object, and that every member lists exactly the objects
-/// that exist.
+/// Asserts that the ledger shows the right number of replicas for every object, and that every
+/// member lists exactly the objects that exist.
 async fn assert_replicas(
     cluster: &Cluster,
     found: &BTreeMap<String, Option<ReadValue>>,
@@ -176,7 +176,7 @@ async fn assert_replicas(
     let wanted = factor.min(members.len());
     for number in cluster.running() {
         let http = cluster.node(number).http();
-        let what = format!("NOMAD_SEED={seed}: {wanted} holders of everything, says node {number}");
+        let what = format!("NOMAD_SEED={seed}: {wanted} replicas of every object in the ledger of node {number}");
         cluster
             .eventually(&what, CONVERGENCE_TIMEOUT, async || {
                 let held = ledger_replicas(&http, found.keys()).await;

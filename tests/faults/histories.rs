@@ -1,5 +1,6 @@
-//! Records every request and answer, and knows where clients find the members. Histories of safe operations go to the
-//! linearizability checker. For an object that is written fast it is recorded what it may hold in the end.
+//! Records every request and response, and tracks the members' addresses. Histories of safe
+//! operations go to the linearizability checker; for objects with fast writes, the allowed final
+//! states are recorded.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,15 +21,15 @@ use crate::{
     },
 };
 
-/// After so many operations, or so many unknown outcomes, no client uses the object any more. So histories stay short enough to
-/// be checked, and what was acknowledged early has to survive all later faults.
+/// An object is rotated out after this many operations or unknown outcomes. Histories stay short
+/// enough to check, and writes acknowledged early must survive all later faults.
 const OPERATIONS_MAX: usize = 90;
 const UNKNOWN_MAX: usize = 4;
 
-/// A member, and which of its starts is meant.
+/// A member's number and the generation of its process.
 pub type Generation = (usize, u64);
 
-/// The members that run, each with the number of its start.
+/// The running members, each with its generation.
 #[derive(Default)]
 pub struct Addresses(Mutex<Generations>);
 
@@ -39,7 +40,7 @@ struct Generations {
 }
 
 impl Addresses {
-    /// Takes over what runs now. A member that is new, or was started again, gets a new number.
+    /// Syncs with the cluster. A new or restarted member gets a new generation.
     pub fn update(&self, cluster: &Cluster) {
         let mut guard = self.0.lock().unwrap();
         let Generations { count, now: known } = &mut *guard;
@@ -55,7 +56,7 @@ impl Addresses {
         }
     }
 
-    /// Clients use this one as well, until the next [`update`](Self::update).
+    /// Adds an extra target for clients, until the next [`update`](Self::update).
     pub fn add(&self, number: usize, member: Member) {
         let mut guard = self.0.lock().unwrap();
         guard.count += 1;
@@ -63,12 +64,12 @@ impl Addresses {
         guard.now.insert(number, (generation, member));
     }
 
-    /// No client sends anything to this member any more.
+    /// Stops clients from sending to this member.
     pub fn forget(&self, number: usize) {
         self.0.lock().unwrap().now.remove(&number);
     }
 
-    /// One of them; `None` while none runs.
+    /// Picks a random member; `None` while none runs.
     pub fn pick(&self, rng: &mut SmallRng) -> Option<(Generation, Member)> {
         let guard = self.0.lock().unwrap();
         let (number, (generation, member)) = guard.now.iter().choose(rng)?;
@@ -76,12 +77,12 @@ impl Addresses {
     }
 }
 
-/// The connections of one worker to the members: one for each start of a member.
+/// One worker's connections, one per member.
 #[derive(Default)]
 pub struct Clients(BTreeMap<usize, (u64, Client)>);
 
 impl Clients {
-    /// The client for this start of a member.
+    /// Returns the client for a member, reconnecting if its generation has changed.
     pub fn of(&mut self, (number, generation): Generation, member: &Member) -> &mut Client {
         let fresh = || (generation, Client::of(member));
         let held = self.0.entry(number).or_insert_with(fresh);
@@ -101,11 +102,11 @@ struct ObjectHistory {
     sent_values: BTreeMap<Value, u64>,
     /// The version of each value that was seen. A value never has two versions.
     versions: BTreeMap<Value, String>,
-    /// Where that version was seen first.
+    /// The member at which each value's version was first seen.
     first_seen: BTreeMap<Value, String>,
-    /// What the object held when a client last learned it.
+    /// The value that a client last observed.
     last: Option<Value>,
-    /// Operations that failed without being done. Their values may never be seen.
+    /// Operations that definitely had no effect. Their values must never be read.
     refused: Vec<String>,
 }
 
@@ -116,22 +117,20 @@ struct SafeObjects {
     records: BTreeMap<String, ObjectHistory>,
 }
 
-/// How long requests took, by whether they failed.
+/// The timing and outcome of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// When it began, since the start of the test.
+    /// Invocation time, relative to the start of the test.
     pub at: Duration,
-    /// How long it took.
     pub duration: Duration,
-    /// Whether it was of a safe operation.
     pub is_safe: bool,
-    /// Whether it failed: no answer, or a refusal that does not come from the state of the object.
+    /// Whether there was no response, or a refusal unrelated to the object's state.
     pub failed: bool,
-    /// The error that the client got then.
+    /// The error, if it failed.
     pub error: String,
 }
 
-/// All requests and answers.
+/// All requests and responses.
 pub struct Histories {
     origin: Instant,
     prefix: &'static str,
@@ -146,7 +145,7 @@ impl Histories {
         Self { origin: instant_now(), prefix, safe, timings: Mutex::default() }
     }
 
-    /// The moment, in nanoseconds since the start.
+    /// Returns the nanoseconds since the start of the test.
     pub fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap()
     }
@@ -155,7 +154,7 @@ impl Histories {
         self.safe.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// One of the `count` safe objects that are in use now.
+    /// Picks one of the `count` safe objects currently in use.
     pub fn pick(&self, rng: &mut SmallRng, count: usize) -> String {
         let mut guard = self.safe();
         let SafeObjects { rotations, records } = &mut *guard;
@@ -171,7 +170,7 @@ impl Histories {
         name
     }
 
-    /// A value that this object was last seen to hold, with its version.
+    /// Returns the object's last observed value and its version.
     pub fn last_known(&self, id: &str) -> Option<(Value, String)> {
         let guard = self.safe();
         let record = guard.records.get(id)?;
@@ -179,13 +178,13 @@ impl Histories {
         Some((value, record.versions.get(&value)?.clone()))
     }
 
-    /// This value is about to be written.
+    /// Records that `value` is about to be written.
     pub fn record_intent(&self, id: &str, value: Value) {
         let now = self.now();
         self.safe().records.entry(id.to_owned()).or_default().sent_values.insert(value, now);
     }
 
-    /// An operation ended, or nobody will ever know its outcome.
+    /// Records an operation that completed or whose outcome is unknown.
     pub fn record(&self, id: &str, entry: Entry) {
         let mut guard = self.safe();
         let record = guard.records.entry(id.to_owned()).or_default();
@@ -193,13 +192,13 @@ impl Histories {
         record.entries.push(entry);
     }
 
-    /// An operation was refused, and nothing was done.
+    /// Records an operation that definitely had no effect.
     pub fn record_refused(&self, id: &str, entry: &Entry) {
         self.safe().records.entry(id.to_owned()).or_default().refused.push(entry.to_string());
     }
 
-    /// An object was read in a mode other than safe. Some client must have sent these bytes. Its version is not checked: one
-    /// replica may return what is not decided yet, or is never decided.
+    /// Checks a fast or parallel read: some client must have sent these bytes. The version is not
+    /// checked, since one replica may return a value that is not yet, or never, chosen.
     pub fn check_weak_read(&self, id: &str, held: Option<&ReadValue>, member_name: &str) {
         let Some(held) = held else { return };
         let value = parse_sequence(id, &held.value);
@@ -209,12 +208,12 @@ impl Histories {
         let was_sent = sent_at.is_some_and(|at| *at <= now);
         assert!(
             was_sent,
-            "{id} holds {value} at {member_name}, which nobody has asked to be written"
+            "{id} holds {value} at {member_name}, which no client has written"
         );
     }
 
-    /// An object was read in mode safe. Some client must have sent exactly these bytes, and they must have the same version
-    /// wherever they are read.
+    /// Checks a safe read: some client must have sent exactly these bytes, and they must have the
+    /// same version at every member.
     pub fn check_read(&self, id: &str, held: Option<&ReadValue>, member_name: &str) -> State {
         let held = held?;
         let value = parse_sequence(id, &held.value);
@@ -224,7 +223,7 @@ impl Histories {
         let was_sent = record.sent_values.get(&value).is_some_and(|at| *at <= now);
         assert!(
             was_sent,
-            "{id} holds {value} at {member_name}, which nobody has asked to be written"
+            "{id} holds {value} at {member_name}, which no client has written"
         );
         let version = record.versions.entry(value).or_insert_with(|| held.version.clone());
         let first_seen = record.first_seen.entry(value).or_insert_with(|| member_name.to_owned());
@@ -236,7 +235,7 @@ impl Histories {
         Some(value)
     }
 
-    /// The version that a write returned.
+    /// Records the version that a write returned.
     pub fn record_version(&self, id: &str, value: Value, version: &str) {
         let mut guard = self.safe();
         let record = guard.records.entry(id.to_owned()).or_default();
@@ -249,7 +248,7 @@ impl Histories {
         record.last = Some(value);
     }
 
-    /// A request has ended: records how long it took.
+    /// Records the timing of a finished request.
     pub fn record_timing<T>(&self, called_at: u64, is_safe: bool, ended: &Result<T, RequestError>) {
         let (failed, error) = (ended.is_err(), ended.as_ref().err());
         let error = error.map(|failed| format!("{failed:?}")).unwrap_or_default();
@@ -258,17 +257,16 @@ impl Histories {
         self.timings.lock().unwrap().push(Timing { at, duration, is_safe, failed, error });
     }
 
-    /// How long all requests took.
     pub fn timings(&self) -> Vec<Timing> {
         self.timings.lock().unwrap().clone()
     }
 
-    /// All safe objects.
+    /// Returns the ids of all safe objects.
     pub fn ids(&self) -> Vec<String> {
         self.safe().records.keys().cloned().collect()
     }
 
-    /// Asserts that every history of safe operations is linearizable, and gives a summary.
+    /// Asserts that every history of safe operations is linearizable, and returns a summary.
     #[track_caller]
     pub fn assert_linearizable(&self, seed: u64) -> String {
         let guard = self.safe();
@@ -301,58 +299,58 @@ impl Histories {
     }
 }
 
-/// What an object may hold in the end that one client writes fast, one write after the other.
+/// The allowed final states of an object with a single sequential fast writer.
 #[derive(Debug, Clone, Default)]
 pub struct FastObject {
-    /// The last acknowledged state. It holds this unless a write of unknown outcome took effect.
+    /// The last acknowledged state, which is final unless a write of unknown outcome took effect.
     pub acknowledged: State,
-    /// The states that writes of unknown outcome lead to, now or later.
+    /// The states that writes of unknown outcome may produce at any time.
     pub unknown: BTreeSet<State>,
     /// The member that acknowledged last.
     pub at: Option<usize>,
-    /// That member lost its disk afterwards.
+    /// Whether that member lost its disk afterwards.
     pub may_be_lost: bool,
     /// All values that were ever sent.
     pub sent_values: BTreeSet<Value>,
-    /// How often it was written.
+    /// Number of writes.
     pub count: usize,
 }
 
 impl FastObject {
-    /// Whether the client should use another object from now on.
+    /// Whether the object should be rotated out.
     pub fn is_full(&self) -> bool {
         self.count >= OPERATIONS_MAX || self.unknown.len() >= UNKNOWN_MAX
     }
 
-    /// Whether it may hold this.
+    /// Whether `state` is an allowed final state.
     pub fn may_hold(&self, state: State) -> bool {
         let lost = self.may_be_lost && state.is_none_or(|value| self.sent_values.contains(&value));
         lost || state == self.acknowledged || self.unknown.contains(&state)
     }
 }
 
-/// What is known about an object that many clients write in every mode.
+/// The writes to an object that many clients write in every mode.
 #[derive(Debug, Clone, Default)]
 pub struct MixedObject {
     /// The versions that were acknowledged, with their values and the members that acknowledged them.
     pub acknowledged: BTreeMap<String, (Value, usize)>,
-    /// What was written with unknown outcome.
+    /// Values of writes with an unknown outcome.
     pub unknown: BTreeSet<Value>,
     /// Members that lost their disks: a fast write that one of them acknowledged may be lost.
     pub lost_at: BTreeSet<usize>,
 }
 
-/// What the objects may hold that are not written in mode safe alone.
+/// The allowed final states of the objects that get fast writes.
 #[derive(Default)]
 pub struct AllowedStates {
-    /// Objects of one writer.
+    /// Objects with a single writer.
     pub fast: Mutex<BTreeMap<String, FastObject>>,
-    /// Objects of all writers.
+    /// Objects with many writers.
     pub mixed: Mutex<BTreeMap<String, MixedObject>>,
 }
 
 impl AllowedStates {
-    /// This member lost its disk, and its outbox with it.
+    /// Records that a member lost its disk, including its outbox.
     pub fn disk_lost(&self, number: usize) {
         for fast in self.fast.lock().unwrap().values_mut() {
             fast.may_be_lost |= fast.at == Some(number);
@@ -363,7 +361,7 @@ impl AllowedStates {
     }
 }
 
-/// A member, as it is shown in messages.
+/// Formats a member for messages.
 pub fn member_name(number: usize, member: &Member) -> String {
     format!("node {number} ({})", short(&member.id))
 }

@@ -1,9 +1,10 @@
-//! Load and faults together ("under fire"), on five real processes. Clients of every kind use every edge, while members are
-//! killed, paused, wiped, added, removed and cut off, their actors are killed and their clocks are moved. Every answer is
-//! recorded, and checked at the end.
+//! Fault-injection tests on five real processes under load. Clients of every kind use every API
+//! while members are killed, paused, wiped, added, removed and partitioned, their actors are killed
+//! and their clocks jump. Every response is recorded and checked at the end.
 //!
-//! All tests together take about a minute. `NOMAD_SOAK` makes each run for ten minutes, `NOMAD_FIRE_SECONDS` for that many
-//! seconds. `NOMAD_SEED` repeats the choices of a run, but not its timing.
+//! The suite takes about a minute. `NOMAD_SOAK` runs each test for ten minutes,
+//! `NOMAD_FIRE_SECONDS` for that many seconds. `NOMAD_SEED` repeats the random choices of a run,
+//! but not its timing.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -46,10 +47,10 @@ use support::{
 
 const MEMBERS: usize = 5;
 
-/// How many clients of each kind: safe, fast, and of every mode.
+/// Numbers of safe, fast and mixed clients.
 const CLIENTS: [usize; 3] = [6, 4, 2];
 
-/// The longest that a failed safe operation may take when one node is killed.
+/// Latency bound for a safe operation that fails while one node is killed.
 const FAILED_MAX: Duration = Duration::from_secs(2);
 
 /// These tests run one at a time: a small machine is too slow for two.
@@ -58,11 +59,12 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 /// How long faults are injected: `seconds` in the normal suite.
 fn run_time(seconds: u64) -> Duration {
     let configured = std::env::var("NOMAD_FIRE_SECONDS").ok();
-    let configured = configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is no number"));
+    let configured = configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is not a number"));
     Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
 }
 
-/// Members that repair, clean up and remove the dead within seconds. A request times out here before it does at its client.
+/// A cluster that repairs, cleans up and removes dead members within seconds. Its request timeout
+/// is shorter than the clients'.
 fn cluster_with_short_timers() -> Cluster {
     Cluster::new()
         .env("NODE_MAXPEERS", 8)
@@ -74,7 +76,7 @@ fn cluster_with_short_timers() -> Cluster {
         .env("DEBUG_ALLOWKILL", true)
 }
 
-/// Starts clients on a healthy group. Returns what injects the faults, and what the clients record.
+/// Starts clients on a healthy group, and returns the fault injector and the workload.
 async fn start_under_load(
     cluster: Cluster,
     seed: u64,
@@ -89,10 +91,10 @@ async fn start_under_load(
     (injector, workload)
 }
 
-/// Waits until clients got `count` more answers.
+/// Waits for `count` more responses.
 async fn wait_for_responses(workload: &Workload, count: u64) {
     let target = workload.acks() + count;
-    eventually("more answers", CONVERGE_TIMEOUT, async || {
+    eventually("more responses", CONVERGE_TIMEOUT, async || {
         (workload.acks() >= target).then_some(())
     })
     .await;
@@ -104,8 +106,8 @@ async fn heal_and_check(injector: FaultInjector, workload: &Workload, seed: u64)
     check_final_state(&cluster, workload, seed, factor).await;
 }
 
-/// "Safe operations: linearizable per object, under crashes, partitions, clock jumps, joins, leaves and migrations." Also:
-/// fast writes converge to the newest, and nothing that was deleted comes back.
+/// Safe operations are linearizable per object under crashes, partitions, clock jumps, joins,
+/// leaves and migrations. Fast writes converge to the newest, and no deleted object is resurrected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_under_faults() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -116,7 +118,8 @@ async fn promise_safe_operations_are_linearizable_under_faults() {
     heal_and_check(injector, &workload, seed).await;
 }
 
-/// The same while the network is split in two, or a host is cut off from all others, or from one other.
+/// Linearizability while the network is split in two, or a host is cut off from all others or from
+/// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_under_partitions() {
     let test = "promise_safe_operations_are_linearizable_under_partitions";
@@ -164,7 +167,7 @@ async fn promise_safe_operations_are_linearizable_under_partitions() {
     heal_and_check(injector, &workload, seed).await;
 }
 
-/// The same while members get older copies of their disks back, and copies of members run beside them.
+/// Linearizability while members are rolled back and cloned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -178,7 +181,7 @@ async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
     heal_and_check(injector, &workload, seed).await;
 }
 
-/// The same while every actor of a super-peer and of a peer is killed, one after the other.
+/// Linearizability while every actor of a super-peer and of a peer is killed in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_each_actor_under_load_loses_nothing() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -197,8 +200,9 @@ async fn killing_each_actor_under_load_loses_nothing() {
     heal_and_check(injector, &workload, seed).await;
 }
 
-/// The same while wall clocks jump by seconds and hours, forwards and backwards. Only their versions order fast writes of
-/// several nodes here. So there are no clients that are not told the versions of their writes.
+/// Linearizability while wall clocks jump forwards and backwards by seconds to hours. Only versions
+/// order the fast writes of different nodes here, so the fast clients, which do not track versions,
+/// are left out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
     let test = "promise_safe_operations_are_linearizable_while_clocks_jump";
@@ -217,7 +221,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
     let end = workload.histories.now() + u64::try_from(run_time(20).as_nanos()).unwrap();
     let mut number = 0;
     while workload.histories.now() < end {
-        // One at a time is wrong: where most are, nobody can know which ones.
+        // Skew one clock at a time: with a wrong majority, the wrong clocks cannot be identified.
         clocks.set(number, 0);
         number = rng.random_range(0..MEMBERS);
         let distance = [1, 30, 3_600, 86_400][rng.random_range(0..4)];
@@ -233,7 +237,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
     heal_and_check(injector, &workload, seed).await;
 }
 
-/// Asserts that a node uses the clock that the test sets: it finds out that this one is wrong.
+/// Asserts that the fake clock takes effect: the node detects the skew.
 async fn assert_clock_moves(cluster: &Cluster, clocks: &Clocks) {
     clocks.set(1, 7_200);
     let http = cluster.node(1).http();
@@ -248,13 +252,13 @@ async fn assert_clock_moves(cluster: &Cluster, clocks: &Clocks) {
     cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
 }
 
-/// How late this process is woken, because others have the processors.
+/// Measures this process's scheduling delay under CPU contention.
 struct SchedulingLag(Arc<AtomicU64>);
 
 impl SchedulingLag {
     const STEP: Duration = Duration::from_millis(10);
 
-    /// Begins to measure, until it is dropped.
+    /// Measures until the result is dropped.
     fn begin() -> Self {
         let longest = Arc::new(AtomicU64::new(0));
         let watched = Arc::downgrade(&longest);
@@ -274,7 +278,7 @@ impl SchedulingLag {
     }
 }
 
-/// Goal: when any one node is lost, requests are delayed by at most two seconds, and nothing else happens.
+/// Goal: losing any one node delays requests by at most two seconds and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_one_node_under_load_bounds_latency() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -300,15 +304,17 @@ async fn killing_one_node_under_load_bounds_latency() {
         safe().filter(|timing| timing.failed).count(),
     ));
     heal_and_check(injector, &workload, seed).await;
-    // What the machine lets this process wait, it lets the nodes wait, and each answer is the work of several.
+    // The nodes suffer the same scheduling delay as this process, and each response involves
+    // several nodes.
     let limit = FAILED_MAX + 4 * lag.longest();
     assert!(
         failed <= limit,
-        "NOMAD_SEED={seed}: a safe operation failed after {failed:?}, not {limit:?}"
+        "NOMAD_SEED={seed}: a safe operation failed after {failed:?}; the limit is {limit:?}"
     );
 }
 
-/// Goal: when any two nodes are lost at once, fast operations go on at the other nodes. When the two are back, everything works.
+/// Goal: with any two nodes down, fast operations continue at the others. Once the two are back,
+/// all operations succeed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_operations_continue_with_two_nodes_killed() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -318,7 +324,7 @@ async fn fast_operations_continue_with_two_nodes_killed() {
     wait_for_responses(&workload, 200).await;
     let pairs = [[0, 1], [2, 4], [1, 3]];
     for victims in &pairs[..if soak() { 3 } else { 2 }] {
-        // From here on no client sends them a new request. Requests that they already have may fail.
+        // Clients send the victims no new requests. Those in flight may fail.
         victims.iter().for_each(|victim| workload.addresses.forget(*victim));
         victims.iter().for_each(|victim| injector.cluster.kill_9(*victim));
         let from = Duration::from_nanos(workload.histories.now()) + Duration::from_millis(300);
@@ -347,7 +353,7 @@ async fn fast_operations_continue_with_two_nodes_killed() {
         let timings = workload.histories.timings();
         let failed = timings.iter().filter(|timing| timing.at > back && timing.failed);
         let failed: Vec<_> = failed.collect();
-        assert!(failed.is_empty(), "NOMAD_SEED={seed}: not everything is back: {failed:#?}");
+        assert!(failed.is_empty(), "NOMAD_SEED={seed}: requests fail after the recovery: {failed:#?}");
     }
     heal_and_check(injector, &workload, seed).await;
 }

@@ -1,4 +1,4 @@
-//! Offers of groups that strangers make up: they hide no group, and keep nobody from one.
+//! Forged group adverts from unknown peers neither hide a group nor keep a node from joining it.
 
 use futures::future::join_all;
 use nomad_core::{
@@ -13,11 +13,12 @@ use crate::support::{
     hostile::HostileOverlay,
 };
 
-/// How many groups are made up, each by a fresh key, and how many at the same time.
+/// Number of forged groups, each with a fresh key, and how many are announced at a time.
 const FORGED: usize = 180;
 const BATCH_SIZE: usize = 20;
 
-/// The offer of a group of its own, which has room. Nobody answers at its address.
+/// Returns an advert for the liar's own group, with free slots and an address that does not
+/// respond.
 fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
     GroupAdvert {
         group: founded_name(&liar.id),
@@ -36,7 +37,7 @@ fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
     }
 }
 
-/// Issue 14: a newcomer found nobody, and founded a group beside the one that was there.
+/// A newcomer must find the real group among forged ones instead of founding a second group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_adverts_hide_no_group() {
     let mut cluster = Cluster::new().env("NODE_POSITION_X", 0);
@@ -48,26 +49,27 @@ async fn forged_adverts_hide_no_group() {
     let forged = GroupAdvert { group: view.group.clone(), epoch: u64::MAX, ..advert(&liar, 9.0) };
     liar.announce(forged);
     cluster
-        .eventually("the forged offer is dropped", RESPONSE_TIMEOUT, async || {
+        .eventually("the forged advert is dropped", RESPONSE_TIMEOUT, async || {
             (http.metric("nomad_offers_refused_total").await > 0).then_some(())
         })
         .await;
     let matches_line = |line: &serde_json::Value| line["super_peer"] == liar.id.to_string();
-    wait_for_log(cluster.node(0), "of the forged offer", matches_line).await;
+    wait_for_log(cluster.node(0), "of the forged advert", matches_line).await;
 
-    // They stand where the newcomer does. The last ones are the nearest to the group, so that it lists them.
+    // The forged sites are next to the newcomer. Each round is nearer to the real group, so that it
+    // lists them.
     for round in 0..FORGED / BATCH_SIZE {
         let liars = join_all((0..BATCH_SIZE).map(|_| hostile())).await;
         let x = 8.9 - round as f64 / 100.0;
         liars.iter().for_each(|liar| liar.announce(advert(liar, x)));
         cluster
-            .eventually("the offers are heard", RESPONSE_TIMEOUT, async || {
+            .eventually("the adverts are received", RESPONSE_TIMEOUT, async || {
                 let groups = http.get("/nomad/v1/groups").await.page(200).text();
                 liars.iter().all(|liar| groups.contains(&liar.id.to_string())).then_some(())
             })
             .await;
     }
-    // One stays, and answers the newcomer too.
+    // One liar stays online and responds to the newcomer too.
     let last = hostile().await;
     last.announce(advert(&last, 9.0));
 

@@ -1,5 +1,5 @@
-//! The two storage services over gRPC, each rpc with a generated client, and what it wrote read back through the other
-//! edge where that shows more.
+//! The two gRPC storage services, called through generated clients. Writes are read back over REST
+//! where that shows more.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ async fn put_and_get_round_trip_all_fields() {
     let found = response.into_inner().object.unwrap();
     assert!((before..=unix_now()).contains(&found.last_modified), "{found:?}");
     assert!(!found.version.is_empty());
-    // The version is the ETag of the other edge.
+    // The version is the REST `ETag`.
     let rest = node.http().get(&format!("/nomad/v1/objects/{}", segment(&id))).await.expect(200);
     assert_eq!(rest.header("etag"), format!("\"{}\"", found.version));
     assert_eq!((rest.header("content-type"), &rest.body[..]), ("text/plain", &b"body"[..]));
@@ -152,7 +152,7 @@ async fn version_makes_update_and_delete_conditional() {
     assert_eq!(found.value, "two");
     assert!(client.delete(conditional(&found.version)).await.unwrap().into_inner().result);
     assert_eq!(get(&mut client, &id).await, None);
-    // A version of something that is not there can hold no more than its absence.
+    // An unconditional delete of the absent object returns false.
     assert!(!client.delete(delete_request(&id)).await.unwrap().into_inner().result);
 }
 
@@ -207,7 +207,7 @@ async fn add_to_group_ledger_validates_replica() {
         peer_id: peer.to_owned(),
         ttl: 0,
     };
-    // This node holds it already: a duplicate.
+    // This node already has a replica, so the entry is a duplicate.
     assert!(!client.add_to_group_ledger(entry(&id, &me)).await.unwrap().into_inner().result);
     let missing = unique("not-held");
     let response = client.add_to_group_ledger(entry(&missing, &me)).await;
@@ -261,7 +261,7 @@ async fn writes_return_versions_and_listing_is_paged() {
     assert_eq!(listed, versions);
 }
 
-/// A thousand operations in one request, with a result for each, over both edges.
+/// A thousand operations in one request, with a result for each, over gRPC and REST.
 #[tokio::test]
 async fn batch_works_over_grpc_and_rest() {
     let (node, prefix) = (NODE.get(), unique("batch"));
@@ -310,13 +310,13 @@ async fn health_check_watch_reports_drain() {
     let mut watch = client.health_check_watch(()).await.unwrap().into_inner();
     let limit = Duration::from_secs(10);
     let first =
-        crate::support::within("the status now", limit, watch.message()).await.unwrap().unwrap();
+        crate::support::within("the initial status", limit, watch.message()).await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
     node.signal(rustix::process::Signal::TERM);
     let second =
-        crate::support::within("the change", limit, watch.message()).await.unwrap().unwrap();
+        crate::support::within("the status change", limit, watch.message()).await.unwrap().unwrap();
     assert_eq!(second.status(), ServingStatus::NotServing);
-    // An open watch holds no drain up.
+    // An open watch does not delay the drain.
     assert_eq!(node.exited(limit).await.code(), Some(0));
 }
 

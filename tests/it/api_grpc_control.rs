@@ -1,5 +1,5 @@
-//! The two control services over gRPC, on a node that is alone in its group. Each rpc answers correctly for a group of one. What
-//! needs a second node is refused, and the message says so.
+//! The two gRPC control services on a single-node group. Each RPC responds correctly for a group of
+//! one; those that need a second node are refused with a message that says so.
 
 use std::fmt::Debug;
 
@@ -31,15 +31,15 @@ fn unknown_peer_id() -> String {
     libp2p_identity::Keypair::generate_ed25519().public().to_peer_id().to_string()
 }
 
-/// A refusal because there is no second node, in words that say so.
+/// Asserts a refusal whose message explains that a second node is needed.
 #[track_caller]
 fn assert_needs_second_node<T: Debug>(result: Result<Response<T>, Status>) {
-    let status = result.expect_err("a node alone cannot do this");
+    let status = result.expect_err("a single node cannot do this");
     let right = matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition);
     assert!(right, "{status:?}");
     let message = status.message().to_lowercase();
     assert!(message.contains("alone") || message.contains("group"), "{status:?}");
-    // An rpc that does not exist is UNIMPLEMENTED too, with no words or with tonic's.
+    // A missing RPC is UNIMPLEMENTED too, but with an empty message or tonic's default.
     assert!(message.len() > 20 && !message.contains("not implemented yet"), "{status:?}");
 }
 
@@ -212,7 +212,7 @@ async fn ping_peer_distinguishes_live_and_dead_peers() {
     let of = |host: &str| PingRequest { hostname: host.to_owned() };
     assert!(client.ping_peer(of(&node.peer)).await.unwrap().into_inner().result);
     assert!(!client.ping_peer(of(UNUSED_ADDRESS)).await.unwrap().into_inner().result);
-    // Somebody listens, but it is no peer: it takes the connection and says nothing.
+    // A listener that is not a peer: it accepts the connection and stays silent.
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mute_address = mute.local_addr().unwrap().to_string();
     let response = client.ping_peer(of(&mute_address)).await.unwrap();
@@ -222,7 +222,8 @@ async fn ping_peer_distinguishes_live_and_dead_peers() {
     }
 }
 
-/// The refusals first: they move nothing. On a node of its own, since the position is one per node.
+/// Tests the refusals first, since they change nothing. Uses its own node because the position is
+/// node-wide state.
 #[tokio::test]
 async fn update_position_reference_sets_node_position() {
     let node = Node::start();

@@ -1,5 +1,5 @@
-//! What any generic gRPC client expects of both listeners: the standard health service, reflection, deadlines, error
-//! details, and that each listener serves the services which belong to it and no others.
+//! Standard gRPC features on both listeners: health service, reflection, deadlines and error
+//! details. Each listener serves its own services only.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -53,7 +53,7 @@ async fn health_is_serving_on_both_listeners() {
             assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
             let mut watch = client.watch(health_request(service)).await.unwrap().into_inner();
             let first =
-                within("the status now", crate::support::RESPONSE_TIMEOUT, watch.message()).await;
+                within("the initial status", crate::support::RESPONSE_TIMEOUT, watch.message()).await;
             assert_eq!(first.unwrap().unwrap().status(), ServingStatus::Serving, "{service:?}");
         }
         let unknown = client.check(health_request("no.such.Service")).await.unwrap_err();
@@ -68,19 +68,19 @@ async fn health_watch_reports_drain() {
     let mut watches = Vec::new();
     for address in [&node.storage, &node.peer] {
         let mut watch = health(address).await.watch(health_request("")).await.unwrap().into_inner();
-        let first = within("the status now", limit, watch.message()).await.unwrap().unwrap();
+        let first = within("the initial status", limit, watch.message()).await.unwrap().unwrap();
         assert_eq!(first.status(), ServingStatus::Serving);
         watches.push(watch);
     }
     node.signal(rustix::process::Signal::TERM);
     for watch in &mut watches {
-        let second = within("the change", limit, watch.message()).await.unwrap().unwrap();
+        let second = within("the status change", limit, watch.message()).await.unwrap().unwrap();
         assert_eq!(second.status(), ServingStatus::NotServing);
     }
     assert_eq!(node.exited(limit).await.code(), Some(0));
 }
 
-/// One question to the reflection service at `address`.
+/// Sends one request to the reflection service at `address`.
 async fn reflect(address: &str, query: MessageRequest) -> MessageResponse {
     let mut client = ServerReflectionClient::new(channel(address).await);
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(query) };
@@ -109,7 +109,7 @@ async fn reflection_lists_services_per_listener() {
     }
 }
 
-/// Many generic clients (Python's among them) still speak the older version of reflection only.
+/// Many generic clients, including Python's, support only v1alpha reflection.
 #[tokio::test]
 async fn reflection_v1alpha_is_served() {
     let node = NODE.get();
@@ -172,13 +172,13 @@ async fn each_listener_serves_its_own_services_only() {
     let node = NODE.get();
     let ping = PingRequest { hostname: node.peer.clone() };
     let remove = RemovePeerRequest { host: "127.0.0.1:1".to_owned() };
-    // Where they belong.
+    // The peer listener serves them.
     let on_peer = channel(&node.peer).await;
     let mut super_peer = SuperPeerServiceClient::new(on_peer.clone());
     assert!(super_peer.ping_peer(ping.clone()).await.unwrap().into_inner().result);
     let mut peer = PeerServiceClient::new(on_peer.clone());
     assert!(!peer.remove_peer(remove.clone()).await.unwrap().into_inner().response);
-    // Where they do not.
+    // The other listener does not.
     let on_storage = channel(&node.storage).await;
     let mut super_peer = SuperPeerServiceClient::new(on_storage.clone());
     assert_eq!(super_peer.ping_peer(ping).await.unwrap_err().code(), Code::Unimplemented);
@@ -193,7 +193,8 @@ async fn each_listener_serves_its_own_services_only() {
     assert_eq!(overlay.get(get).await.unwrap_err().code(), Code::Unimplemented);
 }
 
-/// By hand, since a client of tonic ends such a call itself before the node could answer.
+/// Uses raw HTTP/2, since a tonic client would cancel the call itself before the node could
+/// respond.
 #[tokio::test]
 async fn expired_deadline_returns_deadline_exceeded() {
     let node = NODE.get();
@@ -205,7 +206,7 @@ async fn expired_deadline_returns_deadline_exceeded() {
         let end = storage.call(&path, &[("grpc-timeout", "1n")], body.clone()).await;
         assert_eq!(end.code, Code::DeadlineExceeded as i32, "{rpc}: {end:?}");
         let end = storage.call(&path, &[("grpc-timeout", "20S")], body).await;
-        assert!(end.code == 0, "{rpc} with time enough: {end:?}");
+        assert!(end.code == 0, "{rpc} with enough time: {end:?}");
     }
     let mut peer = RawGrpc::open(&node.peer).await;
     let path = "/grpc.superpeerservice.SuperPeerService/pingPeer";
@@ -214,7 +215,7 @@ async fn expired_deadline_returns_deadline_exceeded() {
     assert_eq!(end.code, Code::DeadlineExceeded as i32, "{end:?}");
 }
 
-/// A stream that would go on for ever ends at its deadline.
+/// An endless stream ends at its deadline.
 #[tokio::test]
 async fn watch_ends_at_deadline() {
     let node = NODE.get();

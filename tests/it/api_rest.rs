@@ -1,5 +1,5 @@
-//! The REST paths that older clients and scripts use: storage, group storage, overlay storage and the ledgers.
-//! Each test reads back what it wrote, so that no row of the contract's table can be a stub.
+//! The legacy REST paths: storage, group storage, overlay storage and the ledgers. Each test reads
+//! back what it wrote, so that no endpoint can be a stub.
 
 use crate::support::{
     http::{Http, HttpResponse, segment},
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 static NODE: SharedNode = SharedNode::new();
 
-/// The object of the contract's example lines.
+/// The object of the documented curl examples.
 const EXAMPLE: &str =
     r#"{"id":"item:99","creationTime":1700000000,"ttl":1800000000,"value":"eyJ4IjoxfQ=="}"#;
 const EXAMPLE_TTL: i64 = 1_800_000_000;
@@ -83,7 +83,7 @@ async fn integer_strings_are_accepted_and_returned_as_numbers() {
     let object = get(&http, &id).await.ok();
     assert_eq!(object["creationTime"], 1_700_000_000);
     assert_eq!(object["ttl"], ttl);
-    // lastModified is the node's to set.
+    // The node sets `lastModified`.
     assert!(int_of(&object, "lastModified") > 5, "{object}");
 }
 
@@ -154,7 +154,7 @@ async fn delete_reports_whether_object_existed() {
     assert_eq!(response.json(), json!({ "result": true }));
     get(&http, &id).await.problem(404, "NOT_FOUND");
     assert_eq!(delete(&http, &id).await, json!({ "result": false }));
-    // And the id is free again.
+    // The id can be reused.
     put(&http, &id, "again").await.expect(200);
     assert_eq!(value_of(&get(&http, &id).await.ok()), b"again");
 }
@@ -267,7 +267,7 @@ async fn request_id_is_unique_trace_id() {
     let first = http.get("/nomad/storage/get/health").await.expect(200);
     let second = http.get("/nomad/storage/get/health").await.expect(200);
     assert_ne!(first.request_id(), second.request_id());
-    // A caller that brings a trace of its own finds the request under that trace.
+    // With a `traceparent`, the request id is the caller's trace id.
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let parent = format!("00-{trace}-00f067aa0ba902b7-01");
     let call = http.call("GET", "/nomad/storage/get/nothing-here").header("traceparent", parent);
@@ -288,7 +288,7 @@ async fn request_without_content_type_is_served() {
     assert_eq!(value_of(&get(&node.http(), &id).await.ok()), b"x");
 }
 
-/// Runs `curl -s ARGS`; `None` where there is no curl.
+/// Runs `curl -s ARGS`; `None` if curl is not installed.
 async fn curl(args: &[&str]) -> Option<String> {
     let output = tokio::process::Command::new("curl").arg("-s").args(args).output().await;
     match output {
@@ -301,11 +301,11 @@ async fn curl(args: &[&str]) -> Option<String> {
     }
 }
 
-/// The contract's three lines as a person types them, with and without naming the content type (curl then says
+/// The three documented curl commands, with and without a content type (curl defaults to
 /// `application/x-www-form-urlencoded`).
 #[tokio::test]
 async fn documented_curl_examples_work() {
-    // On a node of its own, since the id is fixed.
+    // Uses its own node, since the id is fixed.
     let node = Node::start();
     let url = format!("http://{}", node.rest);
     let (put, get) =
@@ -320,7 +320,7 @@ async fn documented_curl_examples_work() {
         };
         let output: Value = serde_json::from_str(&output).unwrap();
         if unix_now() >= EXAMPLE_TTL {
-            // The example's expiry is a day in January 2027: from then on it lies in the past.
+            // The example's expiry is in January 2027; after that the put is refused.
             crate::support::assert_mentions(output["detail"].as_str().unwrap(), "1800000000");
             continue;
         }

@@ -1,4 +1,4 @@
-//! The documents that describe the REST API: the OpenAPI document and the Swagger UI that shows it.
+//! The OpenAPI document and the Swagger UI.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ async fn document() -> Value {
     response.json()
 }
 
-/// Every operation of the document: method, path, description.
+/// Returns every operation of the document: method, path, operation object.
 fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
     let paths = document["paths"].as_object().unwrap();
     let items = paths.iter().flat_map(|(path, item)| {
@@ -99,7 +99,7 @@ async fn document_is_valid_openapi_3_1() {
     }
 }
 
-/// The names of an operation's path parameters, its own and its path's.
+/// Returns the names of an operation's path parameters, including those declared on the path.
 fn parameters(document: &Value, path: &str, operation: &Value) -> BTreeSet<String> {
     let shared = &document["paths"][path]["parameters"];
     let lists = [shared, &operation["parameters"]];
@@ -110,7 +110,7 @@ fn parameters(document: &Value, path: &str, operation: &Value) -> BTreeSet<Strin
     in_path.map(|parameter| parameter["name"].as_str().unwrap().to_owned()).collect()
 }
 
-/// What a page loads: the values of its `src` and `href` attributes.
+/// Returns a page's assets: the values of its `src` and `href` attributes.
 fn assets(page: &str) -> Vec<String> {
     let markers = ["src=\"", "href=\""];
     let found = markers.iter().flat_map(|marker| page.split(marker).skip(1));

@@ -1,5 +1,5 @@
-//! What the node says about itself over REST: status, groups, health, metrics, its actors and their traces; and the calls
-//! that change its settings.
+//! The node's REST introspection (status, groups, health, metrics, actors, traces) and its settings
+//! endpoints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ async fn put(http: &Http, id: &str) -> HttpResponse {
     http.post("/nomad/storage/put", &json!({ "id": id, "value": base64("x") })).await
 }
 
-/// The one value under `key`, wherever it stands in the status document.
+/// Returns the first value under `key`, at any depth of the status document.
 async fn setting(http: &Http, key: &str) -> Value {
     let status = http.get("/nomad/v1/status").await.ok();
     let found = all(&status, key);
@@ -35,7 +35,7 @@ async fn status_describes_single_node_group() {
     let status = node.status().await;
     let me = status["nodeId"].as_str().unwrap();
     assert!(me.parse::<libp2p_identity::PeerId>().is_ok(), "nodeId {me}");
-    // A node alone has founded a group as its provisional super-peer.
+    // A single node founds a group as its provisional super-peer.
     assert_eq!(status["role"], "super-peer");
     assert_eq!(status["permanent"], false);
     assert_eq!(status["superPeer"], me);
@@ -109,7 +109,7 @@ async fn restart_preserves_identity_and_objects() {
     assert_eq!(restored.header("etag"), tag);
 }
 
-/// Each call answers with the setting, the setting is seen in the status, and what it rules has changed.
+/// Each call returns the new setting, the status shows it, and it takes effect.
 #[tokio::test]
 async fn config_endpoints_change_settings() {
     let node = Node::start();
@@ -213,7 +213,7 @@ async fn liveness_and_readiness_are_200_while_serving() {
     }
 }
 
-/// Every sample of the Prometheus text, by its name with labels.
+/// Returns every Prometheus sample, keyed by name with labels.
 async fn samples(http: &Http) -> BTreeMap<String, f64> {
     let response = http.get("/metrics").await.page(200);
     let content_type = response.header("content-type").to_owned();
@@ -245,7 +245,7 @@ async fn metrics_count_puts() {
     assert!(!grown.is_empty(), "25 puts and no counter grew by as many");
 }
 
-/// The names of metrics that a text speaks of.
+/// Returns the metric names that a text mentions.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     tokens.filter(|token| token.starts_with("nomad_")).collect()
@@ -271,7 +271,7 @@ async fn dashboard_and_alerts_reference_existing_metrics() {
         let wanted = metrics_in(&text);
         assert!(wanted.len() > 8, "{file}: {wanted:?}");
         let missing: Vec<_> = wanted.iter().filter(|name| !exported.contains(**name)).collect();
-        assert!(missing.is_empty(), "{file} speaks of {missing:?}, which no node shows");
+        assert!(missing.is_empty(), "{file} references {missing:?}, which no node exports");
     }
 }
 

@@ -25,7 +25,7 @@ async fn put(http: &Http, id: &str, value: &str) -> HttpResponse {
     http.call("PUT", &path(id)).body(value.to_owned()).send().await
 }
 
-/// The version in an `ETag`, which must be a strong one.
+/// Returns the `ETag`, which must be strong.
 #[track_caller]
 fn etag(response: &HttpResponse) -> String {
     let tag = response.header("etag").to_owned();
@@ -104,7 +104,7 @@ async fn if_match_replaces_only_that_version() {
     assert_eq!(http.get(&path(&id)).await.body, "two");
     replace(&id, "*", "four").await.expect(204);
     assert_eq!(http.get(&path(&id)).await.body, "four");
-    // A condition on something that is not there fails, and creates nothing.
+    // A condition on a missing object fails and creates nothing.
     for tag in [first.as_str(), "*"] {
         let missing = unique("cas-missing");
         replace(&missing, tag, "x").await.problem(412, "FAILED_PRECONDITION");
@@ -174,7 +174,7 @@ async fn if_unmodified_since_applies_to_get_and_head() {
         };
         let changed = since("Sun, 09 Sep 2001 01:46:40 GMT").await.expect(412);
         assert_eq!(changed.body.is_empty(), method == "HEAD", "{changed:?}");
-        // Within the second of the change a date says nothing.
+        // A date cannot validate a change made within the current second.
         let unchanged = eventually("the end of that second", RESPONSE_TIMEOUT, async || {
             let response = since("Fri, 01 Jan 2100 00:00:00 GMT").await;
             (response.status != 412).then_some(response)
@@ -211,11 +211,11 @@ async fn range_requests_return_partial_content() {
         response.problem(416, "RANGE_NOT_SATISFIABLE");
         assert_eq!(response.header("content-range"), "bytes */10", "{spec}");
     }
-    // What is no range of bytes is ignored (RFC 9110, section 14.2).
+    // An invalid byte range is ignored (RFC 9110, section 14.2).
     for spec in ["lines=1-2", "bytes=5-2", "bytes=x", "nonsense"] {
         assert_eq!(range(spec).await.expect(200).body, "0123456789", "{spec}");
     }
-    // Several ranges: all of it, or a well-formed multipart answer.
+    // Several ranges: the whole body or a multipart response.
     let several = range("bytes=0-1,4-5").await;
     assert!(matches!(several.status, 200 | 206), "{several:?}");
     assert_eq!(range("bytes=0-1").await.body, "01");
@@ -231,7 +231,7 @@ async fn expiry_accepts_relative_and_absolute_time() {
         call.send().await.expect(201);
         let legacy = http.get(&format!("/nomad/storage/get/{id}")).await.ok();
         let header: i64 = http.get(&path(&id)).await.header("nomad-expires").parse().unwrap();
-        assert_eq!(legacy["ttl"], header, "the same object over the older path");
+        assert_eq!(legacy["ttl"], header, "the same object over the legacy path");
         header
     };
     assert_eq!(expires("nomad-expires", before + 5_000).await, before + 5_000);
@@ -239,7 +239,7 @@ async fn expiry_accepts_relative_and_absolute_time() {
     assert!((before + 600..=unix_now() + 600).contains(&from_now), "{from_now}, at {before}");
 }
 
-/// What is left of the clock's second when the request comes does not count.
+/// A TTL is not shortened by the part of the current second that has already elapsed.
 #[tokio::test]
 async fn one_second_ttl_lasts_full_second() {
     let (node, id) = (NODE.get(), unique("second"));
@@ -276,7 +276,8 @@ async fn expired_object_is_absent_on_every_path() {
         Some(())
     })
     .await;
-    // Each write path gets an expired object of its own. The last of them was put within the same second or the next.
+    // Each write path gets its own expired object. The last one was put within the same second or
+    // the next.
     eventually("the expiry of all", Duration::from_secs(10), async || {
         (unix_now() > expires + 2).then_some(())
     })
@@ -296,7 +297,7 @@ async fn expired_object_is_absent_on_every_path() {
     http.delete(&path(&ids[1])).await.problem(404, "NOT_FOUND");
     let body = json!({ "id": ids[2], "value": base64("x") });
     http.put("/nomad/storage/update", &body).await.problem(404, "NOT_FOUND");
-    // And its id is free.
+    // The id can be reused.
     http.post("/nomad/storage/put", &body).await.ok();
     assert_eq!(http.get(&path(&ids[2])).await.expect(200).body, "x");
     let call = http.call("PUT", &path(&ids[3])).header("if-none-match", "*").body("new");
@@ -337,7 +338,7 @@ async fn delete_honours_if_match() {
     assert!(call.send().await.expect(204).body.is_empty());
     http.get(&path(&id)).await.problem(404, "NOT_FOUND");
     crate::support::assert_mentions(&http.delete(&path(&id)).await.problem(404, "NOT_FOUND"), &id);
-    // A version never comes back, so that an old condition can never hold again.
+    // Versions are never reused, so a stale condition can never hold again.
     let again = put(&http, &id, "one").await.expect(201);
     assert!(etag(&again) != tag && etag(&again) != stale);
 }
@@ -352,7 +353,7 @@ async fn legacy_and_resource_apis_share_objects() {
     put(&http, &id, "newer").await.expect(204);
     let object = http.get(&format!("/nomad/storage/get/{id}")).await.ok();
     assert_eq!(value_of(&object), b"newer");
-    assert_eq!(object["creationTime"], 1_700_000_000, "an upsert keeps it");
+    assert_eq!(object["creationTime"], 1_700_000_000, "an upsert preserves it");
     http.delete(&path(&id)).await.expect(204);
     http.get(&format!("/nomad/storage/get/{id}")).await.problem(404, "NOT_FOUND");
 }
@@ -392,7 +393,7 @@ async fn any_valid_id_works_percent_encoded() {
         http.delete(&path(&id)).await.expect(204);
         http.get(&path(&id)).await.problem(404, "NOT_FOUND");
     }
-    // The older paths decode an id in the same way.
+    // The legacy paths decode ids in the same way.
     let id = format!("a/b ü{suffix}");
     put(&http, &id, "x").await.expect(201);
     let object = http.get(&format!("/nomad/storage/get/{}", segment(&id))).await.ok();
@@ -421,14 +422,15 @@ async fn listing_returns_each_prefix_match_once() {
     let id = item["id"].as_str().unwrap();
     let tag = etag(&http.get(&path(id)).await);
     assert_eq!(item["version"], tag.trim_matches('"'), "{item}");
-    // With no limit there is still one; with no prefix it is everything.
+    // Without `limit` a default applies; without `prefix` everything is listed.
     assert!(http.get("/nomad/v1/objects").await.ok()["items"].as_array().unwrap().len() >= 25);
     let nothing = http.get(&format!("/nomad/v1/objects?prefix={}", unique("nothing"))).await.ok();
     assert_eq!(nothing["items"], json!([]));
     assert!(nothing["next"].is_null(), "{nothing}");
 }
 
-/// Goal: what stays unchanged during a walk through the pages is seen exactly once, whatever else changes.
+/// Goal: an object that exists throughout a paged listing is seen exactly once, despite concurrent
+/// writes.
 #[tokio::test]
 async fn pagination_is_stable_under_concurrent_writes() {
     let (node, prefix) = (NODE.get(), unique("stable"));
@@ -446,7 +448,7 @@ async fn pagination_is_stable_under_concurrent_writes() {
         seen.extend(items.iter().map(|item| item["id"].as_str().unwrap().to_owned()));
         let Some(next) = page["next"].as_str() else { break };
         cursor = format!("&cursor={}", segment(next));
-        // Something new before and after the cursor, an update of all, and the page's last object deleted.
+        // Insert before and after the cursor, update one object, and delete the page's last object.
         put(&http, &name(round * 2 + 1), "new").await.expect(201);
         put(&http, &name(59 - round * 2), "new").await.expect(201);
         assert!(matches!(put(&http, &name(56), "changed").await.status, 201 | 204));
@@ -455,8 +457,8 @@ async fn pagination_is_stable_under_concurrent_writes() {
         assert!(round < 14, "the pages do not end: {seen:?}");
     }
     let unique: BTreeSet<_> = seen.iter().collect();
-    assert_eq!(unique.len(), seen.len(), "something came twice: {seen:?}");
+    assert_eq!(unique.len(), seen.len(), "an id was listed twice: {seen:?}");
     for n in (0..60).step_by(2) {
-        assert!(unique.contains(&name(n)), "{} was passed over", name(n));
+        assert!(unique.contains(&name(n)), "{} was skipped", name(n));
     }
 }

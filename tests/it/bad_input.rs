@@ -1,5 +1,5 @@
-//! What a REST caller can get wrong: each gets the right code and words that name the value, nothing is stored, and the
-//! node still serves.
+//! Invalid REST requests: each gets the right error code and a message that names the value,
+//! nothing is stored, and the node keeps serving.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,8 @@ fn assert_refused(response: &HttpResponse, (status, code): (u16, &str), needle: 
     assert_mentions(&detail, needle);
 }
 
-/// Goal: no refused request leaves anything. A node of its own, so that "nothing" is the whole listing.
+/// Goal: a refused request stores nothing. Uses its own node, so that the whole listing must be
+/// empty.
 #[tokio::test]
 async fn invalid_puts_store_nothing() {
     let node = Node::start();
@@ -52,7 +53,7 @@ async fn invalid_puts_store_nothing() {
     node.assert_serves().await;
 }
 
-/// Bodies that no put may take, each with what the refusal must name.
+/// Invalid put bodies, each with the text that its error must mention.
 fn bad_objects() -> Vec<(String, &'static str)> {
     let with = |field: &str, value: Value| {
         let mut object = json!({ "id": "victim", "value": base64("x") });
@@ -111,7 +112,7 @@ fn bad_objects() -> Vec<(String, &'static str)> {
     ]
 }
 
-/// The same bodies as an update change nothing of an object that is there.
+/// The same invalid bodies, sent as updates, leave an existing object unchanged.
 #[tokio::test]
 async fn invalid_updates_change_nothing() {
     let node = Node::start();
@@ -136,14 +137,14 @@ async fn relative_ttl_is_refused_with_explanation() {
     let response = node.http().post("/nomad/storage/put", &body).await;
     assert_refused(&response, INVALID, "past");
     assert_refused(&response, INVALID, "86400");
-    // The farthest time that there is: taken or refused, but no accident.
+    // The maximum timestamp may be accepted or refused, but must not cause a server error.
     let body = json!({ "id": id, "ttl": i64::MAX, "value": base64("x") });
     let response = node.http().post("/nomad/storage/put", &body).await;
     assert!(matches!(response.status, 200 | 400), "{response:?}");
     node.assert_serves().await;
 }
 
-/// Every path that takes an id refuses one that breaks the rules, whatever the method.
+/// Every path that takes an id refuses an invalid one, with any method.
 #[tokio::test]
 async fn bad_ids_in_paths_are_refused() {
     let node = NODE.get();
@@ -177,7 +178,7 @@ async fn bad_ids_in_paths_are_refused() {
         }
     }
     assert_eq!(http.head("/nomad/v1/objects/%FF").await.status, 400);
-    // Broken percent-encoding means itself or nothing, but never an accident.
+    // Invalid percent-encoding is taken literally or refused, but never causes a server error.
     for id in ["%", "%G1", "a%2"] {
         let response = http.get(&format!("/nomad/v1/objects/{id}")).await;
         assert!(matches!(response.status, 400 | 404), "{id}: {response:?}");
@@ -227,7 +228,7 @@ async fn bad_resource_api_headers_are_refused() {
     }
     let response = http.call("GET", &path).header("nomad-mode", "quick").send().await;
     assert_refused(&response, INVALID, "quick");
-    // A header that is no text at all.
+    // A header value that is not text.
     let response = http.call("PUT", &path).header("nomad-ttl", [0xFF, 0xFE]).body("x").send().await;
     response.problem(400, "INVALID_ARGUMENT");
     http.get(&path).await.problem(404, "NOT_FOUND");
@@ -315,7 +316,7 @@ async fn unsupported_method_is_405_with_allow_header() {
     http.get("/nomad/v1/objects/a").await.problem(404, "NOT_FOUND");
 }
 
-/// Goal: the limit is where it is said to be, for both ways to send a body, and a value over it is not stored.
+/// Goal: the limit applies exactly, to raw and JSON bodies, and an oversized value is not stored.
 #[tokio::test]
 async fn value_size_limit_is_enforced_with_413() {
     let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
@@ -361,7 +362,7 @@ async fn default_value_limit_is_4_mib() {
     assert_refused(&response, (413, "TOO_LARGE"), "4194304");
 }
 
-/// A body of unknown length is cut off at the limit. It is not collected first.
+/// A body of unknown length is cut off at the limit instead of being buffered first.
 #[tokio::test]
 async fn oversized_chunked_body_is_413() {
     let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
@@ -373,23 +374,23 @@ async fn oversized_chunked_body_is_413() {
              Transfer-Encoding: chunked\r\n\r\n"
         );
         wire.write(head).await;
-        // Up to 64 MiB; the node answers long before.
+        // Send up to 64 MiB; the node responds long before that.
         let chunk = [b"10000\r\n".to_vec(), vec![b'x'; 0x10000], b"\r\n".to_vec()].concat();
         let mut sent = 0;
         while sent < 1024 && wire.try_write(&chunk).await {
             sent += 1;
         }
-        assert!(sent < 1024, "{path} took 64 MiB");
+        assert!(sent < 1024, "{path} accepted 64 MiB");
         node.assert_serves().await;
     }
-    // A little over the limit, sent whole: the answer arrives.
+    // Slightly over the limit and sent in full: the client receives the response.
     let body = "x".repeat(0x600);
     let request = format!(
         "PUT /nomad/v1/objects/chunked HTTP/1.1\r\nHost: {host}\r\nTransfer-Encoding: chunked\r\n\r\n\
          600\r\n{body}\r\n0\r\n\r\n"
     );
     assert_refused(&raw_http(host, request).await, (413, "TOO_LARGE"), "1024");
-    // And chunks within the limit are a body like any other.
+    // A chunked body within the limit is accepted.
     let request = format!(
         "PUT /nomad/v1/objects/fits HTTP/1.1\r\nHost: {host}\r\nTransfer-Encoding: chunked\r\n\r\n\
          3\r\nabc\r\n3\r\ndef\r\n0\r\n\r\n"

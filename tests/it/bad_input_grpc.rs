@@ -1,5 +1,6 @@
-//! What a gRPC caller can get wrong, in its messages and below them: each gets the right status and words that name the
-//! value, nothing is stored, and the node still serves. Never UNKNOWN, never INTERNAL.
+//! Invalid gRPC requests, at the message and framing level: each gets the right status and a
+//! message that names the value, nothing is stored, and the node keeps serving. The status is never
+//! UNKNOWN or INTERNAL.
 
 use crate::support::{
     grpc::{assert_bad_field, assert_status, group, object},
@@ -23,7 +24,7 @@ fn put_request(object: GameObjectGrpc) -> PutObjectRequest {
     PutObjectRequest { object: Some(object) }
 }
 
-/// Objects that no put and no update may take: the field, what the refusal names, the object.
+/// Invalid objects for put and update: the field, the text that the error must mention, the object.
 fn bad_objects(id: &str) -> Vec<(&'static str, String, GameObjectGrpc)> {
     let expired = unix_now() - 10;
     let whole = || object(id, "x");
@@ -121,7 +122,7 @@ async fn default_value_limit_is_4_mib() {
     let response = client.put(put_request(object(&over, [fits, vec![0]].concat()))).await;
     assert_bad_field(response, "value", "4194304");
     assert!(!client.get(GetObjectRequest { id: over }).await.unwrap().into_inner().result);
-    // Far over it: refused before it is read.
+    // Far over the limit: refused before it is read.
     let oversized =
         client.put(put_request(object(&unique("far-over"), vec![0; 32 * 1024 * 1024]))).await;
     let code = oversized.unwrap_err().code();
@@ -130,7 +131,7 @@ async fn default_value_limit_is_4_mib() {
     node.assert_serves().await;
 }
 
-/// The caller's fault, in words: no UNKNOWN, no INTERNAL.
+/// Asserts a client error with a message; never UNKNOWN or INTERNAL.
 #[track_caller]
 fn assert_client_error(end: &RawStatus, codes: &[Code], needle: &str) {
     let code = Code::from_i32(end.code);
@@ -139,7 +140,7 @@ fn assert_client_error(end: &RawStatus, codes: &[Code], needle: &str) {
     crate::support::assert_mentions(&end.message, needle);
 }
 
-/// Goal: a caller with too many headers is told so, in a status. The connection goes on.
+/// Goal: oversized metadata is refused with a status, and the connection stays usable.
 #[tokio::test]
 async fn oversized_metadata_is_refused_with_message() {
     let (node, id) = (NODE.get(), unique("metadata-size"));
@@ -151,7 +152,7 @@ async fn oversized_metadata_is_refused_with_message() {
     assert_eq!(raw.call(PUT, &[("x-big", &big[..15_000])], put).await.code, 0);
 }
 
-/// Goal: a frame that lies about its length, or is no message at all, is refused with the caller's fault.
+/// Goal: a frame with a wrong length or an undecodable message is refused as a client error.
 #[tokio::test]
 async fn malformed_frames_are_client_errors() {
     let (node, id) = (NODE.get(), unique("frames"));
@@ -171,9 +172,9 @@ async fn malformed_frames_are_client_errors() {
         ("a length over the limit", frame(0, 64 * 1024 * 1024, bytes), too_large),
         ("a length smaller than the data", frame(0, length - 3, bytes), invalid),
         ("an unknown compression flag", frame(7, length, bytes), invalid),
-        ("compressed, but nobody said how", frame(1, length, bytes), invalid),
-        ("bytes that are no protobuf", frame(0, 8, &[0xFF; 8]), invalid),
-        ("an id that is no UTF-8", frame(0, 6, &[0x0A, 4, 0x0A, 2, 0xFF, 0xFE]), invalid),
+        ("compressed without grpc-encoding", frame(1, length, bytes), invalid),
+        ("invalid protobuf", frame(0, 8, &[0xFF; 8]), invalid),
+        ("an id that is not UTF-8", frame(0, 6, &[0x0A, 4, 0x0A, 2, 0xFF, 0xFE]), invalid),
         ("a field of the wrong type", frame(0, 2, &[0x08, 1]), invalid),
     ];
     for (name, body, codes) in cases {
@@ -229,7 +230,7 @@ async fn grpc_listeners_refuse_non_grpc_traffic() {
         let mut raw = RawGrpc::open(address).await;
         let end = raw.call(PUT, &[("content-type", "text/plain")], b"hello".to_vec()).await;
         assert!(end.http == 415 || (end.code > 0 && end.code != 13), "{end:?}");
-        // HTTP/1.1, and bytes that are nothing: an answer or a closed connection, no more.
+        // HTTP/1.1 and garbage get a response or a closed connection, and have no other effect.
         let request = format!("GET / HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         for bytes in [request.as_bytes(), b"\x16\x03\x01 no hello of ours\r\n\r\n"] {
             let mut wire = crate::support::raw::RawHttp::open(address).await;
@@ -250,7 +251,7 @@ async fn disconnect_mid_message_stores_nothing() {
         let mut raw = RawGrpc::open(&node.storage).await;
         let mut call = raw.start(PUT, &[]).await;
         call.body.send_data(bytes[..500].to_vec().into(), false).unwrap();
-        // The answer to a second call shows that the node has seen the first one's bytes.
+        // The response to a second call shows that the node has received the first one's bytes.
         let get = message(&GetObjectRequest { id: id.clone() });
         let end = raw.call("/grpc.groupstorage.GroupStorageService/get", &[], get).await;
         assert_eq!(end.code, 0, "{end:?}");
@@ -258,7 +259,7 @@ async fn disconnect_mid_message_stores_nothing() {
             call.body.send_reset(h2::Reason::CANCEL);
             let end =
                 raw.call(PUT, &[], message(&put_request(object(&unique("other"), "x")))).await;
-            assert_eq!(end.code, 0, "the other streams of the connection go on: {end:?}");
+            assert_eq!(end.code, 0, "the other streams of the connection still work: {end:?}");
         } else {
             raw.cut().await;
         }
@@ -278,7 +279,7 @@ async fn bad_metadata_is_refused() {
         request.metadata_mut().insert("nomad-mode", mode.parse().unwrap());
         assert_status(client.put(request).await, Code::InvalidArgument, mode);
     }
-    // A trace context that is none is ignored, as its standard says.
+    // An invalid trace context is ignored, as W3C Trace Context requires.
     let mut request = tonic::Request::new(GetObjectRequest { id: id.clone() });
     request.metadata_mut().insert("traceparent", "not-a-trace".parse().unwrap());
     assert!(!client.get(request).await.unwrap().into_inner().result);

@@ -1,5 +1,5 @@
-//! Too much at once and too slow: admission refuses at once with a hint when to come back, and recovers; slow clients
-//! are cut off; neither disturbs anybody else.
+//! Overload and slow clients: admission control sheds load at once with a retry hint and recovers,
+//! slow clients are disconnected, and other clients are unaffected.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ use tonic_types::StatusExt as _;
 
 const PUT: &str = "/grpc.groupstorage.GroupStorageService/put";
 
-/// How long a refusal may take, next to the slow requests that it must not wait for.
+/// Deadline for a refusal, which must not wait for the stalled requests.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Uploads that hold every permit: the node waits for the rest of their bodies. More of them than there are permits, so
-/// that none is left, whichever edge they are counted at.
+/// Uploads with unfinished bodies that hold every permit. There are more uploads than permits, so
+/// that none is left whichever edge counts them.
 struct StalledUploads {
     rest: Vec<RawHttp>,
     grpc: Vec<(RawCall, Vec<u8>)>,
@@ -52,8 +52,8 @@ impl StalledUploads {
         Self { rest, grpc, _connection: connection }
     }
 
-    /// Sends what is missing. Each upload over REST was admitted, so it must succeed; those over gRPC either were
-    /// admitted too, or were refused like anybody else.
+    /// Completes the uploads. The REST ones were admitted and must succeed; each gRPC one was
+    /// either admitted or shed.
     async fn finish(self) {
         for mut wire in self.rest {
             wire.write("body").await;
@@ -68,7 +68,8 @@ impl StalledUploads {
     }
 }
 
-/// Goal: over the limit a request is refused at once, with a hint; nothing else suffers; then it goes on.
+/// Goal: over the limit a request is refused at once with a retry hint, nothing else is affected,
+/// and service then resumes.
 #[tokio::test]
 async fn requests_over_limit_are_shed_then_served() {
     let node = Node::builder().env("LIMITS_REQUESTS", 4).start();
@@ -97,7 +98,7 @@ async fn requests_over_limit_are_shed_then_served() {
     let retry =
         status.get_details_retry_info().unwrap_or_else(|| panic!("no RetryInfo: {status:?}"));
     assert!(retry.retry_delay.unwrap() > Duration::ZERO, "{retry:?}");
-    // Health and metrics still answer.
+    // Health and metrics still respond.
     http.get("/healthz").await.page(200);
     http.get("/metrics").await.page(200);
     uploads.finish().await;
@@ -111,7 +112,7 @@ async fn requests_over_limit_are_shed_then_served() {
     assert!(!stored.contains("refused") && stored.contains("slow-0"), "{stored:?}");
 }
 
-/// Goal: a caller who gives up gives its permit back.
+/// Goal: a client that disconnects releases its permit.
 #[tokio::test]
 async fn permits_are_released_on_disconnect() {
     let node = Node::builder().env("LIMITS_REQUESTS", 2).start();
@@ -132,7 +133,7 @@ async fn permits_are_released_on_disconnect() {
     node.assert_serves().await;
 }
 
-/// Goal: the bytes of bodies in memory are bounded, whatever their number.
+/// Goal: the total size of buffered bodies is bounded, whatever their number.
 #[tokio::test]
 async fn bodies_over_byte_limit_are_shed() {
     let builder = Node::builder().env("LIMITS_REQUESTBYTES", 280_000);
@@ -155,7 +156,8 @@ async fn bodies_over_byte_limit_are_shed() {
             _ => panic!("{received}"),
         }
     }
-    // One has all the room. The others share what there is, and some may be refused only when their bytes arrive.
+    // The first upload has the whole budget. The others share it, and some may be refused only when
+    // their bytes arrive.
     let mut first = waiting.remove(0);
     first.write(vec![b'x'; 50_000]).await;
     assert_eq!(first.read_response().await.status, 201);
@@ -212,13 +214,13 @@ async fn fragmented_head_is_served_and_invalid_head_refused() {
         wire.write([*byte]).await;
     }
     wire.read_response().await.expect(200);
-    // What a client begins with that wants TLS. Were it waited for more, it would hang.
+    // The start of a TLS handshake. It would hang if the node waited for more bytes.
     let mut wire = RawHttp::open(&node.rest).await;
     wire.write([0x16, 3, 1, 2]).await;
     let started = instant_now();
     wire.read_to_close(TIMEOUT).await;
     assert!(started.elapsed() < Duration::from_secs(5), "after {:?}", started.elapsed());
-    // The client has no more to say, and still waits for an answer.
+    // The client has sent everything and waits for the response.
     let mut wire = RawHttp::open(&node.rest).await;
     wire.write("GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
     assert!(String::from_utf8_lossy(&wire.read_to_close(TIMEOUT).await).contains(" 200 "));
@@ -232,7 +234,7 @@ async fn slow_body_gets_408() {
     wire.write("some of it").await;
     wire.read_response().await.problem(408, "REQUEST_TIMEOUT");
     assert!(start.elapsed() >= Duration::from_millis(300), "after {:?}", start.elapsed());
-    // One byte at a time is no better.
+    // Dripping one byte at a time does not extend the timeout.
     let mut drip =
         RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/drip", 100_000).await.unwrap();
     let dripping = async {
@@ -263,7 +265,8 @@ async fn idle_connection_is_closed() {
     node.assert_serves().await;
 }
 
-/// `limits.requestTimeout` bounds what the node itself may take; with nothing to wait for it is never met.
+/// `limits.requestTimeout` bounds the node's own processing time; requests that wait for nothing
+/// never reach it.
 #[tokio::test]
 async fn short_request_timeout_allows_quick_requests() {
     let node = Node::builder().env("LIMITS_REQUESTTIMEOUT", "2s").start();
@@ -294,7 +297,7 @@ async fn oversized_headers_are_431() {
     node.assert_serves().await;
 }
 
-/// What others may read differently is refused before it is looked at.
+/// Requests that other HTTP parsers may interpret differently are refused before routing.
 #[tokio::test]
 async fn http_protocol_violations_are_refused() {
     let node = Node::builder().start();
@@ -328,7 +331,7 @@ async fn http_protocol_violations_are_refused() {
     node.assert_serves().await;
 }
 
-/// Goal: connections that do nothing do not keep others out for ever, and their number is bounded.
+/// Goal: idle connections are bounded in number and do not lock out other clients for ever.
 #[tokio::test]
 async fn idle_connections_over_limit_do_not_block_clients() {
     let builder = Node::builder().env("LIMITS_CONNECTIONS", 8);

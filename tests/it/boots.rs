@@ -1,5 +1,6 @@
-//! State that is used again: directories that are copied, put back from an older copy, or cut. Whoever comes with one is found
-//! out at its first contact, and nothing that was acknowledged is lost or decided twice.
+//! Rollback and clone detection: data directories that are cloned, restored from an older copy or
+//! truncated. Such a node is detected at its first contact, and no acknowledged write is lost or
+//! decided twice.
 
 use std::{fs, path::Path};
 
@@ -41,7 +42,7 @@ async fn assert_preserved(cluster: &Cluster, ids: &[String]) {
     for (number, member) in cluster.members() {
         let mut client = Client::of(&member);
         for id in ids {
-            // Nobody may be there who answers, at first.
+            // A quorum may not be available at first.
             let what = format!("{id} at node {number}");
             let again = cluster.eventually(&what, CONVERGE_TIMEOUT, async || {
                 let (value, when) = ("y".into(), Precondition::Absent);
@@ -52,12 +53,12 @@ async fn assert_preserved(cluster: &Cluster, ids: &[String]) {
     }
 }
 
-/// The names of objects to race for.
+/// Returns the ids of the objects to race for.
 fn race_ids(round: &str) -> Vec<String> {
     (0..20).map(|number| format!("raced/{round}/{number}")).collect()
 }
 
-/// How many of these members create each object, when all try at once.
+/// Races the members to create each object, and returns the number of winners per object.
 async fn winners(members: &[Member], ids: &[String]) -> Vec<usize> {
     let racing = ids.iter().map(async |id| {
         let puts = members.iter().map(async |member| {
@@ -71,7 +72,8 @@ async fn winners(members: &[Member], ids: &[String]) -> Vec<usize> {
     join_all(racing).await
 }
 
-/// Lets a node that comes up and the members that run create objects, until it has come to this. Each may be created so often.
+/// Races a starting node against the running members until `is_over`. Each object may have at most
+/// `winners_max` winners.
 async fn race_until(
     is_over: impl AsyncFn() -> bool,
     (cluster, node): (&Cluster, &Node),
@@ -92,7 +94,7 @@ async fn race_until(
     within("the end of the race", CONVERGE_TIMEOUT * 2, racing).await;
 }
 
-/// The same, until the node has said that it takes no part.
+/// Like [`race_until`], until the node is fenced.
 async fn race(
     cluster: &Cluster,
     node: &Node,
@@ -102,23 +104,23 @@ async fn race(
     race_until(async || node.is_fenced(), (cluster, node), winners_max, ids).await;
 }
 
-/// Whether a node says that it waits for this one.
+/// Whether a node reports that it waits for node `id`.
 async fn waits_for(node: &Node, id: &str) -> bool {
     node.http().get("/readyz").await.text().contains(id)
 }
 
-/// Cuts off the later half of what the journal of a store has.
+/// Cuts off the second half of a store's journal.
 fn truncate_journal(data_dir: &Path) {
     let journals = fs::read_dir(data_dir.join("store")).unwrap();
     let journals = journals.map(|entry| entry.unwrap().path());
     let journal = journals.filter(|path| path.extension().is_some_and(|kind| kind == "jnl")).max();
     let bytes = fs::read(journal.as_ref().unwrap()).unwrap();
-    // The engine extends it with zeros beforehand.
+    // The engine preallocates the file with zeros.
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     fs::write(journal.unwrap(), &bytes[..written / 2]).unwrap();
 }
 
-/// Asserts that a node takes no part, and says so wherever somebody may look.
+/// Asserts that a node is fenced and reports it in readiness, status, metrics and request errors.
 async fn assert_fenced(node: &Node) {
     let http = node.http();
     let reason = http.get("/readyz").await.problem(503, "UNAVAILABLE");
@@ -133,7 +135,8 @@ async fn assert_fenced(node: &Node) {
     assert_eq!(put.problem(503, "UNAVAILABLE"), reason);
 }
 
-/// Goal: of a directory that is copied, one node goes on. The copy becomes a new member when it is told to, and keeps what it had.
+/// Goal: when a directory is cloned, only one node continues. With `--rejoin-as-new` the clone
+/// becomes a new member and sets its old data aside.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cloned_member_is_fenced() {
     let mut cluster = start_group(3).await;
@@ -144,7 +147,7 @@ async fn cloned_member_is_fenced() {
     cluster.start([2]).await;
     cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
 
-    // The lock in memory tells on the same machine, the other members on any other.
+    // On the same host the boot marker's lock detects the clone; on another host the members do.
     let beside = cluster.builder(Role::Peer).data_dir(&dir).start_fenced().await;
     assert_fenced(&beside).await;
     drop(beside);
@@ -158,7 +161,7 @@ async fn cloned_member_is_fenced() {
         line["level"] == "ERROR" && text.contains(&id) && text.contains("--rejoin-as-new")
     };
     let by = [0, 1]
-        .map(|number| Box::pin(wait_for_log(cluster.node(number), "of the copy", matches_line)));
+        .map(|number| Box::pin(wait_for_log(cluster.node(number), "of the clone", matches_line)));
     futures::future::select_all(by).await;
     let members: Vec<_> =
         cluster.members().into_values().chain([Member::of("copy", &copied)]).collect();
@@ -169,12 +172,12 @@ async fn cloned_member_is_fenced() {
 
     let new = remote.arg("--rejoin-as-new").started().await;
     assert_ne!(new.id().await, id);
-    assert!(dir.join("set-aside-1/store").is_dir(), "what it had is still there");
+    assert!(dir.join("set-aside-1/store").is_dir(), "the old store is set aside");
     new.assert_serves().await;
 }
 
-/// Goal: a lone super-peer whose directory is copied leads its group once. No member has met both, but a third node of the network
-/// hears what each offers. The one that ran first goes on.
+/// Goal: when a single super-peer is cloned, only one instance leads its group. No member has seen
+/// both, but a third node receives the adverts of each. The instance that ran first continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cloned_single_super_peer_is_fenced() {
     let mut cluster = Cluster::new();
@@ -195,7 +198,7 @@ async fn cloned_single_super_peer_is_fenced() {
         let text = line["msg"].as_str().unwrap_or_default();
         line["level"] == "ERROR" && text.contains(&view.id) && text.contains("--rejoin-as-new")
     };
-    wait_for_log(cluster.node(lone), "of the copy", matches_line).await;
+    wait_for_log(cluster.node(lone), "of the clone", matches_line).await;
     let now = cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
     assert_eq!((&now.group, now.leads()), (&view.group, true), "{}", now.summary());
     let mut client = Client::of(&cluster.member(lone));
@@ -206,8 +209,8 @@ async fn cloned_single_super_peer_is_fenced() {
     }
 }
 
-/// Goal: a member that was put back has forgotten what it acknowledged, and decides none of it a second time with a member that
-/// was away then.
+/// Goal: a rolled-back member has lost writes that it acknowledged, and must not decide them again
+/// together with a member that missed them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_member_is_fenced() {
     let mut cluster = start_group(3).await;
@@ -234,8 +237,8 @@ async fn rolled_back_member_is_fenced() {
     assert_preserved(&cluster, &ids).await;
 }
 
-/// Goal: a member that was put back on a machine that remembers nothing decides nothing alone, and nothing with one that was away
-/// when the others went on. It waits for the one that knows better.
+/// Goal: a member rolled back on a host without its boot marker decides nothing, neither by itself
+/// nor with a member that missed the later writes. It waits for the member that saw its later boot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_member_waits_for_all_acknowledgements() {
     let mut cluster = start_group(3).await;
@@ -246,7 +249,7 @@ async fn rolled_back_member_waits_for_all_acknowledgements() {
     copy(&node_data_dir(&cluster, 2), &old);
     cluster.start([2]).await;
     let ready = async || cluster.view(2).await.filter(|view| view.ready);
-    cluster.eventually("it is back", CONVERGE_TIMEOUT, ready).await;
+    cluster.eventually("the member is ready again", CONVERGE_TIMEOUT, ready).await;
     ids.extend(create(&cluster, &[0, 2], "second", 30).await);
     cluster.kill_9(2);
     cluster.kill_9(0);
@@ -262,7 +265,7 @@ async fn rolled_back_member_waits_for_all_acknowledgements() {
         seen.await;
         let members = cluster.members().into_values().chain([Member::of("", &restored)]);
         let won = winners(&members.collect::<Vec<_>>(), &ids).await;
-        assert!(won.iter().all(|won| *won == 0), "{what}, and has created again: {won:?}");
+        assert!(won.iter().all(|won| *won == 0), "{what}, but objects were created again: {won:?}");
     };
     waits_for(&cluster, &[0, 1]).await;
     cluster.start([1]).await;
@@ -273,8 +276,8 @@ async fn rolled_back_member_waits_for_all_acknowledgements() {
     assert_preserved(&cluster, &ids).await;
 }
 
-/// Goal: a member that was removed while it was away has no say with an older copy of its directory either, and brings back nothing
-/// that was deleted.
+/// Goal: a member that was removed while down cannot vote with an older copy of its directory
+/// either, and resurrects no deleted object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_removed_member_resurrects_nothing() {
     let mut cluster = Cluster::new().env("GROUP_REMOVEAFTER", "3s");
@@ -301,7 +304,7 @@ async fn rolled_back_removed_member_resurrects_nothing() {
     let is_decided =
         async || restored.is_fenced() || restored.http().get("/readyz").await.status == 200;
     race_until(is_decided, (&cluster, &restored), 0, |_| ids.clone()).await;
-    report(&format!("it takes no part: {}", restored.is_fenced()));
+    report(&format!("fenced: {}", restored.is_fenced()));
     assert_preserved(&cluster, &ids).await;
     for (_, member) in cluster.members() {
         let mut client = Client::of(&member);
@@ -312,7 +315,8 @@ async fn rolled_back_removed_member_resurrects_nothing() {
     }
 }
 
-/// Goal: a super-peer that is put back and started within a second does not lead on with its old log.
+/// Goal: a super-peer that is rolled back and restarted within a second does not keep leading with
+/// its old log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_super_peer_does_not_lead() {
     let mut cluster = start_group(3).await;
@@ -340,8 +344,8 @@ async fn rolled_back_super_peer_does_not_lead() {
     led.await;
 }
 
-/// Goal: a journal that ends too early reads back well, and is found out all the same, also where nobody is up who has what was cut
-/// off.
+/// Goal: a truncated journal is detected although it replays without error, even while no member
+/// with the missing writes is up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_truncated_journal_is_fenced() {
     let mut cluster = start_group(3).await;
@@ -362,7 +366,7 @@ async fn member_with_truncated_journal_is_fenced() {
     assert_preserved(&cluster, &ids).await;
 }
 
-/// Goal: a whole group that is put back from one backup comes up by itself, as it was then.
+/// Goal: a whole group restored from one backup starts unaided, in the state of the backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_restored_from_one_backup_starts() {
     let mut cluster = start_group(3).await;
@@ -385,7 +389,7 @@ async fn group_restored_from_one_backup_starts() {
         assert_preserved(&cluster, &preserved).await;
         let mut client = Client::of(&cluster.member(0));
         let read = client.read(Edge::Resource, Mode::Safe, &lost[0]).await;
-        assert_eq!(read.unwrap(), None, "what is younger than the backup");
+        assert_eq!(read.unwrap(), None, "an object created after the backup");
         cluster.stop_all().await;
     }
 }

@@ -1,4 +1,4 @@
-//! Browsers: pages of the origins in `rest.cors.origins` may call the node, and the REST listener speaks HTTP/2 too.
+//! Browser support: CORS for the origins in `rest.cors.origins`, and HTTP/2 on the REST listener.
 
 use crate::support::{http::Http, node::Node};
 

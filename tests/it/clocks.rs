@@ -1,5 +1,5 @@
-//! Members whose clocks are wrong: an hour ahead or behind from their start, and leaps while they run. Each node of this process has a
-//! clock of its own.
+//! Clock skew: members that start an hour ahead or behind, and clocks that jump at run time. Each
+//! in-process node has its own clock.
 
 use std::{
     sync::{
@@ -18,7 +18,7 @@ use nomad::{
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// This machine's clock, set by a test.
+/// The system clock plus an offset that the test controls.
 struct SkewedClock {
     own: SystemClock,
     ahead_ms: Arc<AtomicI64>,
@@ -38,7 +38,7 @@ impl Clock for SkewedClock {
 struct Members {
     dir: tempfile::TempDir,
     nodes: Vec<Option<Node>>,
-    /// How far the clock of each is ahead.
+    /// Each member's clock offset.
     ahead_ms: Vec<Arc<AtomicI64>>,
     overlay: Option<String>,
 }
@@ -50,7 +50,7 @@ impl Members {
         let mut members = Self { dir, nodes: vec![None, None, None], ahead_ms, overlay: None };
         for n in 0..3 {
             members.run(n).await;
-            within("it joins", RESPONSE_TIMEOUT, members.node(n).ready()).await;
+            within("the node joins", RESPONSE_TIMEOUT, members.node(n).ready()).await;
             let overlay = members.node(n).addresses().overlay.clone();
             members.overlay.get_or_insert(overlay);
         }
@@ -64,7 +64,7 @@ impl Members {
         config.node.data_dir = Some(self.dir.path().join(format!("n{n}")));
         config.bootstrap.mdns = false;
         config.bootstrap.peers.extend(self.overlay.clone());
-        // How often expired objects are looked for.
+        // The interval of the expiry sweep.
         config.schedule.db_cleanup = Duration::from_millis(100);
         let clock = SkewedClock { own: SystemClock::new(), ahead_ms: self.ahead_ms[n].clone() };
         let options =
@@ -76,10 +76,10 @@ impl Members {
         self.nodes[n].as_ref().unwrap()
     }
 
-    /// Sets a clock, and waits until its node is ready, or not any more.
+    /// Sets a clock offset, and waits until the node is ready (offset 0) or unready.
     async fn set_skew(&self, n: usize, ahead_ms: i64) {
         self.ahead_ms[n].store(ahead_ms, SeqCst);
-        self.wait_until(n, "it sees its clock", |node| node.status().ready == (ahead_ms == 0))
+        self.wait_until(n, "readiness reflects the clock", |node| node.status().ready == (ahead_ms == 0))
             .await;
     }
 
@@ -100,7 +100,7 @@ impl Members {
     }
 }
 
-/// Options of a write that is over in so many seconds by the right time.
+/// Returns options for a write that expires in `seconds` of real time.
 fn ttl(options: WriteOptions, seconds: u64) -> WriteOptions {
     let expires_at = UnixSecs(SystemClock::new().wall().0 / 1_000 + seconds);
     WriteOptions { expires_at: Some(expires_at.into()), ..options }
@@ -121,23 +121,23 @@ async fn member_with_clock_ahead_expires_nothing_early() {
     members.ahead_ms[2].store(HOUR_MS, SeqCst);
     members.run(2).await;
     let skewed = members.node(2);
-    // What it takes before it has compared its clock is not from the future for long.
+    // A write accepted before the node has detected its skew must not retain a future version.
     let early = async {
         while skewed.put("early", "x", WriteOptions::fast()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     within("a fast write", RESPONSE_TIMEOUT, early).await;
-    members.wait_until(2, "it knows", |node| node.status().clock_ahead_ms > HOUR_MS - 60_000).await;
+    members.wait_until(2, "the skew is detected", |node| node.status().clock_ahead_ms > HOUR_MS - 60_000).await;
 
-    // Expired objects are looked for all the time: one whose time has come is over, for good.
+    // The expiry sweep is running: an object that is really due does expire.
     members.node(1).put("short", "x", ttl(WriteOptions::safe(), 2)).await.unwrap();
     let over = async {
         while exists(members.node(1), "short").await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    within("its time has come", RESPONSE_TIMEOUT, over).await;
+    within("the object expires", RESPONSE_TIMEOUT, over).await;
     for id in &ids {
         for n in 0..3 {
             assert!(exists(members.node(n), id).await, "{id} at n{n}");
@@ -146,20 +146,21 @@ async fn member_with_clock_ahead_expires_nothing_early() {
         }
     }
     members
-        .wait_until(2, "its fast write has left", |node| node.status().outbox.entries == 0)
+        .wait_until(2, "the fast write leaves the outbox", |node| node.status().outbox.entries == 0)
         .await;
     let early = members.node(0).get("early", ReadOptions::safe()).await.unwrap().unwrap();
     let ahead_ms = (early.version.time >> 16).saturating_sub(SystemClock::new().wall().0);
     assert!(ahead_ms < 60_000, "its version is {ahead_ms} ms ahead");
     let newer = members.node(1).put("early", "y", WriteOptions::fast().when(nomad::Condition::Any));
     newer.await.unwrap();
-    members.wait_until(1, "a newer one has left", |node| node.status().outbox.entries == 0).await;
+    members.wait_until(1, "the newer write leaves the outbox", |node| node.status().outbox.entries == 0).await;
     let now = members.node(0).get("early", ReadOptions::safe()).await.unwrap().unwrap();
     assert_eq!(&now.value[..], b"y", "the later write wins");
     members.stop().await;
 }
 
-/// Goal: what a member acknowledges whose clock is an hour behind from its start is there, and no other member's time to live ends it.
+/// Goal: writes acknowledged by a member that starts an hour behind are not already expired at the
+/// other members.
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_clock_behind_acknowledges_no_expired_write() {
     let mut members = Members::start().await;
@@ -176,7 +177,7 @@ async fn member_with_clock_behind_acknowledges_no_expired_write() {
         assert!(matches!(response.status, 201 | 503 | 504), "{response:?}");
         response.status == 201
     };
-    // From its first moment on, until it knows that its clock is wrong.
+    // Write from the node's start until it detects its skew.
     let mut acknowledged = Vec::new();
     let early = async {
         for number in 0.. {
@@ -191,11 +192,11 @@ async fn member_with_clock_behind_acknowledges_no_expired_write() {
             }
         }
     };
-    within("it knows", RESPONSE_TIMEOUT, early).await;
-    assert!(!put("late", "safe").await && !put("late", "fast").await, "it sets no deadlines");
+    within("the skew is detected", RESPONSE_TIMEOUT, early).await;
+    assert!(!put("late", "safe").await && !put("late", "fast").await, "writes with a TTL are refused");
     skewed.put("plain", "y", WriteOptions::fast().when(nomad::Condition::Any)).await.unwrap();
     members
-        .wait_until(2, "its fast writes have left", |node| node.status().outbox.entries == 0)
+        .wait_until(2, "the fast writes leave the outbox", |node| node.status().outbox.entries == 0)
         .await;
     let now = members.node(0).get("plain", ReadOptions::safe()).await.unwrap().unwrap();
     assert_eq!(&now.value[..], b"y", "the later write wins");
@@ -229,7 +230,7 @@ async fn clock_jump_is_reported_and_blocks_ttl_writes() {
             assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
             assert!(refused.to_string().contains("ttl"), "{refused}");
         }
-        // All else goes on, with versions that the others take.
+        // Writes without a TTL still work, with versions that the others accept.
         let id = format!("plain:{ahead_ms}");
         node.put(&id, "x", WriteOptions::safe()).await.unwrap();
         assert!(exists(members.node(0), &id).await);

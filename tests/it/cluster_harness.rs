@@ -1,5 +1,5 @@
-//! Tests the harness of the cluster tests: namespaces carry packets and multicast, a cut stops exactly the packets that it
-//! should, the name server answers, and nothing is left behind.
+//! Tests of the cluster harness: namespaces pass unicast and multicast, a cut drops exactly the
+//! intended packets, the name server responds, and everything is cleaned up.
 
 use std::{
     io,
@@ -34,7 +34,7 @@ async fn reaches(from: &Host, to: &Host) -> bool {
     matches!(tokio::time::timeout(Duration::from_millis(500), connect).await, Ok(Ok(_)))
 }
 
-/// A listener on a host, which takes every connection.
+/// Starts a listener on a host that accepts every connection.
 async fn listen(host: &Host) {
     let at = SocketAddr::from((host.address, TCP_PORT));
     let bound = host.netns.run(move || {
@@ -46,7 +46,7 @@ async fn listen(host: &Host) {
     tokio::spawn(async move { while let Ok((_stream, _)) = listener.accept().await {} });
 }
 
-/// Whether what one host sends to the multicast group arrives at another.
+/// Whether a multicast datagram from `sender` reaches `listener`.
 async fn receives_multicast(listener: &Host, sender: &Host) -> bool {
     let (here, there) = (listener.address, sender.address);
     let receiver_socket = listener.netns.run(move || {
@@ -82,7 +82,7 @@ async fn hosts_on_one_switch_have_unicast_and_multicast() {
     }
     assert!(reaches(&one, &two).await && reaches(&two, &one).await);
     assert!(receives_multicast(&two, &one).await && receives_multicast(&one, &three).await);
-    // A cable that is pulled out cuts one host from all others.
+    // Cutting a host's link isolates it from all others.
     two.cut();
     assert!(!reaches(&one, &two).await && !receives_multicast(&two, &one).await);
     assert!(reaches(&one, &three).await);
@@ -92,7 +92,7 @@ async fn hosts_on_one_switch_have_unicast_and_multicast() {
     })
     .await;
     assert!(receives_multicast(&two, &one).await);
-    // Two hosts that lose each other still reach the third.
+    // Two hosts cut from each other still reach the third.
     one.cut_from(&two);
     assert!(!reaches(&one, &two).await && !reaches(&two, &one).await);
     assert!(reaches(&one, &three).await && reaches(&three, &two).await);
@@ -153,7 +153,7 @@ async fn labs_are_isolated_and_cleaned_up() {
     assert!(before >= left() + 6, "{before} namespaces before, {} after", left());
 }
 
-/// The name server answers as the machine's own resolver understands it, and what it says can change.
+/// The system resolver understands the name server, and its records can change.
 #[tokio::test]
 async fn name_server_works_with_system_resolver() {
     let Some(lab) = Lab::new("name_server_works_with_system_resolver") else { return };
@@ -182,7 +182,7 @@ async fn name_server_works_with_system_resolver() {
     assert!(names.query_count() >= 2);
 }
 
-/// A node runs in a namespace, is reached there, and can be killed there.
+/// A node can be run, reached and killed in a namespace.
 #[tokio::test]
 async fn node_in_namespace_is_reachable() {
     let Some(lab) = Lab::new("node_in_namespace_is_reachable") else { return };
@@ -199,7 +199,7 @@ async fn node_in_namespace_is_reachable() {
     node.kill_9();
 }
 
-/// What node `id` would say of a group of these members.
+/// Builds the view that node `id` would report for a group of `members`.
 fn view_of(id: &str, epoch: u64, leader: &str, members: &[&str]) -> View {
     let members: Vec<_> = members
         .iter()

@@ -1,5 +1,5 @@
-//! The client commands as a person types them: what they print, and how they exit (0 done, 1 failed, 2 bad usage or bad
-//! config, 3 not there or a condition that did not hold, 4 no answer).
+//! The client commands: their output and exit codes (0 success, 1 failure, 2 bad usage or config, 3
+//! not found or precondition failed, 4 no response).
 
 use crate::support::{
     assert_mentions,
@@ -54,7 +54,7 @@ async fn value_comes_from_argument_file_or_stdin() {
     let output =
         nomad(["put", &unique("no-file"), "--file", "/no/such/file"]).on(node).fails(1).await;
     assert_mentions(&output, "/no/such/file");
-    // No value at all, or two of them, is a mistake in the line itself.
+    // No value, or two values, is a usage error.
     nomad(["put", &unique("no-value")]).on(node).fails(2).await;
     nomad(["put", &unique("two-values"), "x", "--file", file]).on(node).fails(2).await;
 }
@@ -118,7 +118,7 @@ async fn prefix_selects_objects_for_list_get_delete() {
     assert_eq!((some.code, &*some.stdout), (3, &b"xx"[..]), "{some:?}");
     assert_mentions(&some.stderr, &missing);
 
-    // Several are deleted only once somebody has said yes.
+    // Deleting several objects needs confirmation.
     let delete = ["delete", "--prefix", &prefix];
     for reply in ["", "\n", "no\n"] {
         assert_mentions(&nomad(delete).on(node).stdin(reply).fails(1).await, "3 of them");
@@ -172,7 +172,7 @@ async fn status_prints_text_or_json() {
     for part in [&id, &node.rest, &node.peer, &node.storage, "super-peer"] {
         assert_mentions(&page, part);
     }
-    assert!(serde_json::from_str::<Value>(&page).is_err(), "a page, not a document: {page}");
+    assert!(serde_json::from_str::<Value>(&page).is_err(), "expected text, not JSON: {page}");
     let document = nomad(["status", "--output", "json"]).on(&node).ok().await.json();
     assert_eq!(document["nodeId"], id);
     assert_eq!(document["members"], node.status().await["members"]);
@@ -212,7 +212,7 @@ async fn trace_prints_steps_of_one_request() {
     let page = nomad(["trace", "--actor", "writer", "--limit", "1"]).on(node).ok().await.text();
     assert_mentions(&page, "writer");
     nomad(["trace", "--object", &unique("never")]).on(node).ok().await;
-    // What the node does of itself is shown to those who ask for it.
+    // Background activity is shown only with `--all`.
     let kinds = async |flags: &[&str]| {
         let line = [&["trace", "--actor", "membership", "--output", "json"], flags].concat();
         nomad(line).on(node).ok().await.json()["steps"].as_array().unwrap().len()
@@ -229,7 +229,7 @@ async fn trace_follow_streams_new_steps() {
     let mut command = nomad(["trace", "--follow", "--object", &id]).on(node).into_command();
     let mut follow = command.spawn().unwrap();
     let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
-    // The follower says nothing when it has begun, so objects are written until it tells of one.
+    // The follower prints nothing when it starts, so write until it reports a step.
     let writing = async {
         loop {
             let _ = nomad(["put", &id, "x"]).on(node).run().await;
@@ -251,7 +251,7 @@ async fn trace_follow_streams_new_steps() {
         }
     };
     within("a line about the object", crate::support::RESPONSE_TIMEOUT, traced).await;
-    assert!(follow.try_wait().unwrap().is_none(), "the follower goes on");
+    assert!(follow.try_wait().unwrap().is_none(), "the follower keeps running");
     follow.kill().await.unwrap();
 }
 
@@ -315,7 +315,7 @@ async fn unreachable_node_exits_4_with_hint() {
     let dir = TempDir::new().unwrap();
     let nowhere = dir.path().to_str().unwrap();
     for command in [&["get", "a"][..], &["status"], &["actors"], &["trace"], &["put", "a", "b"]] {
-        // None is known in this directory, in that one, at that address.
+        // No node in the working directory, in the given directory, or at the given address.
         let output = nomad(command.iter().copied()).cwd(dir.path()).fails(4).await;
         assert_mentions(&output, "nomad start");
         let output = nomad([command, &["--data-dir", nowhere]].concat()).fails(4).await;
@@ -354,7 +354,7 @@ async fn config_check_prints_effective_config() {
     assert_eq!(config["schedule"]["healthCheck"], "20s", "the default");
 }
 
-/// Goal: all problems at once, each with its key, its value and where it came from.
+/// Goal: all errors are reported at once, each with its key, value and source.
 #[tokio::test]
 async fn config_errors_are_reported_together() {
     let dir = TempDir::new().unwrap();
@@ -385,7 +385,7 @@ async fn config_errors_are_reported_together() {
     assert_mentions(&output, "/no/such/file.yaml");
 }
 
-/// Goal: a few lines that mean more values than there are atoms are refused within a second.
+/// Goal: an exponential alias expansion (billion laughs) is refused within a second.
 #[tokio::test]
 async fn yaml_alias_bomb_is_refused_quickly() {
     let dir = TempDir::new().unwrap();

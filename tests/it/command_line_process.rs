@@ -1,4 +1,5 @@
-//! The node as a process: how it starts and stops, how others find it, and that no second process can open its directory.
+//! The node as a process: startup, shutdown, discovery by clients, and the lock on its data
+//! directory.
 
 use std::time::Duration;
 
@@ -30,11 +31,11 @@ async fn running_line_reports_role_and_addresses() {
         assert_eq!(host, "127.0.0.1", "{line}");
         assert!((low..=high).contains(&port.parse::<u16>().unwrap()), "{line}");
     }
-    // It serves already when it says so.
+    // The node already serves when it logs this line.
     node.assert_serves().await;
     for written in node.output().text().lines() {
         let parsed: Result<Value, _> = serde_json::from_str(written);
-        assert!(parsed.is_ok(), "a log line that is no JSON: {written}");
+        assert!(parsed.is_ok(), "a log line that is not JSON: {written}");
     }
 }
 
@@ -59,13 +60,13 @@ async fn second_process_on_data_dir_is_refused() {
     let dir = node.data_dir.to_str().unwrap();
     let output = nomad(["start", "--data-dir", dir]).fails(1).await;
     assert_mentions(&output, dir);
-    // The first is not disturbed, and still the one that is found there.
+    // The first node is undisturbed, and clients still find it there.
     node.assert_serves().await;
     let found = nomad(["status", "--output", "json", "--data-dir", dir]).ok().await.json();
     assert_eq!(found["nodeId"], node.id().await);
 }
 
-/// Goal: a service manager hears that the node serves, that it goes on living, and that it stops.
+/// Goal: the service manager is notified of readiness, liveness and shutdown.
 #[tokio::test]
 async fn systemd_receives_ready_watchdog_and_stopping() {
     let scratch = TempDir::new().unwrap();
@@ -73,7 +74,7 @@ async fn systemd_receives_ready_watchdog_and_stopping() {
     let manager = UnixDatagram::bind(&path).unwrap();
     let receive = async || {
         let mut bytes = [0; 64];
-        let count = within("a word of the node", TIMEOUT, manager.recv(&mut bytes)).await.unwrap();
+        let count = within("a notification from the node", TIMEOUT, manager.recv(&mut bytes)).await.unwrap();
         String::from_utf8_lossy(&bytes[..count]).trim().to_owned()
     };
     let builder = Node::builder().env("NOTIFY_SOCKET", path.display());
@@ -126,7 +127,8 @@ async fn port_in_use_is_reported() {
     assert_mentions(&run.fails(1).await, &port);
 }
 
-/// Goal: from the signal on the node says that it is not ready, finishes what it accepted, and exits with 0.
+/// Goal: after the signal the node reports not ready, finishes the accepted requests, and exits
+/// with 0.
 #[tokio::test]
 async fn sigterm_and_sigint_drain_accepted_requests() {
     for signal in [Signal::TERM, Signal::INT] {
@@ -196,7 +198,7 @@ async fn idle_connections_do_not_delay_shutdown() {
     drop((idle, grpc));
 }
 
-/// A `nomad start` with nothing but a working directory, and its "Node running" line.
+/// Runs `nomad start` with only a working directory, and returns its "Node running" line.
 async fn start_in(dir: &std::path::Path) -> (Child, Value) {
     let mut child = nomad(["start"]).cwd(dir).into_command().spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -204,7 +206,7 @@ async fn start_in(dir: &std::path::Path) -> (Child, Value) {
         while let Some(line) = lines.next_line().await.unwrap() {
             let line: Value = serde_json::from_str(&line).unwrap();
             if line["msg"] == "Node running" {
-                // Goes on reading, so that the node never waits for its log.
+                // Keep reading, so that the node never blocks on its log.
                 tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
                 return line;
             }
@@ -215,7 +217,8 @@ async fn start_in(dir: &std::path::Path) -> (Child, Value) {
     (child, running)
 }
 
-/// Several nodes can be started in one directory, and a command without an address talks to the lowest that runs.
+/// Several nodes can start in one directory; a command without an address uses the lowest-numbered
+/// running node.
 #[tokio::test]
 async fn nodes_in_one_directory_get_distinct_data_dirs() {
     let dir = TempDir::new().unwrap();
@@ -232,7 +235,8 @@ async fn nodes_in_one_directory_get_distinct_data_dirs() {
     let http = crate::support::http::Http::new(line_0["REST"].as_str().unwrap());
     assert_eq!(http.get("/nomad/v1/objects/mine").await.expect(200).body, "x");
     first.kill().await.unwrap();
-    // The next one takes over as the lowest that runs; the place of the first is free for a new one, with its objects.
+    // The second node is now the lowest. A new node reuses the first one's directory, with its
+    // objects.
     nomad(["get", "mine"]).cwd(dir.path()).fails(3).await;
     let (third, line_2) = start_in(dir.path()).await;
     let addresses: Value =
@@ -242,8 +246,8 @@ async fn nodes_in_one_directory_get_distinct_data_dirs() {
     drop((second, third));
 }
 
-/// Goal: one command gives a network that serves, says where, and ends in order. Method: what it prints is read as a user
-/// would, each node is asked, then it is interrupted.
+/// Goal: one command starts a serving network, prints its addresses, and shuts down cleanly.
+/// Method: parse the output, query each node, then send SIGINT.
 #[tokio::test]
 async fn dev_starts_and_stops_all_nodes() {
     let dir = TempDir::new().unwrap();
@@ -259,7 +263,7 @@ async fn dev_starts_and_stops_all_nodes() {
                 return page;
             }
         }
-        panic!("it ended before it was there: {page:?}");
+        panic!("it exited before it was ready: {page:?}");
     };
     let page = within("the network", RESPONSE_TIMEOUT, page).await;
     let headings: Vec<_> = page[0].split_whitespace().collect();

@@ -1,5 +1,5 @@
-//! The node is killed while clients write, and started again on the same directory: what it acknowledged is there,
-//! what it acknowledged as deleted is gone, and nothing is half there.
+//! Crash recovery: the node is killed under write load and restarted on the same directory.
+//! Acknowledged writes and deletes persist, and no value is torn.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,11 @@ use tempfile::TempDir;
 const WRITERS: usize = 8;
 const KEYS_EACH: usize = 12;
 
-/// Goal: `kill -9` at any moment loses no acknowledged write, undoes no acknowledged delete and tears no value.
-/// Method: eight writers over both edges; the kill comes after a random number of acknowledgements from a printed seed;
-/// every key is read back after each restart. `NOMAD_KILLS` says how often (10).
+/// Goal: `kill -9` at any moment loses no acknowledged write, undoes no acknowledged delete and
+/// tears no value.
+/// Method: eight writers over REST and gRPC; the kill comes after a random number of
+/// acknowledgements (the seed is printed); every key is read back after each restart. `NOMAD_KILLS`
+/// sets the number of kills (default 10).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_under_load_loses_no_acknowledged_write() {
     let kills = std::env::var("NOMAD_KILLS").map_or(10, |count| count.parse::<u32>().unwrap());
@@ -31,7 +33,7 @@ async fn kill_9_under_load_loses_no_acknowledged_write() {
         writers.push(Writer::new(client, index, KEYS_EACH, seed));
     }
     for kill in 1..=kills {
-        // Now and then right after the start, else somewhere in the middle of the load.
+        // Occasionally kill right after the start, otherwise in the middle of the load.
         let acks = if rng.random_ratio(1, 8) { 0 } else { rng.random_range(1..400) };
         let tally = AckCounter::new();
         let tasks: Vec<_> = writers

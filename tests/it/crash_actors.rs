@@ -1,5 +1,5 @@
-//! Actors are killed while clients write: what was acknowledged stays, callers get only errors that they may retry, and
-//! the tree recovers within the same process.
+//! Actors are killed under write load: acknowledged writes persist, clients get only retryable
+//! errors, and the supervision tree recovers within the same process.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,7 @@ fn node_that_allows_kill() -> Node {
     Node::builder().env("DEBUG_ALLOWKILL", true).start()
 }
 
-/// What the tree says of this actor; `None` while the node cannot say it.
+/// Returns the actor's entry in the tree; `None` while the node does not respond.
 async fn actor(node: &Node, name: &str) -> Option<Value> {
     let ran = nomad(["actors", "--output", "json"]).on(node).run().await;
     if ran.code != 0 {
@@ -47,10 +47,10 @@ async fn kill_under_load(name: &str, kills: u64) {
     tally.wait_for_more(50).await;
     for kill in 1..=kills {
         let ran = nomad(["debug", "kill", name]).on(&node).run().await;
-        // An edge may take the answer with it.
+        // Killing the edge may lose the response.
         let done = ran.code == 0 || matches!(name, "edge" | "rest");
         assert!(done, "{}", ran.combined_output());
-        // The load goes on through it, and the tree shows the new life and why the old one ended.
+        // The load continues, and the tree shows the restart and its cause.
         tally.wait_for_more(100).await;
         let actor = eventually("the restart", RECOVERY, async || {
             actor(&node, name).await.filter(|actor| restarts(actor) >= kill)
@@ -101,7 +101,7 @@ async fn edge_supervisor_killed_under_load_loses_no_acknowledged_write() {
     kill_under_load("edge", 1).await;
 }
 
-/// The listener comes back at the same address: its clients know no other.
+/// The listener must restart on the same address, since its clients know no other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rest_killed_under_load_loses_no_acknowledged_write() {
     kill_under_load("rest", 1).await;
@@ -148,7 +148,8 @@ async fn kill_of_unknown_actor_reports_its_name() {
     node.assert_serves().await;
 }
 
-/// Goal: a child that keeps dying ends the process with an error, instead of a node that only looks alive.
+/// Goal: a child that keeps failing ends the process with an error, instead of leaving a node that
+/// only looks alive.
 #[tokio::test]
 async fn restart_loop_escalates_to_nonzero_exit() {
     let mut node = node_that_allows_kill();

@@ -1,4 +1,4 @@
-//! Nodes inside another program: the example as it stands, and that the front door does what the edges do.
+//! Embedded nodes: the examples run, and the client API behaves like REST and gRPC.
 
 use std::{thread, time::Duration};
 
@@ -17,7 +17,7 @@ mod walkers;
 fn run_example(main: fn() -> anyhow::Result<()>, limit: Duration) {
     let (done, ended) = std::sync::mpsc::channel();
     thread::spawn(move || done.send(main()));
-    ended.recv_timeout(limit).expect("it ends in time").unwrap();
+    ended.recv_timeout(limit).expect("the example finishes in time").unwrap();
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn embedded_network_example_runs() {
 
 #[test]
 fn walkers_example_runs() {
-    // The players walk for ten seconds, and longer where the machine has more to do.
+    // The players walk for ten seconds, or longer on a busy machine.
     run_example(walkers::main, 2 * RESPONSE_TIMEOUT);
 }
 

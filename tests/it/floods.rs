@@ -1,4 +1,5 @@
-//! One client that takes all it can get: connections, permits, memory. Everybody else is served as before.
+//! One greedy client tries to exhaust connections, permits or memory. Other clients are still
+//! served.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -17,11 +18,11 @@ use serde_json::json;
 const GET: &str = "/grpc.groupstorage.GroupStorageService/get";
 const PUT: &str = "/grpc.groupstorage.GroupStorageService/put";
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Where the greedy client is, when it is not on the address of all others.
+/// The greedy client's source address, where it must differ from the other clients'.
 const OTHER_CLIENT_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
-/// Goal: whoever opens connections takes no files from the store, and the log stays readable.
-/// Method: more idle connections than the process may have files, with writes all along.
+/// Goal: connections cannot exhaust the store's file descriptors or flood the log.
+/// Method: open more idle connections than the file limit allows, while writing.
 #[tokio::test]
 async fn idle_connections_do_not_exhaust_file_descriptors() {
     let node = Node::builder().files_max(256).start();
@@ -38,21 +39,21 @@ async fn idle_connections_do_not_exhaust_file_descriptors() {
     assert!((32..200).contains(&max) && open <= max + 16, "{open} of {max}");
     let lines = node.output().json_lines();
     let warnings: Vec<_> = lines.iter().filter(|line| line["level"] == "WARN").collect();
-    let [warning] = warnings[..] else { panic!("once a minute: {warnings:?}") };
+    let [warning] = warnings[..] else { panic!("expected one rate-limited warning: {warnings:?}") };
     let text = warning["msg"].as_str().unwrap();
     assert!(text.contains("limits.connections") && warning["count"] == 1, "{warning}");
 }
 
-/// Goal: one gRPC connection leaves permits to others, however many calls are begun on it.
+/// Goal: one gRPC connection cannot take all permits, however many calls it starts.
 #[tokio::test]
 async fn stalled_calls_cannot_take_all_permits() {
     let node = Node::builder().env("LIMITS_REQUESTS", 64).start();
     let mut greedy = RawGrpc::open(&node.storage).await;
     let get = message(&GetObjectRequest { id: "absent".to_owned() });
-    // With the first answer the connection knows how many streams it may have.
+    // After the first response the connection knows its stream limit.
     assert_eq!(greedy.call(GET, &[], get).await.code, 0);
     let streams = greedy.streams_max().min(64);
-    assert!(streams < 64, "one connection may have all permits");
+    assert!(streams < 64, "one connection can take all permits");
     let mut calls = Vec::new();
     for _ in 0..streams {
         let mut call = greedy.start(PUT, &[]).await;
@@ -63,7 +64,8 @@ async fn stalled_calls_cannot_take_all_permits() {
     drop(calls);
 }
 
-/// Goal: who opens no window for its answers gives the permits back after a while, and is sent away.
+/// Goal: a client that opens no flow-control window loses its permits after a timeout and is
+/// disconnected.
 #[tokio::test]
 async fn unread_responses_time_out() {
     let node = Node::builder().env("LIMITS_BODYTIMEOUT", "400ms").start();
@@ -90,7 +92,8 @@ async fn unread_responses_time_out() {
     node.assert_serves().await;
 }
 
-/// Goal: whoever sends the bodies of many requests slowly, each on its own connection, leaves permits and places to others.
+/// Goal: a client that uploads slowly on many connections leaves permits and connection slots to
+/// others.
 #[tokio::test]
 async fn slow_bodies_do_not_starve_other_addresses() {
     for (name, max) in [("LIMITS_REQUESTS", 64), ("LIMITS_CONNECTIONS", 32)] {
@@ -106,7 +109,7 @@ async fn slow_bodies_do_not_starve_other_addresses() {
     }
 }
 
-/// Asks for something whose answer is not read any further than its head.
+/// Sends a request and reads only the head of the response.
 async fn request_and_stall(node: &Node, path: &str) -> (RawHttp, String) {
     let mut wire = RawHttp::open(&node.rest).await;
     wire.write(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")).await;
@@ -114,7 +117,7 @@ async fn request_and_stall(node: &Node, path: &str) -> (RawHttp, String) {
     (wire, head)
 }
 
-/// Goal: there is one capture, and whoever looks at it takes no copy of it in memory.
+/// Goal: only one capture runs at a time, and its readers do not copy it in memory.
 #[tokio::test]
 async fn concurrent_capture_readers_use_bounded_memory() {
     const READERS: usize = 64;
@@ -124,7 +127,7 @@ async fn concurrent_capture_readers_use_bounded_memory() {
     let begun = join_all((0..READERS).map(|_| http.post("/nomad/debug/trace", &wanted))).await;
     let (begun, refused): (Vec<_>, Vec<_>) =
         begun.iter().partition(|response| response.status == 202);
-    assert_eq!(begun.len(), 1, "there is one at a time");
+    assert_eq!(begun.len(), 1, "only one capture runs at a time");
     refused.iter().for_each(|response| drop(response.problem(412, "FAILED_PRECONDITION")));
     let path = "/nomad/debug/trace/capture";
     let whole = eventually("a full capture", TIMEOUT * 4, async || {
@@ -140,7 +143,7 @@ async fn concurrent_capture_readers_use_bounded_memory() {
     let seen = readers.iter().filter(|(_, head)| head.starts_with("HTTP/1.1 200")).count();
     let grown = node.resident_bytes().saturating_sub(before);
     report(&format!(
-        "{seen} of {READERS} look at {whole} bytes; the node grew by {} KiB",
+        "{seen} of {READERS} are reading {whole} bytes; the node grew by {} KiB",
         grown >> 10
     ));
     assert!(seen > 0 && grown < GROWTH_BYTES_MAX, "{grown} bytes more");

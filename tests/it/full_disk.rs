@@ -1,4 +1,5 @@
-//! Nodes whose disks are full, or gone. What is not done is said so, at once and with the reason: 504 is for what nobody knows.
+//! Full and missing disks. A write that definitely had no effect is refused at once with the
+//! reason; 504 is reserved for unknown outcomes.
 
 use std::{
     fs::{self, File},
@@ -21,7 +22,7 @@ use tempfile::TempDir;
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None` where this process may not mount.
+    /// `None` if this process may not mount.
     fn at(dir: &Path, megabytes: u32) -> Option<Self> {
         fs::create_dir_all(dir).unwrap();
         let size = format!("size={megabytes}m");
@@ -34,7 +35,7 @@ impl SmallDisk {
         self.0.join("ballast")
     }
 
-    /// Takes all room but for so many bytes.
+    /// Fills the disk, leaving `left` bytes free.
     fn fill(&self, left: u64) {
         let mut ballast = File::create(self.ballast()).unwrap();
         while ballast.write_all(&[1; 64 << 10]).is_ok() {}
@@ -49,12 +50,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A disk that stays mounted is the test machine's affair, and shows there.
+        // Best effort: a leftover mount does not affect the test.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }
 
-/// Three members that keep every object, each on a small disk of its own.
+/// Starts three members that each replicate every object, on separate small disks.
 async fn group(min_free: &str) -> Option<(Cluster, Vec<SmallDisk>)> {
     let mut cluster = Cluster::new()
         .env("NODE_STORAGE_MINFREEBYTES", min_free)
@@ -72,7 +73,7 @@ fn clients(cluster: &Cluster) -> Vec<Client> {
     cluster.members().values().map(Client::of).collect()
 }
 
-/// What a put was told: `Some` = it was not done, for this reason.
+/// Sends a put, and returns the reason if it was definitely refused.
 async fn refusal(client: &mut Client, mode: Mode, id: &str) -> Option<String> {
     match client.write(Edge::Resource, mode, id, "x".into(), &Precondition::Always).await {
         Ok(_) => None,
@@ -81,8 +82,8 @@ async fn refusal(client: &mut Client, mode: Mode, id: &str) -> Option<String> {
     }
 }
 
-/// Goal: with all disks full and no reserve, each write is refused with the reason, and none is told to be unknown. Reads go on, and
-/// room brings all back.
+/// Goal: with all disks full and no reserve, every write is refused with the reason and none has an
+/// unknown outcome. Reads continue, and writes resume once space is freed.
 #[tokio::test]
 async fn writes_fail_definitely_when_all_disks_are_full() {
     let Some((cluster, disks)) = group("0").await else { return };
@@ -95,7 +96,7 @@ async fn writes_fail_definitely_when_all_disks_are_full() {
         for (number, client) in clients.iter_mut().enumerate() {
             for mode in [Mode::Safe, Mode::Fast] {
                 let why = refusal(client, mode, &format!("full/{round}/{number}")).await;
-                let why = why.expect("there is no room");
+                let why = why.expect("the disks are full");
                 assert!(why.contains("bytes are free"), "{why}");
             }
             let gone =
@@ -105,21 +106,22 @@ async fn writes_fail_definitely_when_all_disks_are_full() {
                 "{gone:?}"
             );
             let held = client.read(Edge::Resource, Mode::Fast, "before").await.unwrap();
-            assert!(held.is_some(), "reads go on");
+            assert!(held.is_some(), "reads continue");
         }
     }
     disks.iter().for_each(SmallDisk::empty);
     for (number, client) in clients.iter_mut().enumerate() {
         let after = format!("after/{number}");
         cluster
-            .eventually("writes after room was made", CONVERGE_TIMEOUT, async || {
+            .eventually("writes after space was freed", CONVERGE_TIMEOUT, async || {
                 refusal(client, Mode::Safe, &after).await.is_none().then_some(())
             })
             .await;
     }
 }
 
-/// Goal: a member with room is told by the others that they have none, before it offers anything: so the outcome is known.
+/// Goal: a member with free space learns that the others are full before it proposes, so the
+/// outcome is definite.
 #[tokio::test]
 async fn write_fails_definitely_when_quorum_is_full() {
     let Some((cluster, disks)) = group("0").await else { return };
@@ -127,18 +129,18 @@ async fn write_fails_definitely_when_quorum_is_full() {
     disks[1..].iter().for_each(|disk| disk.fill(0));
     for round in 0..20 {
         let why = refusal(&mut clients[0], Mode::Safe, &format!("full/{round}")).await;
-        let why = why.expect("no quorum has room");
+        let why = why.expect("no quorum has free space");
         assert!(why.contains("bytes are free"), "{why}");
     }
     disks[1..].iter().for_each(SmallDisk::empty);
     cluster
-        .eventually("writes after room was made", CONVERGE_TIMEOUT, async || {
+        .eventually("writes after space was freed", CONVERGE_TIMEOUT, async || {
             refusal(&mut clients[0], Mode::Safe, "after").await.is_none().then_some(())
         })
         .await;
 }
 
-/// Goal: in the reserve, puts are refused, and deletions are done, at each member and again and again.
+/// Goal: within the reserve, puts are refused and deletes succeed, repeatedly and at every member.
 #[tokio::test]
 async fn deletes_succeed_within_disk_reserve() {
     let Some((cluster, disks)) = group("64MiB").await else { return };
@@ -163,7 +165,8 @@ async fn deletes_succeed_within_disk_reserve() {
     }
 }
 
-/// Goal: a data directory that is removed under a running node counts as a failing disk, and does not come back as an empty one.
+/// Goal: a data directory removed under a running node counts as a disk failure, and is not
+/// recreated empty.
 #[tokio::test]
 async fn removed_data_dir_makes_store_read_only() {
     let dir = TempDir::new().unwrap();

@@ -1,5 +1,5 @@
-//! Groups of real processes on loopback that know one address to start from: they find each other, agree, and repair
-//! themselves. Each test makes a network of its own. `NOMAD_SOAK` runs the long forms.
+//! Groups of real processes on loopback with one bootstrap address: discovery, agreement and
+//! self-repair. Each test has its own network. `NOMAD_SOAK` runs the long forms.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,10 +10,10 @@ use crate::support::{
 };
 use serde_json::{Value, json};
 
-/// What a node logs when its group has had no majority for longer than an election takes.
+/// The log message of a node whose group has had no majority for longer than an election takes.
 const MAJORITY_LOST: &str = "the group has lost its majority";
 
-/// A super-peer and so many peers in one group.
+/// Starts one group of a super-peer and `peers` peers.
 async fn start_group(peers: usize, cluster: Cluster) -> (Cluster, View) {
     let mut cluster = cluster;
     cluster.add(Role::SuperPeer).await;
@@ -22,7 +22,6 @@ async fn start_group(peers: usize, cluster: Cluster) -> (Cluster, View) {
     (cluster, view)
 }
 
-/// A free port.
 fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
@@ -60,7 +59,7 @@ async fn assert_documents(cluster: &Cluster, number: usize, leader: &View) {
     }
     let members = view.document["members"].as_array().unwrap();
     let voters = members.iter().filter(|member| member["voter"] == true).count();
-    assert_eq!(voters, 3, "an odd number of the four votes: {}", view.document);
+    assert_eq!(voters, 3, "the number of voters is odd: {}", view.document);
     let groups = node.http().get("/nomad/v1/groups").await.ok();
     let groups = groups["groups"].as_array().unwrap();
     assert_eq!(groups.len(), 1, "{groups:?}");
@@ -111,8 +110,8 @@ fn assert_log(cluster: &Cluster, number: usize, leader: &View) {
     }
 }
 
-/// Issue 14: for a moment after the others had joined, the super-peer alone voted. When it was lost then, the group had no
-/// majority.
+/// Members must be voters by the time they report ready. Otherwise the super-peer is briefly the
+/// only voter, and losing it loses the majority.
 #[tokio::test]
 async fn new_ready_group_survives_super_peer_loss() {
     let mut cluster = Cluster::new();
@@ -125,7 +124,7 @@ async fn new_ready_group_survives_super_peer_loss() {
             views.filter(|views| views.iter().all(|view| view.ready && view.members.len() == 5))
         });
     let voters: Vec<_> = all_ready.await.iter().map(|view| view.voters).collect();
-    assert!(voters.contains(&5), "who votes, as each of them says: {voters:?}");
+    assert!(voters.contains(&5), "voter counts by member: {voters:?}");
     cluster.kill_9(0);
     let leader = cluster.eventually("another super-peer", CONVERGE_TIMEOUT, async || {
         let views = cluster.views(1..5).await;
@@ -133,7 +132,7 @@ async fn new_ready_group_survives_super_peer_loss() {
     });
     let leader = leader.await;
     assert_eq!(leader.document["majority"], true, "{}", leader.summary());
-    // With three replicas of each object, and one of five members away, no other may be lost.
+    // With three replicas and one of five members down, no further failure is tolerated.
     assert_eq!(leader.document["tolerates"], 0, "{}", leader.document);
     cluster.start([0]).await;
     let whole = cluster.wait_for_group(0..5, CONVERGE_TIMEOUT).await;
@@ -159,12 +158,12 @@ async fn dedicated_super_peer_replaces_provisional_one() {
     report(&cluster.assert_one_history());
 }
 
-/// Goal: a network that is larger than a group becomes as many as it needs, with everybody in exactly one.
+/// Goal: a network larger than one group splits into enough groups, with every node in exactly one.
 #[tokio::test]
 async fn twelve_nodes_form_groups_of_at_most_five() {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", 5);
     if soak() {
-        // The timings that a user has.
+        // The default timings.
         cluster = cluster
             .env("SCHEDULE_HEALTHCHECK", "20s")
             .env("BOOTSTRAP_DISCOVERYWINDOW", "5s")
@@ -174,7 +173,7 @@ async fn twelve_nodes_form_groups_of_at_most_five() {
     cluster.add_many(Role::Peer, 11).await;
     let start = instant_now();
     let groups = cluster.wait_for_groups(Duration::from_secs(30)).await;
-    report(&format!("twelve nodes at rest {:?} after the last start", start.elapsed()));
+    report(&format!("twelve nodes converged {:?} after the last start", start.elapsed()));
     assert!(groups.len() >= 3, "{groups:?}");
     let mut seen = BTreeSet::new();
     for group in &groups {
@@ -183,7 +182,7 @@ async fn twelve_nodes_form_groups_of_at_most_five() {
             assert!(seen.insert(id.clone()), "{id} is in two groups: {groups:?}");
         }
     }
-    assert_eq!(seen, cluster.ids(0..12), "somebody has no group");
+    assert_eq!(seen, cluster.ids(0..12), "a node has no group");
     report(&cluster.assert_one_history());
 }
 
@@ -211,7 +210,7 @@ async fn killed_super_peer_is_always_replaced() {
         times.push(start.elapsed());
         assert_ne!(new.id, old.id);
         let followed = cluster
-            .eventually("everybody follows the new one", CONVERGE_TIMEOUT, async || {
+            .eventually("all members follow the new super-peer", CONVERGE_TIMEOUT, async || {
                 let views = cluster.views(rest.iter().copied()).await;
                 let views: Vec<_> = views.into_iter().collect::<Option<_>>()?;
                 let leader = views.first()?.super_peer.clone()?;
@@ -233,9 +232,10 @@ async fn killed_super_peer_is_always_replaced() {
     for number in 0..5 {
         let lines = cluster.node(number).output().json_lines();
         let lost = lines.iter().find(|line| line["msg"] == MAJORITY_LOST);
-        assert_eq!(lost, None, "an election is no loss of the majority");
+        assert_eq!(lost, None, "an election is not a loss of the majority");
     }
-    // The configured longest election; in a debug build on a busy machine the aim of three seconds is only printed.
+    // Assert the configured maximum election time. The three-second target is only reported, since
+    // this may be a debug build on a busy machine.
     assert!(p99 < Duration::from_secs(10), "{times:?}");
     report(&cluster.assert_one_history());
 }
@@ -299,7 +299,7 @@ async fn paused_super_peer_follows_new_leader() {
             views.into_iter().flatten().find(View::leads)
         })
         .await;
-    report(&format!("a super-peer that stands still is replaced after {:?}", start.elapsed()));
+    report(&format!("a paused super-peer is replaced after {:?}", start.elapsed()));
     assert_ne!(new.id, old.id);
     cluster.resume(paused);
     let view = cluster.wait_for_group(0..5, CONVERGE_TIMEOUT).await;
@@ -307,7 +307,7 @@ async fn paused_super_peer_follows_new_leader() {
     report(&cluster.assert_one_history());
 }
 
-/// Only the address that all start from stays; everybody else comes back on other ports.
+/// Only the bootstrap address is stable; all other ports change on restart.
 #[tokio::test]
 async fn full_restart_restores_same_group() {
     let mut cluster = Cluster::new();
@@ -332,7 +332,7 @@ async fn stopped_member_stays_and_returns_with_new_addresses() {
     let (id, old) = (cluster.id(2).to_owned(), cluster.node(2).peer.clone());
     cluster.stop(2).await;
     cluster
-        .eventually("everybody sees that it is gone", CONVERGE_TIMEOUT, async || {
+        .eventually("all members see that it is down", CONVERGE_TIMEOUT, async || {
             let views: Option<Vec<_>> = cluster.views([0, 1, 3]).await.into_iter().collect();
             let gone =
                 views?.iter().all(|view| view.members.get(&id).is_some_and(|s| s != "alive"));
@@ -341,16 +341,16 @@ async fn stopped_member_stays_and_returns_with_new_addresses() {
         .await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     for view in cluster.views([0, 1, 3]).await.into_iter().flatten() {
-        assert_eq!(view.ids(), before.ids(), "a stop is no leave: {}", view.summary());
+        assert_eq!(view.ids(), before.ids(), "a stopped node stays a member: {}", view.summary());
     }
     cluster.start([2]).await;
     let after = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     assert_eq!(after.group, before.group);
     let node = cluster.node(2);
-    assert_ne!(node.peer, old, "the test wants other ports");
+    assert_ne!(node.peer, old, "the test needs new ports");
     let there = json!([node.rest, node.peer, node.storage]);
     cluster
-        .eventually("everybody knows its new addresses", CONVERGE_TIMEOUT, async || {
+        .eventually("all members know its new addresses", CONVERGE_TIMEOUT, async || {
             let views: Option<Vec<_>> = cluster.views(0..4).await.into_iter().collect();
             let known = views?.iter().all(|view| {
                 let member = view.member(&id);
@@ -377,14 +377,14 @@ async fn leaving_node_is_removed_from_all_views() {
     let still = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     assert_eq!(still.epoch, after.epoch, "{} then {}", after.summary(), still.summary());
     if let Some(left) = cluster.view(3).await {
-        report(&format!("who left: {}", left.summary()));
+        report(&format!("the departed node: {}", left.summary()));
         assert!(
             left.group.is_empty() && !left.ready && !left.reason.is_empty(),
             "{}",
             left.summary()
         );
     }
-    // Started again, it looks for a group again.
+    // After a restart it joins a group again.
     let mut cluster = cluster;
     cluster.stop(3).await;
     cluster.start([3]).await;
@@ -392,7 +392,7 @@ async fn leaving_node_is_removed_from_all_views() {
     cluster.assert_one_history();
 }
 
-/// The super-peer may leave too: another one leads, and it is a member no more.
+/// When the super-peer leaves, another member takes over.
 #[tokio::test]
 async fn leaving_super_peer_is_replaced() {
     let (cluster, before) = start_group(3, Cluster::new()).await;
@@ -410,7 +410,7 @@ async fn foreign_network_node_is_refused_and_logged() {
     let builder = cluster.builder(Role::Peer).env("NETWORK_NAME", &other);
     let unknown_peer = cluster.add_all([builder]).await.start;
     for (number, name) in [(0, other.as_str()), (unknown_peer, cluster.network())] {
-        // The other's name alone: ours is the beginning of it.
+        // Match the whole name, since one network name is a prefix of the other.
         let quoted = |line: &Value| {
             let text = line.to_string();
             let names = text.split(|c: char| !(c.is_alphanumeric() || "-_.".contains(c)));
@@ -444,8 +444,8 @@ async fn absent_member_is_removed_and_can_rejoin() {
     report(&cluster.assert_one_history());
 }
 
-/// One of three is left: it says that it has no majority, gives the group up after the grace, and when the others are
-/// back all three are one group again.
+/// The last of three members reports the lost majority and dissolves the group after the grace
+/// period. When the others return, all three form one group again.
 #[tokio::test]
 async fn group_without_majority_reports_then_dissolves() {
     let mut cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s");
@@ -463,9 +463,9 @@ async fn group_without_majority_reports_then_dissolves() {
         .await;
     report(&format!("without a majority: {}", lost.summary()));
     assert_logged(cluster.node(0), "of the lost majority", |line| line["msg"] == MAJORITY_LOST);
-    assert!(!lost.leads(), "the super-peer steps back: {}", lost.summary());
+    assert!(!lost.leads(), "the super-peer steps down: {}", lost.summary());
     let single = cluster.wait_for_group([0], CONVERGE_TIMEOUT).await;
-    assert_ne!(single.group, before.group, "names are never used again");
+    assert_ne!(single.group, before.group, "group names are never reused");
     cluster.start([1, 2]).await;
     cluster.wait_for_group(0..3, CONVERGE_TIMEOUT * 2).await;
     report(&cluster.assert_one_history());

@@ -1,5 +1,5 @@
-//! Actors of a group's members are killed, one after the other: the process lives, the group is the same, and every member
-//! agrees again.
+//! Kills the actors of a group's members one after the other: the process survives, the group is
+//! unchanged, and the members converge again.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::support::{
 /// Not killed here: actors without which the node ends, and actors that another test kills.
 const EXCLUDED: [&str; 6] = ["node", "storage", "local_store", "writer", "rest", "grpc"];
 
-/// The names of the actors that live, without what tells several of a kind apart.
+/// Returns the names of the running actors, without node prefix or `@` suffix.
 async fn actors(node: &Node) -> BTreeSet<String> {
     let tree = nomad(["actors", "--output", "json"]).on(node).ok().await.json();
     let names = all(&tree, "name").into_iter().chain(all(&tree, "actor"));

@@ -1,5 +1,5 @@
-//! Unknown senders on the listeners that nodes have for each other: whatever they send, the group does not change, they do not
-//! become members, and memory does not grow.
+//! Garbage from unknown peers on the inter-node listeners: the group does not change, the senders
+//! do not become members, and memory stays bounded.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 const LINK: &str = "/nomad.link.v1.Link/Open";
 
-/// The most memory that unknown senders may make a node keep: buffers of its allocator.
+/// The memory growth that unknown peers may cause, in allocator buffers.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// host:port of the overlay listener.
@@ -34,7 +34,7 @@ async fn assert_group_not_disturbed_by(disturb: impl AsyncFn(&Node, &mut SmallRn
     let mut cluster = Cluster::new();
     cluster.add(Role::SuperPeer).await;
     cluster.add(Role::Peer).await;
-    // The first configuration, the change that takes the other in, and the one that it ends with.
+    // Three epochs: the initial configuration, the joint one, and the final one.
     let before = cluster
         .eventually("the end of the change", CONVERGE_TIMEOUT, async || {
             Some(cluster.wait_for_group(0..2, CONVERGE_TIMEOUT).await)
@@ -73,9 +73,10 @@ async fn peer_listener_refuses_garbage() {
                 _ => frame(0, u32::MAX, &bytes),
             };
             let end = grpc.call(LINK, &[], body).await;
-            // A refusal is a message on the stream, or a status; that there is no such call is neither.
+            // A refusal is a stream message or a status. UNIMPLEMENTED would mean that the path is
+            // wrong.
             assert_ne!(end.code, 12, "there are no links at {LINK}: {end:?}");
-            // Nothing that a stranger sends is the node's own fault.
+            // Input from an unknown peer never causes an internal error.
             assert!(![2, 13].contains(&end.code), "UNKNOWN or INTERNAL: {end:?}");
         }
         grpc.cut().await;
@@ -109,7 +110,7 @@ async fn overlay_garbage_and_stalls_do_not_disturb_group() {
             match round % 4 {
                 0 => silent.push(wire),
                 1 => {
-                    // A decent beginning, then noise.
+                    // A valid protocol preamble, then noise.
                     wire.try_write(b"\x13/multistream/1.0.0\n").await;
                     let noise = random(rng, 500);
                     wire.try_write(noise).await;

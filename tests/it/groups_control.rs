@@ -1,5 +1,5 @@
-//! The control calls of the contract on running groups: what each of them does, and that bad arguments are refused and change
-//! nothing.
+//! The control RPCs on running groups: their effects, and that invalid arguments are refused and
+//! change nothing.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -62,7 +62,7 @@ fn position_request(id: &str, position: Option<VirtualPosition>) -> PositionUpda
     PositionUpdateRequest { position, peer_id: id.to_owned() }
 }
 
-/// Asserts a refusal: the answer `false`, or a status that says whose fault it is.
+/// Asserts a refusal: a `false` response, or an expected error status with a message.
 #[track_caller]
 fn assert_refused<T: Debug>(
     what: &str,
@@ -89,7 +89,7 @@ fn assert_refused<T: Debug>(
     }
 }
 
-/// A super-peer and so many peers.
+/// Starts one group of a super-peer and `peers` peers.
 async fn start_group(peers: usize, cluster: Cluster) -> Cluster {
     let mut cluster = cluster;
     cluster.add(Role::SuperPeer).await;
@@ -157,10 +157,10 @@ async fn bad_arguments_are_refused_and_change_nothing() {
         }
         let nowhere = control.update_position_reference(position_request(&before.id, None)).await;
         assert_status(nowhere, Code::InvalidArgument, "position");
-        let nobody = unknown_peer_id();
+        let unknown_peer = unknown_peer_id();
         let response =
-            control.update_position_reference(position_request(&nobody, at(1.0, 1.0))).await;
-        assert_status(response, Code::FailedPrecondition, &nobody);
+            control.update_position_reference(position_request(&unknown_peer, at(1.0, 1.0))).await;
+        assert_status(response, Code::FailedPrecondition, &unknown_peer);
         let of = |peer: &str, to: &str| MigrationRequest {
             peer_id: peer.to_owned(),
             new_super_peer_id: to.to_owned(),
@@ -172,29 +172,29 @@ async fn bad_arguments_are_refused_and_change_nothing() {
             assert_status(response, Code::InvalidArgument, bad);
         }
         assert_refused(
-            "a stranger's migration",
-            control.migrate(of(&nobody, &before.id)).await,
+            "the migration of an unknown peer",
+            control.migrate(of(&unknown_peer, &before.id)).await,
             |a| a.succeed,
         );
-        let response = control.migrate(of(cluster.id(2), &nobody)).await;
-        assert_refused("a migration to a stranger", response, |response| response.succeed);
+        let response = control.migrate(of(cluster.id(2), &unknown_peer)).await;
+        assert_refused("a migration to an unknown peer", response, |response| response.succeed);
         let response =
             control.handle_join(join_request(UNUSED_ADDRESS, UNUSED_ADDRESS, at(1.0, 1.0))).await;
-        assert_refused("the join of nobody", response, |response| response.accepted);
+        assert_refused("the join of an unreachable node", response, |response| response.accepted);
         let leave = LeaveRequest {
             peer_server_hostname: UNUSED_ADDRESS.to_owned(),
             group_storage_server_hostname: UNUSED_ADDRESS.to_owned(),
         };
-        assert_refused("the leave of nobody", control.handle_leave(leave).await, |response| {
+        assert_refused("the leave of an unknown peer", control.handle_leave(leave).await, |response| {
             response.success
         });
         assert_refused(
-            "nobody as a peer",
+            "adding an unreachable node",
             peers.add_peer(AddPeerRequest { host: UNUSED_ADDRESS.to_owned() }).await,
             |a| a.response,
         );
         let remove = RemovePeerRequest { host: UNUSED_ADDRESS.to_owned() };
-        assert_refused("the removal of nobody", peers.remove_peer(remove).await, |response| {
+        assert_refused("the removal of an unknown peer", peers.remove_peer(remove).await, |response| {
             response.response
         });
     }
@@ -222,7 +222,7 @@ async fn ping_peer_distinguishes_live_and_dead_members() {
     assert!(!response.into_inner().result);
 }
 
-/// A node that is asked for by its addresses becomes a member; asking again changes nothing.
+/// `handleJoin` admits a node by its addresses, and is idempotent.
 #[tokio::test]
 async fn handle_join_admits_live_node() {
     let mut cluster = start_group(1, Cluster::new().env("NODE_MAXPEERS", 3)).await;
@@ -251,7 +251,7 @@ async fn handle_join_admits_live_node() {
     cluster.assert_one_history();
 }
 
-/// A member that does not lead says who does.
+/// A member that does not lead returns the super-peer.
 #[tokio::test]
 async fn handle_join_at_peer_returns_super_peer() {
     let mut cluster = start_group(1, Cluster::new()).await;
@@ -277,7 +277,7 @@ async fn handle_leave_removes_member() {
     assert!(response.success);
     let after = cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
     assert_eq!(after.group, before.group);
-    // Who has left is no member, so it cannot leave again.
+    // A departed node is not a member, so it cannot leave again.
     let again = control.handle_leave(leave_request(cluster.node(2))).await;
     assert_refused("a second leave", again, |response| response.success);
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -288,7 +288,7 @@ async fn handle_leave_removes_member() {
     );
     let out = cluster.view(2).await.unwrap();
     assert!(!out.ready && out.group.is_empty() && out.reason.contains("left"), "{}", out.summary());
-    // It comes when it is asked.
+    // It rejoins on `addPeer`.
     let host = cluster.node(2).peer.clone();
     let added = peer(cluster.node(0)).await.add_peer(AddPeerRequest { host }).await.unwrap();
     assert!(added.into_inner().response);
@@ -301,7 +301,7 @@ async fn handle_leave_removes_member() {
 async fn departed_node_rejoins_after_restart() {
     let mut cluster = start_group(2, Cluster::new()).await;
     let before = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
-    // Asked of a member that does not lead, about another one.
+    // Send the request to a follower, about a third member.
     let leave = leave_request(cluster.node(2));
     let response = super_peer(cluster.node(1)).await.handle_leave(leave).await.unwrap();
     assert!(response.into_inner().success);
@@ -332,7 +332,7 @@ async fn two_distant_groups() -> (Cluster, View, View, usize) {
     (cluster, here, there, new)
 }
 
-/// Waits until a node has heard of a group: it answers by what it knows.
+/// Waits until a node knows of a group, since it responds from its local knowledge.
 async fn wait_until_known(cluster: &Cluster, number: usize, group: &str) {
     let path = format!("/nomad/v1/groups/{}", segment(group));
     cluster
@@ -342,7 +342,8 @@ async fn wait_until_known(cluster: &Cluster, number: usize, group: &str) {
         .await;
 }
 
-/// The nearest group answers, no node moves to another group, and every member knows the position that was acknowledged.
+/// The response names the nearest group, no node migrates, and every member learns the acknowledged
+/// position.
 #[tokio::test]
 async fn update_position_reference_returns_nearest_group() {
     let (cluster, here, there, peer) = two_distant_groups().await;
@@ -381,14 +382,14 @@ async fn migrate_switches_member_to_other_group() {
     let moved = cluster.wait_for_group([1, peer], CONVERGE_TIMEOUT).await;
     assert_eq!(moved.group, there.group);
     assert_eq!(cluster.wait_for_group([0], CONVERGE_TIMEOUT).await.group, here.group);
-    // It is no member of the first any more.
+    // It is no longer a member of the first group.
     assert_refused("a second migration", control.migrate(migrate).await, |response| {
         response.succeed
     });
     report(&cluster.assert_one_history());
 }
 
-/// Nothing changes when there is no place: the member stays where it is.
+/// If the target group has no free slot, the member stays where it is.
 #[tokio::test]
 async fn migrate_to_full_group_is_refused() {
     let mut cluster = Cluster::new();
@@ -411,7 +412,7 @@ async fn migrate_to_full_group_is_refused() {
     assert_eq!(cluster.wait_for_group([1], CONVERGE_TIMEOUT).await.epoch, there.epoch);
 }
 
-/// A member may be asked to move itself, or another one: its super-peer does it.
+/// Any member forwards `migrate`, for itself or another member, to its super-peer.
 #[tokio::test]
 async fn any_member_forwards_migrate() {
     let (cluster, here, there, peer) = two_distant_groups().await;
@@ -421,7 +422,7 @@ async fn any_member_forwards_migrate() {
         new_super_peer_id: to.to_owned(),
     };
     let me = cluster.id(peer);
-    assert!(control.migrate(of(me, &here.id)).await.unwrap().into_inner().succeed, "it is there");
+    assert!(control.migrate(of(me, &here.id)).await.unwrap().into_inner().succeed, "already in that group");
     let leader = control.migrate(of(&here.id, &there.id)).await;
     assert_refused("a super-peer with members", leader, |response| response.succeed);
     assert!(control.migrate(of(me, &there.id)).await.unwrap().into_inner().succeed);
@@ -430,7 +431,7 @@ async fn any_member_forwards_migrate() {
     report(&cluster.assert_one_history());
 }
 
-/// Any member may be asked to add and to remove one. Who was removed does not come back by itself, but when it is asked.
+/// Any member forwards `addPeer` and `removePeer`. A removed node returns only when it is added.
 #[tokio::test]
 async fn any_member_forwards_add_and_remove_peer() {
     let mut cluster = start_group(2, Cluster::new()).await;
@@ -440,10 +441,10 @@ async fn any_member_forwards_add_and_remove_peer() {
     let remove = RemovePeerRequest { host: third.clone() };
     assert!(peers.remove_peer(remove.clone()).await.unwrap().into_inner().response);
     let after = cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
-    assert!(!peers.remove_peer(remove).await.unwrap().into_inner().response, "it is no member");
+    assert!(!peers.remove_peer(remove).await.unwrap().into_inner().response, "already removed");
     let standalone = cluster.wait_for_group([2], CONVERGE_TIMEOUT).await;
     assert_ne!(standalone.group, before.group);
-    // Longer than it takes to find a better group, and to move there.
+    // Longer than it takes to discover a better group and switch to it.
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(
         cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await.epoch,
@@ -464,7 +465,7 @@ async fn any_member_forwards_add_and_remove_peer() {
     assert!(joined.into_inner().accepted);
     cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     cluster.assert_one_history();
-    // A restart ends the rest too.
+    // A removed node also rejoins after a restart.
     let remove = RemovePeerRequest { host };
     assert!(peers.remove_peer(remove).await.unwrap().into_inner().response);
     cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
@@ -473,8 +474,8 @@ async fn any_member_forwards_add_and_remove_peer() {
     assert_eq!(cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.group, before.group);
 }
 
-/// Issue 14: the super-peer said that it was removed two seconds before the table did. Asked in meanwhile, it said yes too, and
-/// then left.
+/// An admin command completes only once the table shows its effect. Otherwise a super-peer could
+/// acknowledge its removal early, accept an `addPeer` in the meantime, and then leave.
 #[tokio::test]
 async fn admin_command_completes_after_table_change() {
     let mut cluster = Cluster::new();
@@ -482,7 +483,7 @@ async fn admin_command_completes_after_table_change() {
     cluster.wait_for_group([0], CONVERGE_TIMEOUT).await;
     cluster.add_many(Role::Peer, 2).await;
     let group = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.group;
-    // Asked of the super-peer itself, and of another member.
+    // Send the removal to the super-peer itself, then to another member.
     for is_target_leader in [true, false] {
         let leader = cluster.number(&cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.id);
         let other = (leader + 1) % 3;
@@ -493,26 +494,26 @@ async fn admin_command_completes_after_table_change() {
         assert!(removed.into_inner().response);
         let view = cluster.view(target).await.unwrap();
         let is_out = view.group != group || !view.members.contains_key(cluster.id(leader));
-        assert!(is_out, "asked itself: {is_target_leader}, {}", view.summary());
-        // Its next group may be its own by now; it comes back at once all the same.
-        // On a busy machine the group may elect meanwhile: then the answer is to ask again.
+        assert!(is_out, "sent to the super-peer: {is_target_leader}, {}", view.summary());
+        // It may have founded its own group by now, and must rejoin at once anyway. On a busy
+        // machine an election may intervene, so retry on errors.
         let add = async || {
             let add = AddPeerRequest { host: host.clone() };
             let added = peer(cluster.node(other)).await.add_peer(add).await;
             added.ok().map(|added| added.into_inner().response)
         };
-        assert!(cluster.eventually("an answer", CONVERGE_TIMEOUT, add).await);
+        assert!(cluster.eventually("a response", CONVERGE_TIMEOUT, add).await);
         let view = cluster.view(other).await.unwrap();
         assert!(view.members.contains_key(cluster.id(leader)), "{}", view.summary());
         assert_eq!(cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.group, group);
     }
-    // To hand over is done once another one leads.
+    // A leadership transfer completes once another member leads.
     let leader = cluster.number(&cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.id);
     let response = peer(cluster.node(leader)).await.handle_super_peer_leave(()).await.unwrap();
     assert!(response.into_inner().response);
     let view = cluster.view(leader).await.unwrap();
     assert!(!view.leads() && view.super_peer.is_some(), "{}", view.summary());
-    // So is a new position of the asked member itself.
+    // A member's update of its own position completes once the table shows it.
     let id = cluster.id(leader).to_owned();
     let update = position_request(&id, at(3.0, 4.0));
     let mut control = super_peer(cluster.node(leader)).await;
@@ -524,14 +525,14 @@ async fn admin_command_completes_after_table_change() {
     cluster.assert_one_history();
 }
 
-/// The replication factor is the group's, and any member may be asked to change it.
+/// The replication factor is group-wide, and any member can change it.
 #[tokio::test]
 async fn any_member_sets_replication_factor() {
     let cluster = start_group(2, Cluster::new()).await;
     for (number, factor) in [(2, 2), (0, 1), (1, 3)] {
         let path = "/nomad/config/groups/replication-factor";
         let wanted = json!({ "replicationFactor": factor });
-        // A change of the group may be under way for a moment.
+        // A reconfiguration may still be in progress.
         let set = async || {
             let response = cluster.node(number).http().post(path, &wanted).await;
             (response.status == 200).then(|| response.json())
@@ -554,7 +555,7 @@ async fn any_member_sets_replication_factor() {
     cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
 }
 
-/// Without a super-peer an order cannot be carried out: the client may try again later.
+/// Without a super-peer, admin commands fail with a retryable error.
 #[tokio::test]
 async fn admin_commands_without_super_peer_are_unavailable() {
     let mut cluster = start_group(1, Cluster::new()).await;
@@ -579,7 +580,7 @@ async fn admin_commands_without_super_peer_are_unavailable() {
     }
 }
 
-/// The calls that tell a member about others: they succeed for who is there, and the table, not they, says who is a member.
+/// `addPeer` and `notifyPeers` succeed for existing members, but only the table decides membership.
 #[tokio::test]
 async fn notify_peers_does_not_change_table() {
     let cluster = start_group(2, Cluster::new()).await;
@@ -587,7 +588,7 @@ async fn notify_peers_does_not_change_table() {
     let third = cluster.node(2).peer.clone();
     let mut peers = peer(cluster.node(1)).await;
     let added = peers.add_peer(AddPeerRequest { host: third.clone() }).await.unwrap();
-    assert!(added.into_inner().response, "a member is added already");
+    assert!(added.into_inner().response, "adding a member again succeeds");
     let mut control = super_peer(cluster.node(0)).await;
     let notified = control.notify_peers(NotifyPeersRequest { host: third.clone() }).await.unwrap();
     assert!(notified.into_inner().result);
@@ -600,13 +601,13 @@ async fn notify_peers_does_not_change_table() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let after = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
-    assert_eq!(after.ids(), before.ids(), "a living member is not removed by hearsay");
+    assert_eq!(after.ids(), before.ids(), "a notification removes no live member");
     assert_eq!(after.epoch, before.epoch);
     cluster.assert_one_history();
 }
 
-/// A peer is told that its super-peer leaves. It checks that by itself: afterwards there is one super-peer, and no member is
-/// lost.
+/// A peer that is notified of its super-peer's departure verifies it. Afterwards there is one
+/// super-peer and no member is lost.
 #[tokio::test]
 async fn handle_super_peer_leave_yields_one_super_peer() {
     let cluster = start_group(2, Cluster::new()).await;

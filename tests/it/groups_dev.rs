@@ -1,4 +1,4 @@
-//! `nomad dev`: a whole network from one command, and nothing of it left behind.
+//! `nomad dev`: one command starts a whole network and leaves nothing behind.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// A running `nomad dev` and what it has said.
+/// A running `nomad dev` and its output.
 struct Dev {
     child: Child,
     output: Arc<Mutex<String>>,
@@ -38,7 +38,7 @@ impl Dev {
         let dir = TempDir::new().unwrap();
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nomad"));
         clean_env(&mut command).arg("dev").args(args).current_dir(dir.path());
-        // A group of its own, so that whatever it starts can be found.
+        // A separate process group, so that all its children can be found.
         command.process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut command = Command::from(command);
@@ -53,7 +53,7 @@ impl Dev {
         self.output.lock().unwrap().clone()
     }
 
-    /// Every loopback address in the table: lines that are no log lines.
+    /// Returns every loopback address in the printed table, ignoring log lines.
     fn addresses(&self) -> BTreeSet<String> {
         let stdout = self.stdout.lock().unwrap().clone();
         let table = stdout.lines().filter(|line| !line.starts_with('{'));
@@ -63,7 +63,7 @@ impl Dev {
         found.map(|token| token.trim_end_matches([':', '.']).to_owned()).collect()
     }
 
-    /// What the nodes say whose REST address stands in the table.
+    /// Returns the views of the nodes whose REST address is in the table.
     async fn views(&self) -> Vec<(String, View)> {
         let mut views = Vec::new();
         for address in self.addresses() {
@@ -74,7 +74,7 @@ impl Dev {
         views
     }
 
-    /// Waits until so many nodes are one group.
+    /// Waits until `count` nodes form one group.
     async fn one_group(&self, count: usize) -> Vec<(String, View)> {
         let converged =
             eventually("the nodes of the table in one group", CONVERGE_TIMEOUT, async || {
@@ -87,7 +87,7 @@ impl Dev {
     }
 }
 
-/// Keeps what a process writes, as it comes.
+/// Collects a process's output as it arrives.
 fn capture(from: impl AsyncRead + Unpin + Send + 'static, into: Vec<Arc<Mutex<String>>>) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(from).lines();
@@ -104,12 +104,13 @@ fn capture(from: impl AsyncRead + Unpin + Send + 'static, into: Vec<Arc<Mutex<St
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- nomad dev said ---\n{}---", self.output());
+            eprintln!("--- nomad dev output ---\n{}---", self.output());
         }
     }
 }
 
-/// Goal: one command gives a group of four in a moment, its addresses answer, and Ctrl-C ends all of it.
+/// Goal: one command quickly starts a group of four, its addresses respond, and Ctrl-C stops all of
+/// it.
 #[tokio::test]
 async fn dev_runs_four_node_group_until_sigint() {
     let start = instant_now();
@@ -117,16 +118,16 @@ async fn dev_runs_four_node_group_until_sigint() {
     let views = dev.one_group(4).await;
     let took = start.elapsed();
     report(&format!("nomad dev: a group of four in {took:?}"));
-    // Five seconds are the aim for a release build on a quiet machine.
+    // The target is five seconds, for a release build on a quiet machine.
     assert!(took < Duration::from_secs(15), "{took:?}");
     let leaders: Vec<_> = views.iter().filter(|(_, view)| view.leads()).collect();
     assert_eq!(leaders.len(), 1, "{leaders:?}");
     assert!(leaders[0].1.permanent, "{}", leaders[0].1.summary());
-    // Whatever stands in the table answers, and each node can be used by it.
+    // Every address in the table accepts connections, and each node serves requests.
     let addresses = dev.addresses();
     assert!(addresses.len() >= 4 * 3, "REST, peer and storage of four nodes: {addresses:?}");
     for address in &addresses {
-        assert!(TcpStream::connect(address).await.is_ok(), "{address} does not answer");
+        assert!(TcpStream::connect(address).await.is_ok(), "{address} accepts no connection");
     }
     for (address, _) in &views {
         let http = Http::new(address);
@@ -141,7 +142,7 @@ async fn dev_runs_four_node_group_until_sigint() {
     assert_eq!(exited.code(), Some(0), "{}", dev.output());
     assert!(test_kill_process_group(pid).is_err(), "a process is left");
     for address in &addresses {
-        assert!(TcpStream::connect(address).await.is_err(), "{address} still answers");
+        assert!(TcpStream::connect(address).await.is_err(), "{address} still accepts connections");
     }
     assert!(!dev.output().contains("panicked at"), "{}", dev.output());
 }

@@ -1,5 +1,5 @@
-//! No group is founded beside one that lives: who starts while a super-peer is being replaced finds its group, a super-peer without
-//! its disk too. Groups that were founded apart unite.
+//! No group is founded next to a live one: a node that starts during an election finds the group,
+//! as does a super-peer that lost its disk. Separately founded groups merge.
 
 use std::{slice::from_ref, time::Duration};
 
@@ -8,8 +8,9 @@ use crate::support::{
     instant_now, report,
 };
 
-/// Goal: a node that starts while its group elects waits for that group, and is never in another one. Method: the super-peer is
-/// killed, then its successor is stopped; each time a node starts that knows one of the lost and one that lives.
+/// Goal: a node that starts during an election waits for that group and never joins another.
+/// Method: the super-peer is killed, then its successor is paused; each time a node starts that
+/// knows one unavailable and one live member.
 #[tokio::test]
 async fn new_node_joins_group_during_election() {
     let mut cluster = Cluster::new();
@@ -34,8 +35,9 @@ async fn new_node_joins_group_during_election() {
     report(&cluster.assert_one_history());
 }
 
-/// Goal: a dedicated super-peer that has lost its disk, and so is another node, finds the group that it led, at once and after it
-/// was given up for lost. Nobody takes it for a stranger because it has the address of a member that is gone.
+/// Goal: a dedicated super-peer that lost its disk, and so has a new id, finds its former group,
+/// both at once and after its failure was detected. Reusing a dead member's address does not get it
+/// rejected as an unknown peer.
 #[tokio::test]
 async fn wiped_super_peer_rejoins_its_group() {
     let mut cluster = Cluster::new().env("GROUP_REMOVEAFTER", "8s");
@@ -61,14 +63,15 @@ async fn wiped_super_peer_rejoins_its_group() {
         let text = cluster.node(number).output().text();
         assert!(
             !text.contains("is not one of ours"),
-            "node {number} takes one of its own for a stranger"
+            "node {number} rejects a node of its own network"
         );
     }
     report(&cluster.assert_one_history());
 }
 
-/// Goal: provisional groups that were founded apart say so and unite as soon as they hear of each other, however seldom they look.
-/// Method: two nodes know nobody; a third one knows both.
+/// Goal: separately founded provisional groups log the fact and merge as soon as they discover each
+/// other, whatever the poll interval.
+/// Method: two nodes have no bootstrap address; a third knows both.
 #[tokio::test]
 async fn separately_founded_groups_merge_on_discovery() {
     let mut cluster = Cluster::new().env("BOOTSTRAP_PROVISIONALPOLLINTERVAL", "10m");
@@ -80,8 +83,8 @@ async fn separately_founded_groups_merge_on_discovery() {
     let start = instant_now();
     cluster.add_all([both]).await;
     let view = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
-    report(&format!("one group {:?} after they could hear of each other", start.elapsed()));
-    let gone = (0..2).find(|number| cluster.group_history(*number).len() > 1).expect("one went");
+    report(&format!("one group {:?} after they could discover each other", start.elapsed()));
+    let gone = (0..2).find(|number| cluster.group_history(*number).len() > 1).expect("one node switched groups");
     wait_for_log(cluster.node(gone), "of the two groups", |line| {
         line["other"] == view.group
             && line["msg"].as_str().is_some_and(|m| m.contains("two groups"))

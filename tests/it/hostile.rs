@@ -1,5 +1,5 @@
-//! What a hostile node can do on the links of a group: nothing that the group would notice. Messages are written by hand where the
-//! code of the tree has no way to write them.
+//! A hostile node on a group's links cannot affect the group. Messages that the product cannot
+//! produce are encoded directly.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,25 +33,25 @@ use crate::support::{
     relay::CorruptingProxy,
 };
 
-/// The version of the messages about the log, as `src/consensus/codec.rs` has it.
+/// The version of Raft messages; must match `src/consensus/codec.rs`.
 const LOG_VERSION: u8 = 4;
-/// The version of the messages about registers, as `src/actors/replica_writer/codec.rs` has it.
+/// The version of register messages; must match `src/actors/replica_writer/codec.rs`.
 const REGISTERS_VERSION: u8 = 7;
 const OBJECTS: usize = 20;
 
-/// The number of a node in the log, under a claim.
+/// Returns the Raft id of a node's incarnation.
 fn number(node: NodeId, incarnation: u64) -> u64 {
     xxh3_64(&[&node.key()[..], &incarnation.to_le_bytes()].concat())
 }
 
-/// The number of a node of the cluster.
+/// Returns the Raft id of a cluster member.
 fn member_raft_id(cluster: &Cluster, number_in_cluster: usize) -> u64 {
     let path = cluster.dir().join(format!("node-{number_in_cluster}/membership.json"));
     let state: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     number(cluster.id(number_in_cluster).parse().unwrap(), state["claim"].as_u64().unwrap())
 }
 
-/// Says: I lead this group, in this term.
+/// Forges an append that asserts leadership of `group` in `term`.
 fn forged_append(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     let (incarnation, token) = (1_u64, 0_u128);
     let vote = ((term, number(from, incarnation)), true);
@@ -60,20 +60,20 @@ fn forged_append(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     postcard::to_extend(&(group, incarnation, token, to, append), vec![LOG_VERSION]).unwrap()
 }
 
-/// Says: I lead this group, and this is all of its state: none.
+/// Forges a leader's snapshot with an empty state.
 fn forged_snapshot(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     let (incarnation, token) = (1_u64, 0_u128);
     let me = number(from, incarnation);
     let (vote, last) = (((term, me), true), Some(((term, me), 1_000_000_u64)));
     let members = (vec![BTreeSet::from([me])], BTreeMap::from([(me, (from, incarnation))]));
     let meta = (last, (last, members), "forged");
-    // The format on disk, and no table.
+    // The disk format version, and no table.
     let state = vec![1_u8, 0];
     let chunk = (3_u32, vote, meta, state.len() as u64, 0_u64, state);
     postcard::to_extend(&(group, incarnation, token, to, chunk), vec![LOG_VERSION]).unwrap()
 }
 
-/// Asks to accept a value for this object whose version is higher than all that can follow.
+/// Forges an accept whose version is higher than any that can follow.
 fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     let object = Object {
         id: id.clone(),
@@ -95,7 +95,8 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     postcard::to_extend(&message, vec![REGISTERS_VERSION, shard]).unwrap()
 }
 
-/// Says, as members could once: these configurations follow, in which nobody but the sender keeps anything.
+/// Forges a message that the protocol does not accept: new configurations in which the sender is
+/// the only replica.
 fn forged_configurations(version: u8, shard: u8, view: &View, from: NodeId) -> Vec<u8> {
     let members: BTreeSet<NodeId> = view.ids().iter().map(|id| id.parse().unwrap()).collect();
     let (epoch, sole_member) = (view.epoch, BTreeSet::from([from]));
@@ -151,7 +152,7 @@ async fn hostile_peer_or_member_cannot_harm_group() {
     }
     let id = unknown_peer.id.to_string();
     let names_sender = |line: &serde_json::Value| line["from"] == id && line["level"] == "WARN";
-    eventually("the stranger is named in the log", RESPONSE_TIMEOUT, async || {
+    eventually("the unknown peer is named in the log", RESPONSE_TIMEOUT, async || {
         cluster.node(0).output().json_lines().into_iter().find(names_sender)
     })
     .await;
@@ -159,14 +160,14 @@ async fn hostile_peer_or_member_cannot_harm_group() {
     let now = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     assert_eq!((now.epoch, &now.super_peer), (view.epoch, &view.super_peer), "{}", now.summary());
 
-    // A member that does not lead goes bad.
+    // A follower turns hostile.
     let lost = (0..4).rev().find(|n| Some(cluster.id(*n)) != view.super_peer.as_deref()).unwrap();
     cluster.kill_9(lost);
     let bad = HostilePeer::member(cluster.network(), &cluster.dir().join(format!("node-{lost}")));
     let others: Vec<_> = cluster.running();
     for &number in &others {
         let (node, id) = (cluster.node(number), cluster.id(number));
-        // As a member it is answered: what follows is understood.
+        // It gets a response as a member, so the following messages do reach the handlers.
         bad.ask(node, Service::Replica, b"thing:1".to_vec()).await.unwrap();
         for (version, shard) in (1..=8).flat_map(|version| (0..SHARDS).map(move |s| (version, s))) {
             bad.tell(id, Service::Replica, forged_configurations(version, shard, &view, bad.id));
@@ -184,7 +185,7 @@ async fn hostile_peer_or_member_cannot_harm_group() {
         assert_eq!((&now.group, now.epoch), (&view.group, view.epoch), "{}", now.summary());
     }
 
-    // What it wants accepted from the future is in nobody's way.
+    // Accepts with future versions do not block later writes.
     let ids: Vec<_> =
         (0..OBJECTS).map(|n| ObjectId::parse(&format!("thing:{n}")).unwrap()).collect();
     let mut refused = 0;
@@ -217,8 +218,9 @@ async fn hostile_peer_or_member_cannot_harm_group() {
     bad.stop().await;
 }
 
-/// Goal: what changes on the way between two members is never served. Method: all links lead over relays that change every other
-/// value that comes by. With so many lost messages, the two seconds of a request are not always enough: then it is tried again.
+/// Goal: a value corrupted between two members is never served. Method: all links pass through
+/// proxies that corrupt every second value. With so many dropped messages a request may exceed its
+/// two seconds, and is then retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_corrupted_in_transit_are_never_served() {
     const ORIGINAL: &str = "the true value";
@@ -250,7 +252,7 @@ async fn values_corrupted_in_transit_are_never_served() {
         for n in 0..OBJECTS {
             let id = format!("thing:{n}");
             for mode in ["fast", "safe", "parallel"] {
-                let read = eventually("a read is answered", RESPONSE_TIMEOUT, async || {
+                let read = eventually("a read succeeds", RESPONSE_TIMEOUT, async || {
                     Some(get(&http, &id, mode).await).filter(|read| read.status != 503)
                 });
                 let read = read.await;

@@ -1,4 +1,5 @@
-//! Nodes from outside, as real processes: the wire contract, the command line, groups, crashes, replication.
+//! Black-box tests of nodes as real processes: the wire contract, the command line, groups, crashes
+//! and replication.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

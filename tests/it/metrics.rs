@@ -1,5 +1,6 @@
-//! Every figure of `/metrics` and of the status document is held against a count of its own: here, where a group of three does what
-//! the test counts, or by the test that its row names. A figure without a row fails.
+//! Checks every metric and every number of the status document against an independent count: either
+//! here, with a known workload on a group of three, or in the test that its row names. A metric
+//! without a row fails.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,20 +20,19 @@ use serde_json::Value;
 
 const MEMBERS: usize = 3;
 
-/// What holds a figure.
+/// The check of one metric.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Expectation {
-    /// It is this number.
     Exactly(f64),
-    /// It is no less: other things count too.
+    /// A lower bound, since other activity counts too.
     AtLeast(f64),
-    /// This test, in this file.
+    /// Covered by another test: its file and name.
     TestedBy(&'static str, &'static str),
 }
 
 use Expectation::{AtLeast, Exactly, TestedBy};
 
-/// What each member is asked for by its clients: how often, and what it answers.
+/// The workload of each member: method, mode, expected status, count.
 const REQUESTS: [(&str, &str, u16, u32); 9] = [
     ("PUT", "safe", 201, 4),
     ("PUT", "fast", 201, 3),
@@ -45,13 +45,13 @@ const REQUESTS: [(&str, &str, u16, u32); 9] = [
     ("GET", "safe", 404, 1),
 ];
 
-/// How many of them are so.
+/// Counts the requests that match a predicate.
 fn request_count(is_it: impl Fn(&str, &str, u16) -> bool) -> f64 {
     let matching = REQUESTS.iter().filter(|(method, mode, status, _)| is_it(method, mode, *status));
     matching.map(|(.., times)| f64::from(*times)).sum()
 }
 
-/// Asks a member for all of that.
+/// Sends the workload to one member.
 async fn send_requests(http: &Http, prefix: &str) {
     for (method, mode, status, times) in REQUESTS {
         for time in 0..times {
@@ -68,16 +68,16 @@ async fn send_requests(http: &Http, prefix: &str) {
     }
 }
 
-/// What must be true of each figure at each member, by its name without `nomad_`.
+/// The expectation for each metric at each member, by its name without `nomad_`.
 fn rows() -> Vec<(&'static str, Expectation)> {
     const SHARD: &str = "src/core/sim/registers/contracts.rs";
     const REPAIR: &str = "src/core/repair/sweeper/tests.rs";
-    const LEDGER: &str = "src/core/ledger/bookkeeper/tests.rs";
+    const LEDGER: &str = "src/core/ledger/sync/tests.rs";
     const PUBLISHER: &str = "src/core/home/publisher/tests.rs";
     const HOLDERS: &str = "src/network/overlay/tests/holders.rs";
-    const OUTBOX: &str = "src/actors/outbox/test_outbox.rs";
+    const OUTBOX: &str = "src/actors/outbox/tests.rs";
     const STORE: &str = "tests/store/objects.rs";
-    const ACTORS: &str = "src/actors/supervisor.rs";
+    const ACTORS: &str = "src/runtime/supervisor.rs";
     let members = MEMBERS as f64;
     let is_write = |method: &str, status| method != "GET" && status < 300;
     let safe = request_count(|method, mode, status| is_write(method, status) && mode == "safe");
@@ -89,18 +89,18 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         (
             "requests_refused",
             TestedBy(
-                "src/api/admission.rs",
-                "what_is_over_a_limit_is_refused_at_once_and_room_comes_back",
+                "src/api/server/admission.rs",
+                "request_over_limit_is_refused_until_permit_released",
             ),
         ),
         ("connections", AtLeast(1.0)),
         (
             "connections_max",
-            TestedBy("src/node/gates.rs", "connection_limits_reserve_files_for_store_and_links"),
+            TestedBy("src/node/limits.rs", "connection_limits_reserve_files_for_store_and_links"),
         ),
         (
             "connections_short",
-            TestedBy("src/api/places.rs", "longest_idle_connection_is_evicted_first"),
+            TestedBy("src/api/server/connection_limit.rs", "longest_idle_connection_is_evicted_first"),
         ),
         ("resident_bytes", AtLeast(1e6)),
         ("node_info", Exactly(1.0)),
@@ -118,11 +118,11 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ),
         (
             "store_damaged",
-            TestedBy("tests/it/replicas_life.rs", "corrupt_copy_is_never_served_and_is_repaired"),
+            TestedBy("tests/it/replicas_lifecycle.rs", "corrupt_copy_is_never_served_and_is_repaired"),
         ),
         (
             "store_damaged_left",
-            TestedBy("tests/it/replicas_life.rs", "corrupt_copy_is_never_served_and_is_repaired"),
+            TestedBy("tests/it/replicas_lifecycle.rs", "corrupt_copy_is_never_served_and_is_repaired"),
         ),
         ("actor_handled", AtLeast(safe + fast)),
         ("actor_failed", TestedBy(ACTORS, "failures_escalate_to_root")),
@@ -155,7 +155,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("links", Exactly(members - 1.0)),
         (
             "links_changed",
-            TestedBy("src/network/link/tests/by_hand.rs", "corrupted_frame_is_dropped"),
+            TestedBy("src/network/link/tests/raw_frames.rs", "corrupted_frame_is_dropped"),
         ),
         ("link_messages", AtLeast(safe + fast)),
         ("link_bytes", AtLeast(safe + fast)),
@@ -169,8 +169,8 @@ fn rows() -> Vec<(&'static str, Expectation)> {
                 "foreign_network_peer_is_refused_and_not_cached",
             ),
         ),
-        ("offers_refused", TestedBy("tests/it/offers.rs", "forged_adverts_hide_no_group")),
-        // There is one group alone.
+        ("offers_refused", TestedBy("tests/it/adverts.rs", "forged_adverts_hide_no_group")),
+        // There is only one group.
         ("homes_in_hand", Exactly(0.0)),
         ("homes_forwarded", Exactly(0.0)),
         ("homes_ended_here", Exactly(0.0)),
@@ -210,7 +210,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("overlay_false_words", TestedBy(HOLDERS, "invalid_messages_are_counted_by_error")),
         ("overlay_received_bytes", Exactly(0.0)),
         ("overlay_sent_bytes", Exactly(0.0)),
-        ("superseded", TestedBy("tests/it/starts.rs", "cloned_member_is_fenced")),
+        ("superseded", TestedBy("tests/it/boots.rs", "cloned_member_is_fenced")),
         ("waits_for_notes", Exactly(0.0)),
         (
             "clock_ahead_seconds",
@@ -234,12 +234,12 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("rounds_rescans", TestedBy(SHARD, "rescan_resumes_after_restart")),
         (
             "rounds_forced",
-            TestedBy("src/actors/replica_writer/gauge.rs", "counters_survive_worker_restart"),
+            TestedBy("src/actors/replica_writer/stats.rs", "counters_survive_worker_restart"),
         ),
         (
             "rounds_declined",
             TestedBy(
-                "src/core/sim/registers/declines.rs",
+                "src/core/sim/registers/store_refusals.rs",
                 "write_without_writable_quorum_is_declined_before_proposal",
             ),
         ),
@@ -297,7 +297,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         (
             "conflicts",
             TestedBy(
-                "tests/it/replicas_life.rs",
+                "tests/it/replicas_lifecycle.rs",
                 "group_merge_records_concurrent_writes_as_conflicts",
             ),
         ),
@@ -305,8 +305,8 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     ]
 }
 
-/// Where each number of the status document comes from: the figure that it is, or what it is besides. Those of the members are places
-/// and times.
+/// The source of each number in the status document: the metric that it equals, or a description.
+/// The members' numbers (positions and times) are left out.
 const STATUS_FIELDS: [(&str, &str); 46] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
@@ -336,7 +336,7 @@ const STATUS_FIELDS: [(&str, &str); 46] = [
     ("/repair/differing", "repair_differing"),
     ("/repair/repaired", "repair_repaired"),
     ("/repair/left", "repair_left"),
-    ("/repair/ordered", "what somebody has asked for"),
+    ("/repair/ordered", "the requested comparisons"),
     ("/repair/expired", "repair_expired"),
     ("/repair/cleared", "repair_cleared"),
     ("/repair/keptTombstones", "repair_kept_tombstones"),
@@ -356,7 +356,7 @@ const STATUS_FIELDS: [(&str, &str); 46] = [
     ("/connectionsMax", "connections_max"),
 ];
 
-/// The samples of a member, by their names with labels.
+/// Returns a member's samples, keyed by name with labels.
 async fn samples(http: &Http) -> BTreeMap<String, f64> {
     let text = http.get("/metrics").await.page(200).text();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -367,19 +367,19 @@ async fn samples(http: &Http) -> BTreeMap<String, f64> {
     lines.map(sample).collect()
 }
 
-/// The figure that a sample belongs to.
+/// Returns the metric that a sample belongs to.
 fn metric_name(sample: &str) -> &str {
     let name = sample.split('{').next().unwrap();
     let ends = ["_total", "_bucket", "_count", "_sum"];
     ends.iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name)
 }
 
-/// A figure, with all its labels together.
+/// Sums a metric over all its labels.
 fn metric_value(samples: &BTreeMap<String, f64>, name: &str) -> f64 {
     samples.iter().filter(|(sample, _)| metric_name(sample) == name).map(|(_, value)| value).sum()
 }
 
-/// The paths of all numbers of a document but those of the members.
+/// Collects the paths of all numbers in a document, except those under `members`.
 fn numeric_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(members) => {
@@ -394,7 +394,7 @@ fn numeric_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// What is wrong with the figures of a member, if anything is.
+/// Returns the unmet expectations of a member.
 async fn mismatches(http: &Http) -> Vec<String> {
     let samples = samples(http).await;
     let mut mismatches = Vec::new();
@@ -443,12 +443,12 @@ async fn every_metric_matches_workload() {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
     for number in 0..MEMBERS {
-        send_requests(&cluster.node(number).http(), &unique("figures")).await;
+        send_requests(&cluster.node(number).http(), &unique("metrics")).await;
     }
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
         let (start, mut last) = (instant_now(), Vec::new());
-        eventually("the figures", CONVERGE_TIMEOUT * 2, async || {
+        eventually("the metrics", CONVERGE_TIMEOUT * 2, async || {
             last = mismatches(&http).await;
             (last.is_empty() || start.elapsed() > CONVERGE_TIMEOUT).then_some(())
         })
@@ -463,13 +463,13 @@ async fn every_metric_matches_workload() {
     let samples = samples(&http).await;
     let reported: BTreeSet<_> = samples.keys().map(|sample| metric_name(sample)).collect();
     let reported = &reported - &of_this_test.into();
-    assert_eq!(reported, expectation, "each figure has a row here, and each row a figure");
+    assert_eq!(reported, expectation, "each metric has a row here, and each row a metric");
     let mut found = BTreeSet::new();
     numeric_paths(&http.get("/nomad/v1/status").await.ok(), "", &mut found);
     found.retain(|path| {
         path != "/residentBytes" && !STATUS_FIELDS.iter().any(|(known, _)| known == path)
     });
-    assert!(found.is_empty(), "numbers of the status that nothing holds: {found:?}");
+    assert!(found.is_empty(), "status numbers without a check: {found:?}");
     for (name, expectation) in rows {
         let TestedBy(file, test) = expectation else { continue };
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();

@@ -1,4 +1,5 @@
-//! Objects across groups: real processes in three groups of two. Each object has one home, and any node reads and writes it.
+//! Objects across groups, on real processes in three groups of two. Each object has one home, and
+//! any node reads and writes it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,12 +20,12 @@ use crate::support::{
 pub const GROUPS: usize = 3;
 pub const MEMBERS: usize = 2;
 
-/// Three groups of two, each of which knows of the others. Node `2 * n` and the one behind it are one group.
+/// Starts three federated groups of two. Nodes `2 * n` and `2 * n + 1` form a group.
 pub async fn network() -> Cluster {
     start_network(GROUPS, MEMBERS).await
 }
 
-/// The same with so many groups of so many members.
+/// Starts `groups` federated groups of `members` members each.
 async fn start_network(groups: usize, members: usize) -> Cluster {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", members);
     for _ in 0..groups {
@@ -35,7 +36,7 @@ async fn start_network(groups: usize, members: usize) -> Cluster {
     }
     cluster
         .eventually(
-            "each node knows all groups, and is in an open one",
+            "every node is in a federated group",
             CONVERGE_TIMEOUT,
             async || {
                 let views = cluster.views(cluster.running()).await;
@@ -49,7 +50,8 @@ async fn start_network(groups: usize, members: usize) -> Cluster {
     cluster
 }
 
-/// How long a request may be refused in a network that works: a group that exists on paper alone is passed over after half a minute.
+/// How long a healthy network may refuse a request: a group that is known but no longer exists is
+/// skipped after half a minute.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One client of each group.
@@ -61,7 +63,7 @@ pub fn object_path(id: &str) -> String {
     format!("/nomad/v1/objects/{}", segment(id))
 }
 
-/// Puts a value, under these conditions.
+/// Puts a value with the given precondition headers.
 pub async fn put(
     http: &Http,
     id: &str,
@@ -77,7 +79,7 @@ pub async fn put(
     call.send().await
 }
 
-/// The same until it is known what has become of it: whoever was not told finds out by the same request.
+/// Like [`put`], retrying with one idempotency key until the outcome is known.
 pub async fn put_with_retry(
     http: &Http,
     id: &str,
@@ -87,7 +89,7 @@ pub async fn put_with_retry(
 ) -> HttpResponse {
     let idempotency_key = format!("{:032x}", rand::random::<u128>() | 1);
     let conditions = [condition, ("nomad-request-id", &idempotency_key)];
-    eventually(&format!("{id} is written, or not"), RETRY_TIMEOUT, async || {
+    eventually(&format!("a definite outcome for {id}"), RETRY_TIMEOUT, async || {
         let response = put(http, id, &value, mode, &conditions).await;
         (![429, 503, 504].contains(&response.status)).then_some(response)
     })
@@ -131,7 +133,7 @@ async fn any_node_reads_and_writes_any_object() {
     let clients = clients(&cluster);
     for mode in ["safe", "fast"] {
         for first in 0..GROUPS {
-            let id = unique(&format!("life-{mode}"));
+            let id = unique(&format!("lifecycle-{mode}"));
             let [a, b, c] = [0, 1, 2].map(|n| &clients[(first + n) % GROUPS]);
             put(a, &id, "one", mode, &[]).await.expect(201);
             wait_until_read_everywhere(&clients, &id, Some("one")).await;
@@ -140,7 +142,7 @@ async fn any_node_reads_and_writes_any_object() {
             assert_eq!(read.header("nomad-source"), "home");
             assert_eq!(get(a, &id, "safe").await.expect(200).header("nomad-home"), home);
             let version = read.header("etag").to_owned();
-            // A condition holds, or does not, as at home.
+            // Conditions behave as they do at the home.
             put(c, &id, "no", "safe", &[("if-none-match", "*")]).await.expect(412);
             put(b, &id, "two", "safe", &[("if-match", &version)]).await.expect(204);
             put(c, &id, "no", "safe", &[("if-match", &version)]).await.expect(412);
@@ -151,7 +153,7 @@ async fn any_node_reads_and_writes_any_object() {
             wait_until_read_everywhere(&clients, &id, None).await;
         }
     }
-    // Whoever writes an object again and again looks for it once.
+    // Repeated writes to a remote object need only one lookup.
     let (id, remote) = (unique("again"), &clients[1]);
     put(&clients[0], &id, "0", "safe", &[]).await.expect(201);
     put(remote, &id, "1", "fast", &[]).await.expect(204);
@@ -169,7 +171,7 @@ async fn any_node_reads_and_writes_any_object() {
     }
 }
 
-/// Goal: of creates of one id through all groups at the same moment one succeeds.
+/// Goal: of concurrent creates of one id through all groups, exactly one succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_creates_across_groups_have_one_winner() {
     let cluster = network().await;
@@ -194,7 +196,7 @@ async fn concurrent_creates_across_groups_have_one_winner() {
     report(&format!("50 ids through {GROUPS} groups in {:?}", start.elapsed()));
 }
 
-/// Goal: a counter loses nothing while the object moves from group to group.
+/// Goal: a counter loses no increment while it is transferred between groups.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counter_loses_no_increment_during_transfers() {
     const TURNS: usize = 20;
@@ -245,12 +247,12 @@ async fn counter_loses_no_increment_during_transfers() {
     for http in &clients {
         let location = http.get(&format!("{}/location", object_path(&id))).await.ok();
         assert!(location["home"]["group"].is_string(), "{location}");
-        // Whichever node is asked: those that keep it are members of its home.
+        // Every node reports the replicas in the home group.
         assert_eq!(location["replicas"].as_array().unwrap().len(), MEMBERS, "{location}");
     }
 }
 
-/// Goal: the metrics show the way of an object: its claim, a look-up, its move, and a request that follows it.
+/// Goal: the metrics count an object's claim, lookup, transfer and the redirect that follows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claims_lookups_transfers_and_redirects_are_counted() {
     let cluster = network().await;
@@ -278,13 +280,13 @@ async fn claims_lookups_transfers_and_redirects_are_counted() {
     assert_eq!((count(reader, "claims_granted").await, count(second, "moves").await), (0, 0));
 }
 
-/// Says that a group is lost, or asks what would be left of it.
+/// Declares a group lost, or does a dry run of that.
 async fn adopt(http: &Http, group: &str, query: &str) -> HttpResponse {
     http.call("POST", &format!("/nomad/v1/groups/{group}/adopt{query}")).send().await
 }
 
-/// Goal: the objects of a group that is lost for good are read at once, and changed again once an operator has said that it is lost. Its
-/// members, started again all the same, join anew and undo nothing.
+/// Goal: a lost group's objects stay readable, and become writable once an operator declares it
+/// lost. If its members restart anyway, they join another group and revert nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_group_is_adopted_and_return_reverts_nothing() {
     let mut cluster = network().await;
@@ -300,7 +302,7 @@ async fn lost_group_is_adopted_and_return_reverts_nothing() {
         })
         .await;
     }
-    // Perhaps nobody else hears of this.
+    // This write may never be published.
     put(gone, &late, "two", "safe", &[]).await.expect(204);
     for number in 2 * MEMBERS..3 * MEMBERS {
         cluster.kill_9(number);
@@ -311,7 +313,7 @@ async fn lost_group_is_adopted_and_return_reverts_nothing() {
             assert_eq!(read.text(), "one");
         }
     }
-    // At first those who knew where the objects live are missing too.
+    // At first some of the holders are unreachable too.
     let hint = format!("nomad adopt {lost}");
     eventually("a refusal names the way out", CONVERGE_TIMEOUT, async || {
         let refused = put(here, &changed, "no", "safe", &[("if-none-match", "*")]).await;
@@ -346,13 +348,13 @@ async fn lost_group_is_adopted_and_return_reverts_nothing() {
         [204, 404].contains(&call.send().await.status).then_some(())
     })
     .await;
-    // What was heard of it last counts, and then changes.
+    // The last published value is adopted, and can then be changed.
     let known = eventually("one is read", CONVERGE_TIMEOUT, async || {
         let read = get(here, &late, "safe").await;
         (read.status == 200).then(|| read.text())
     })
     .await;
-    eventually("and changed", CONVERGE_TIMEOUT, async || {
+    eventually("the adopted object is changed", CONVERGE_TIMEOUT, async || {
         (put(here, &late, "three", "safe", &[]).await.status == 204).then_some(())
     })
     .await;
@@ -378,8 +380,8 @@ async fn lost_group_is_adopted_and_return_reverts_nothing() {
         )
         .await;
     if known == "one" {
-        // Nobody knew of the last change. It is kept for whoever misses it.
-        eventually("what had to go is in the lost-and-found", CONVERGE_TIMEOUT, async || {
+        // The last write was never published, so it goes to the lost-and-found.
+        eventually("the losing value is in the lost-and-found", CONVERGE_TIMEOUT, async || {
             let all = back.get("/nomad/v1/lost").await.ok();
             let items = all["items"].as_array().unwrap().clone();
             items.iter().any(|item| item["id"] == late.as_str()).then_some(())
@@ -393,12 +395,12 @@ async fn lost_group_is_adopted_and_return_reverts_nothing() {
     wait_until_read_everywhere(&all, &stays, Some("one")).await;
 }
 
-/// Goal: when most of the network has gone at once, all that lived there is still read in mode fast, at once. Of the five nodes that have
-/// copies of an object, one or two are left.
+/// Goal: when most of the network fails at once, fast reads of its objects still succeed
+/// immediately. One or two of each object's five holders are left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_reads_survive_loss_of_most_nodes() {
     const OBJECTS: usize = 40;
-    /// Long for a read, and short for a time-out of a home.
+    /// Long for a read, but shorter than waiting for the home to time out.
     const LIMIT: Duration = Duration::from_secs(2);
     let mut cluster = network().await;
     let clients = clients(&cluster);
@@ -419,14 +421,15 @@ async fn fast_reads_survive_loss_of_most_nodes() {
             assert_eq!(get(&http, id, "fast").await.expect(200).text(), *id);
             longest = longest.max(start.elapsed());
         }
-        // Silence does not say that there is nothing.
+        // Unreachable holders do not prove that an object is absent.
         get(&http, &unique("missing"), "fast").await.expect(503);
     }
     report(&format!("{OBJECTS} objects are read by two nodes; the slowest read took {longest:?}"));
     assert!(longest < LIMIT, "{longest:?}");
 }
 
-/// Goal: other groups hear of a change though the member that made it is killed before it has published it.
+/// Goal: a change reaches other groups even if the member that made it is killed before publishing
+/// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn last_changes_of_killed_member_are_published() {
     let mut cluster = start_network(2, 3).await;
@@ -443,18 +446,19 @@ async fn last_changes_of_killed_member_are_published() {
         .await
         .expect(204);
     cluster.kill_9(1);
-    eventually("the copies say what was done last", CONVERGE_TIMEOUT, async || {
+    eventually("the published copies show the last changes", CONVERGE_TIMEOUT, async || {
         let is_changed = get(&there, &changed, "fast").await.body == "two";
         (is_changed && get(&there, &deleted, "fast").await.status == 404).then_some(())
     })
     .await;
 }
 
-/// Goal: a move ends though the node that carries it is killed in the middle, and nobody asks for the object.
+/// Goal: a transfer completes even if its coordinator is killed midway and no client requests the
+/// object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_completes_after_coordinator_is_killed() {
     const OBJECTS: usize = 300;
-    /// What `actors.md` says is ten minutes; after a start it is seconds.
+    /// The documented bound is ten minutes; after a restart it is seconds.
     const LIMIT: Duration = Duration::from_secs(30);
     let mut cluster = network().await;
     let [first, second] = [0, 1].map(|number| cluster.node(number).http());
@@ -472,7 +476,7 @@ async fn transfer_completes_after_coordinator_is_killed() {
         let call = first.call("POST", &format!("{}/home", object_path(id)));
         call.json(&json!({ "group": to })).try_send()
     });
-    // All are under way at the same time, so that some are between two groups when the node is killed.
+    // Run all transfers concurrently, so that some are between groups when the node is killed.
     let mut moves: FuturesUnordered<_> = moves.collect();
     for _ in 0..OBJECTS / 10 {
         moves.next().await.unwrap().unwrap();
@@ -480,7 +484,8 @@ async fn transfer_completes_after_coordinator_is_killed() {
     cluster.kill_9(0);
     drop(moves);
     cluster.start([0]).await;
-    // The other member looks at its own register alone: no group is asked that has the object on its way.
+    // The other member reads only its own register, so polling does not contact a group that has
+    // the object in transfer.
     let has_home = async |id: &String| {
         let location = second.get(&format!("{}/location", object_path(id))).await;
         location.status == 200 && {
@@ -489,19 +494,20 @@ async fn transfer_completes_after_coordinator_is_killed() {
         }
     };
     let start = instant_now();
-    let what = format!("{OBJECTS} objects live somewhere");
+    let what = format!("{OBJECTS} objects have a home");
     let housed = cluster.eventually(&what, LIMIT, async || {
         let housed = join_all(ids.iter().map(has_home)).await;
         housed.into_iter().all(|has_home| has_home).then_some(())
     });
     housed.await;
-    report(&format!("settled in {:?}", start.elapsed()));
+    report(&format!("transfers completed in {:?}", start.elapsed()));
     let clients = clients(&cluster);
     join_all(ids.iter().take(20).map(|id| wait_until_read_everywhere(&clients, id, Some("x"))))
         .await;
 }
 
-/// Goal: who is near is told by any node, wherever the objects live; and a move through any node shows everywhere.
+/// Goal: any node serves proximity queries wherever the objects live, and a move through any node
+/// is visible everywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_serves_nearby_across_groups() {
     let cluster = network().await;
@@ -536,7 +542,7 @@ async fn any_node_serves_nearby_across_groups() {
         .await;
     };
     all_say("all are found, the nearest first", &ids.iter().collect::<Vec<_>>()).await;
-    // Each is moved through another group than the one that it was put through.
+    // Move each object through a group other than the one that created it.
     for (number, id) in ids.iter().enumerate() {
         let (http, mode) = (&clients[(number + 1) % GROUPS], ["safe", "fast"][number % 2]);
         let call =
@@ -547,7 +553,8 @@ async fn any_node_serves_nearby_across_groups() {
     all_say("all have moved", &ids.iter().rev().collect::<Vec<_>>()).await;
 }
 
-/// Goal: a group that ends gives its objects away, and leaves nothing behind that keeps an id from being used again.
+/// Goal: a draining group transfers its objects, and leaves nothing that blocks the reuse of a
+/// deleted id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn draining_group_transfers_its_objects() {
     const OBJECTS: usize = 40;
@@ -560,7 +567,7 @@ async fn draining_group_transfers_its_objects() {
         views?.iter().all(|view| view.document["open"] == true).then_some(())
     };
     cluster.eventually("two groups that know of each other", CONVERGE_TIMEOUT, is_federated).await;
-    // The node that is in a group by itself, and one of the others.
+    // The node that forms a group by itself, and one of the others.
     let views: Vec<_> = cluster.views(0..=MEMBERS).await.into_iter().flatten().collect();
     let last = views.iter().position(|view| view.members.len() == 1).unwrap();
     let (leaver, other) =
@@ -599,8 +606,8 @@ async fn draining_group_transfers_its_objects() {
     }
 }
 
-/// Goal: where two groups that did not know of each other have the same id, one object stays, for both, and the other one is kept in the
-/// lost-and-found.
+/// Goal: when two groups that created the same id discover each other, one object wins for both and
+/// the loser goes to the lost-and-found.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fork_resolves_to_one_object_when_groups_meet() {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", 1);
@@ -612,7 +619,7 @@ async fn fork_resolves_to_one_object_when_groups_meet() {
         put(http, &both, value, "safe", &[]).await.expect(201);
         put(http, &alike, "same", "safe", &[]).await.expect(201);
     }
-    // A third node knows both, and so they hear of each other.
+    // A third node knows both, so they discover each other.
     let third = cluster.builder_without_bootstrap();
     let [first, second] = [0, 1].map(|node| cluster.node(node).overlay());
     cluster.add_all([third.arg("--bootstrap").arg(&first).arg("--bootstrap").arg(&second)]).await;
@@ -625,7 +632,7 @@ async fn fork_resolves_to_one_object_when_groups_meet() {
     })
     .await;
     wait_until_read_everywhere(&clients, &alike, Some("same")).await;
-    let lost = eventually("the other one is kept", CONVERGE_TIMEOUT, async || {
+    let lost = eventually("the loser is in the lost-and-found", CONVERGE_TIMEOUT, async || {
         let lists = clients.iter().map(|http| http.call("GET", "/nomad/v1/lost").send());
         let lists: Vec<_> = join_all(lists).await.iter().map(HttpResponse::json).collect();
         let items: Vec<_> =

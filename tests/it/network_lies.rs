@@ -1,4 +1,4 @@
-//! One node of a network that lies about objects, in each way there is.
+//! A Byzantine holder that lies about objects in every supported way.
 
 use futures::future::join_all;
 
@@ -18,14 +18,15 @@ use crate::{
 
 const OBJECTS: usize = 6;
 
-/// How often all nodes together have found this fault in requests or answers of others.
+/// Sums, over all nodes, the invalid statements of this kind and fault.
 async fn fault_count(nodes: &[Http], kind: &str, fault: &str) -> u64 {
     let name = format!("nomad_overlay_false_words_total{{word=\"{kind}\",fault=\"{fault}\"}}");
     join_all(nodes.iter().map(|http| http.metric(&name))).await.into_iter().sum()
 }
 
-/// Goal: one holder that lies changes no answer, makes no second home, and what it says is counted by what is wrong with it. Method: a node
-/// that speaks by hand holds most objects of a network of seven, and lies in each way in turn.
+/// Goal: one lying holder changes no response and causes no second home, and its lies are counted
+/// by fault. Method: a scripted node holds most objects in a network of seven, and tells each kind
+/// of lie in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn byzantine_holder_is_tolerated_and_counted() {
     let cluster = network().await;
@@ -33,7 +34,7 @@ async fn byzantine_holder_is_tolerated_and_counted() {
     let nodes: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).http()).collect();
     let known: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).overlay()).collect();
     let liar = ByzantineHolder::start(cluster.network(), &known);
-    eventually("all nodes take the liar for one of theirs", CONVERGE_TIMEOUT, async || {
+    eventually("all nodes know the liar as a peer", CONVERGE_TIMEOUT, async || {
         let known = join_all(nodes.iter().map(|http| http.metric("nomad_overlay_nodes"))).await;
         known.iter().all(|count| *count == (GROUPS * MEMBERS) as u64 + 1).then_some(())
     })
@@ -45,7 +46,7 @@ async fn byzantine_holder_is_tolerated_and_counted() {
         let http = &clients[number % GROUPS];
         put_with_retry(http, id, "0", "safe", ("if-none-match", "*")).await.expect(201);
     }
-    // So that the liar has them.
+    // Make sure that the liar holds them.
     join_all(ids.iter().map(|id| wait_until_read_everywhere(&clients, id, Some("0")))).await;
     for id in &gone {
         clients[0]

@@ -1,4 +1,5 @@
-//! Objects of every length between two groups: those that other nodes get a copy of, and those that they only know of.
+//! Values of every size across groups: those published inline and those published by reference
+//! only.
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -8,18 +9,18 @@ use crate::{
     support::{cluster::CONVERGE_TIMEOUT, eventually, unique},
 };
 
-/// `overlay.inlineBytes` and `node.storage.maxObjectBytes`, as they are if nobody says otherwise.
+/// The defaults of `overlay.inlineBytes` and `node.storage.maxObjectBytes`.
 const INLINE: usize = 64 << 10;
 const MAX: usize = 4 << 20;
 const SIZES: [usize; 7] = [1, 1 << 10, INLINE - 1, INLINE, INLINE + 1, 1 << 20, MAX];
 
-/// A value of this length that no other one begins like.
+/// Returns a value of `size` bytes with a random prefix.
 fn value(size: usize) -> Bytes {
     let seed: [u8; 16] = rand::random();
     seed.into_iter().cycle().take(size).collect()
 }
 
-/// Goal: a value of any length that a node takes is read and changed through another group as at home.
+/// Goal: a value of any accepted size can be read and changed through another group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_value_sizes_work_across_groups() {
     let cluster = network().await;
@@ -31,7 +32,7 @@ async fn all_value_sizes_work_across_groups() {
                 let what = format!("{id} is read, {mode}");
                 eventually(&what, CONVERGE_TIMEOUT, async || {
                     let read = get(http, id, mode).await;
-                    // A copy may be older, but never cut.
+                    // A copy may be stale, but never truncated.
                     assert!(read.status != 200 || [1, size].contains(&read.body.len()), "{what}");
                     (read.status == 200 && read.body == *wanted).then_some(())
                 })

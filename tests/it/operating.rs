@@ -1,4 +1,4 @@
-//! What those who run nodes rely on: addresses of every kind, a start that finds nobody, signals, a quiet log.
+//! Operational behaviour: address forms, unreachable bootstrap addresses, signals, and a quiet log.
 
 use std::{fs, time::Duration};
 
@@ -14,8 +14,8 @@ use crate::support::{
     raw::RawHttp,
 };
 
-/// Goal: an IPv6 address is advertised as a Kubernetes downward API gives it, without brackets and port, or with brackets; others
-/// join there.
+/// Goal: an advertised IPv6 address works both bare, as the Kubernetes downward API gives it, and
+/// in brackets.
 #[tokio::test]
 async fn nodes_advertising_ipv6_form_group() {
     for host in ["::1", "[::1]"] {
@@ -37,8 +37,8 @@ async fn nodes_advertising_ipv6_form_group() {
     }
 }
 
-/// Goal: a node whose addresses to start from do not answer says so, and goes on saying so. It founds no group before each was
-/// tried for the whole window.
+/// Goal: a node logs unreachable bootstrap addresses and keeps showing them in its status. It
+/// founds no group before it has tried each for the whole discovery window.
 #[tokio::test]
 async fn unreachable_bootstrap_addresses_are_reported() {
     let window = Duration::from_secs(1);
@@ -59,7 +59,7 @@ async fn unreachable_bootstrap_addresses_are_reported() {
     let page = nomad(["status"]).on(&node).ok().await.text();
     assert_mentions(&page, &format!("no node answers at {}", silent[0]));
     assert_mentions(&page, "connection refused");
-    // It is found as soon as it is there.
+    // An address is found as soon as a node listens there.
     let port = silent[0].rsplit(':').next().unwrap();
     let late = builder_with_overlay_port(port).started().await;
     eventually("the late one to be found", RESPONSE_TIMEOUT, async || {
@@ -74,7 +74,7 @@ fn builder_with_overlay_port(overlay_port: &str) -> Builder {
     Node::builder().env("NODE_PORTS_OVERLAY", overlay_port)
 }
 
-/// Goal: whoever sends requests can see that a node stops before it takes none any more.
+/// Goal: clients can see that a node is stopping before it refuses requests.
 #[tokio::test]
 async fn stopping_node_serves_during_lame_duck() {
     let mut node = Node::builder().env("LIMITS_LAMEDUCK", "2s").start();
@@ -90,7 +90,7 @@ async fn stopping_node_serves_during_lame_duck() {
     assert!(start.elapsed() >= Duration::from_secs(2), "after {:?}", start.elapsed());
 }
 
-/// Goal: no signal but those that end a node ends it, and the log level can be changed by one and by a client.
+/// Goal: only termination signals end a node, and both SIGHUP and the API change the log level.
 #[tokio::test]
 async fn log_level_changes_at_runtime() {
     let dir = TempDir::new().unwrap();
@@ -114,7 +114,7 @@ async fn log_level_changes_at_runtime() {
         (level(&[]).await == "info,nomad_node=debug\n").then_some(())
     })
     .await;
-    // What cannot be read changes nothing.
+    // An invalid level changes nothing.
     fs::write(&file, "log: { level: loud }\n").unwrap();
     node.signal(Signal::HUP);
     let message = "log.level cannot be read again, and stays";
@@ -125,7 +125,7 @@ async fn log_level_changes_at_runtime() {
     node.stop().await;
 }
 
-/// Goal: reading the configuration again cuts no request.
+/// Goal: reloading the configuration interrupts no request.
 #[tokio::test]
 async fn in_flight_request_survives_sighup() {
     let dir = TempDir::new().unwrap();
@@ -153,8 +153,8 @@ fn complaints(node: &Node) -> Vec<String> {
     lines.map(|line| line.to_string()).collect()
 }
 
-/// Goal: nothing in a healthy life is worth a warning, so that a warning is worth a look. Method: a node alone, and a group of
-/// three, are started, written to, stopped and started again, twice.
+/// Goal: healthy operation logs no warning, so that every warning deserves attention. Method: a
+/// single node and a group of three are started, written to and stopped, three times.
 #[tokio::test]
 async fn healthy_node_logs_no_warnings() {
     for count in [1, 3] {
@@ -165,7 +165,7 @@ async fn healthy_node_logs_no_warnings() {
             let builder = Node::builder().data_dir(&dir);
             match number {
                 0 => builder.env("NODE_PORTS_OVERLAY", port),
-                // A busy machine may need a while until the first one answers.
+                // On a busy machine the first node may be slow to respond.
                 _ => builder
                     .env("BOOTSTRAP_DISCOVERYWINDOW", "30s")
                     .arg("--bootstrap")
@@ -183,13 +183,13 @@ async fn healthy_node_logs_no_warnings() {
             for node in &mut nodes {
                 assert_eq!(node.exited(RESPONSE_TIMEOUT).await.code(), Some(0));
                 let complaints = complaints(node);
-                assert!(complaints.is_empty(), "life {run} of {count}: {complaints:#?}");
+                assert!(complaints.is_empty(), "run {run} with {count} nodes: {complaints:#?}");
             }
         }
     }
 }
 
-/// Goal: `nomad status` says what an operator asks first, and a repair can be had at once.
+/// Goal: `nomad status` shows what an operator needs first, and `nomad repair` runs on demand.
 #[tokio::test]
 async fn status_shows_names_and_majority_and_repair_runs() {
     let first = Node::builder().env("NODE_NAME", "edge-1").start();

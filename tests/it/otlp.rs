@@ -1,4 +1,4 @@
-//! A collector gets the spans of a request, under the trace id that the answer names.
+//! OTLP export: a collector receives a request's spans under the trace id in the response.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The objects of a group of five real processes: every mode on every endpoint of the contract, from every member. All
-//! tests share the group; each has objects of its own.
+//! Replication in a group of five real processes: every mode on every endpoint, at every member.
+//! All tests share the group; each uses its own objects.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,7 +53,7 @@ fn clients() -> Vec<Client> {
     (0..MEMBERS).map(|number| Client::of(&cluster.member(number))).collect()
 }
 
-/// What one member says of an object, over every edge.
+/// Reads an object at one member over every edge.
 async fn read_at(client: &mut Client, mode: Mode, id: &str) -> Vec<Option<ReadValue>> {
     let mut found = Vec::new();
     for edge in Edge::ALL {
@@ -63,21 +63,21 @@ async fn read_at(client: &mut Client, mode: Mode, id: &str) -> Vec<Option<ReadVa
     found
 }
 
-/// What every member says of an object, over every edge.
+/// Reads an object at every member over every edge.
 async fn read_all(clients: &mut [Client], mode: Mode, id: &str) -> Vec<Option<ReadValue>> {
     let reads = clients.iter_mut().map(|client| read_at(client, mode, id));
     join_all(reads).await.into_iter().flatten().collect()
 }
 
-/// The one thing that all say, if it is one.
+/// Returns the common result, if all results are equal.
 fn agreed(results: Vec<Option<ReadValue>>) -> Option<Option<ReadValue>> {
     let mut distinct = results;
     distinct.dedup();
     (distinct.len() == 1).then(|| distinct.remove(0))
 }
 
-/// Asserts that all members hold this value, or nothing. At once if the write and the read are safe, otherwise soon. Returns
-/// the version, which is the same everywhere.
+/// Asserts that all members return `value`: at once if both the write and the read are safe,
+/// otherwise eventually. Returns the version, which is the same everywhere.
 async fn assert_at_all_members(
     clients: &mut [Client],
     written: Mode,
@@ -106,11 +106,11 @@ async fn assert_at_all_members(
     found.flatten()
 }
 
-/// Create, update and delete one object, each at another member.
+/// Creates, updates and deletes one object, each at a different member.
 async fn full_lifecycle(edge: Edge, mode: Mode) {
     let mut clients = clients();
     for first in 0..MEMBERS {
-        let id = unique(&format!("life-{edge:?}-{}", mode.name()));
+        let id = unique(&format!("lifecycle-{edge:?}-{}", mode.name()));
         let turn = |n: usize| (first + n) % MEMBERS;
         let write = async |client: &mut Client, value: &'static str, when: Precondition| {
             let done = client.write(edge, mode, &id, Bytes::from(value), &when).await;
@@ -122,7 +122,7 @@ async fn full_lifecycle(edge: Edge, mode: Mode) {
         };
         let created = write(&mut clients[turn(0)], "one", Precondition::Absent).await;
         assert_eq!(created.outcome, WriteOutcome::Created);
-        // The member that took a write returns it at once, in every mode that asks no other member.
+        // The member that accepted a write returns it at once from a fast read.
         let own = read_at(&mut clients[turn(0)], Mode::Fast, &id).await;
         assert!(own.iter().flatten().all(|held| held.value == "one"), "{own:?}");
         assert_eq!(own.iter().flatten().count(), Edge::ALL.len(), "{own:?}");
@@ -200,7 +200,7 @@ async fn fast_lifecycle_via_grpc() {
     full_lifecycle(Edge::Grpc, Mode::Fast).await;
 }
 
-/// HEAD, ranges, 304, media type, expiry and the rest of the resource API do not depend on who is asked.
+/// HEAD, ranges, 304, media type and expiry behave the same at every member.
 #[tokio::test]
 async fn resource_api_is_consistent_across_members() {
     let cluster = group();
@@ -255,7 +255,8 @@ async fn resource_api_is_consistent_across_members() {
     }
 }
 
-/// A request that is tried again under its name is carried out once, at whichever member, and told what it did.
+/// A retry with the same idempotency key executes once, at any member, and returns the original
+/// result.
 #[tokio::test]
 async fn retry_with_idempotency_key_executes_once() {
     let cluster = group();
@@ -263,7 +264,7 @@ async fn retry_with_idempotency_key_executes_once() {
     for (number, mode) in [(1, "safe"), (2, "fast")] {
         let (path, name) =
             (resource_path(&unique("again")), name(number * 1_000 + unix_now() as u64));
-        // A fast one is known where it came to.
+        // A fast write is deduplicated only at the member that received it.
         let members = if mode == "safe" { [0, 1, 4] } else { [3, 3, 3] };
         let mut etags = BTreeSet::new();
         for member in members {
@@ -279,7 +280,7 @@ async fn retry_with_idempotency_key_executes_once() {
         let http = cluster.node(members[0]).http();
         let call = http.call("PUT", &path).header("nomad-mode", mode).header("if-none-match", "*");
         call.body("two").send().await.problem(412, "FAILED_PRECONDITION");
-        // Another write under the name is refused, and told when the name was first used.
+        // A different write with the same key is refused, with the time of the key's first use.
         let http = cluster.node(if mode == "safe" { 2 } else { 3 }).http();
         let call = http.call("PUT", &path).header("nomad-mode", mode);
         let other = call.header("nomad-request-id", &name).body("two").send().await;
@@ -292,7 +293,7 @@ async fn retry_with_idempotency_key_executes_once() {
     call.send().await.problem(400, "INVALID_ARGUMENT");
 }
 
-/// The older documents carry the same fields wherever they are read.
+/// The legacy JSON document is the same at every member.
 #[tokio::test]
 async fn legacy_document_is_consistent_across_members() {
     let cluster = group();
@@ -313,7 +314,7 @@ async fn legacy_document_is_consistent_across_members() {
     assert_eq!(documents.len(), 1, "{documents:?}");
 }
 
-/// The mode that a node is set to is that of the requests that name none, and of no others.
+/// A node's configured mode applies only to requests that specify none.
 #[tokio::test]
 async fn configured_modes_are_only_defaults() {
     let http = group().node(4).http();
@@ -329,7 +330,7 @@ async fn configured_modes_are_only_defaults() {
         let path = resource_path(&unique("default"));
         http.call("PUT", &path).body("x").send().await.expect(201).durability(durability);
         for (named, durability) in [("safe", "quorum"), ("fast", "local")] {
-            // A safe write may come before the fast one is at the replicas. Then it creates the object.
+            // A safe write may overtake the fast one's replication, and then creates the object.
             let call = http.call("PUT", &path).header("nomad-mode", named).body("y");
             let response = call.send().await;
             assert!([201, 204].contains(&response.status), "{response:?}");
@@ -348,7 +349,7 @@ async fn configured_modes_are_only_defaults() {
     }
 }
 
-/// A value of the largest size, and an empty one, reach everybody whole.
+/// Values from empty to the maximum size reach every member intact.
 #[tokio::test]
 async fn all_value_sizes_reach_every_member() {
     let mut clients = clients();
@@ -365,7 +366,7 @@ async fn all_value_sizes_reach_every_member() {
                     &format!("{id} at {}", short(&client.member.id)),
                     CONVERGE_TIMEOUT,
                     async || {
-                        // A machine that is busy may not move four megabytes within the time of one read.
+                        // A busy machine may not transfer four megabytes within one read's timeout.
                         let held = client.read(Edge::Grpc, mode, &id).await.ok().flatten();
                         held.filter(|held| held.value == value)
                     },
@@ -396,14 +397,15 @@ async fn any_valid_id_works_across_members() {
     }
 }
 
-/// Of writes that exclude each other, made at all members at once, one wins, and everybody then says which.
+/// Of mutually exclusive concurrent writes at all members, exactly one wins, and all members agree
+/// on it.
 #[tokio::test]
 async fn concurrent_conditional_writes_have_one_winner() {
     let mut clients = clients();
     for edge in Edge::ALL {
         let id = unique("race");
         let race = async |clients: &mut [Client], round: &str, when: Precondition| {
-            // A clone of a client is a client of its own: all of them write at the same time.
+            // Cloned clients are independent, so all of them write concurrently.
             let mut racers: Vec<Client> = clients.iter().cycle().take(20).cloned().collect();
             let writes = racers.iter_mut().enumerate().map(|(number, client)| {
                 let value = Bytes::from(format!("{round} {number}"));
@@ -415,7 +417,8 @@ async fn concurrent_conditional_writes_have_one_winner() {
                         }
                         // Nothing was changed.
                         Err(RequestError::NotApplied(_)) => false,
-                        // Not every round of so many on one object ends in time. A safe read says what became of it.
+                        // Under this contention some rounds time out. A safe read reveals the
+                        // outcome.
                         Err(RequestError::Unknown(_)) => {
                             let what = format!("{id} is read");
                             let read = async || client.read(edge, Mode::Safe, &id).await.ok();
@@ -481,7 +484,7 @@ async fn expired_object_is_absent_at_every_member() {
     }
 }
 
-/// Objects under a prefix of their own, put safely by all members in turn.
+/// Creates `count` objects under `prefix` with safe puts, at all members in turn.
 async fn put_objects(clients: &mut [Client], prefix: &str, count: usize) -> Vec<String> {
     let ids: Vec<_> = (0..count).map(|n| format!("{prefix}/{n:03}")).collect();
     for (number, id) in ids.iter().enumerate() {
@@ -515,7 +518,8 @@ async fn every_member_lists_each_object_once() {
     }
 }
 
-/// Every member's ledgers show exactly the replicas of each object, and the two are the same thing from both sides.
+/// Every member's ledgers show exactly the replicas of each object, and the object and peer ledgers
+/// agree.
 #[tokio::test]
 async fn ledgers_show_all_replicas_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("ledger"));
@@ -524,7 +528,7 @@ async fn ledgers_show_all_replicas_at_every_member() {
     let mut seen: Option<BTreeMap<String, BTreeSet<String>>> = None;
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
-        let what = format!("{REPLICAS} holders of each object in the ledger of node {number}");
+        let what = format!("{REPLICAS} replicas of each object in the ledger of node {number}");
         let held = eventually(&what, CONVERGE_TIMEOUT, async || {
             let held = ledger_replicas(&http, &ids).await;
             held.values().all(|holders| holders.len() == REPLICAS).then_some(held)
@@ -532,8 +536,8 @@ async fn ledgers_show_all_replicas_at_every_member() {
         .await;
         assert!(held.values().all(|holders| holders.is_subset(&members)), "{held:?}");
         let by_object = seen.get_or_insert_with(|| held.clone());
-        assert_eq!(*by_object, held, "node {number} knows other holders than the node before");
-        let by_peer = eventually("the same from the other side", CONVERGE_TIMEOUT, async || {
+        assert_eq!(*by_object, held, "node {number} lists other replicas than the previous node");
+        let by_peer = eventually("the peer ledger matches the object ledger", CONVERGE_TIMEOUT, async || {
             let by_peer = ledger(&http, "peer-ledger", 10_000).await;
             let mut turned: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
             for (peer, objects) in &by_peer {
@@ -550,9 +554,9 @@ async fn ledgers_show_all_replicas_at_every_member() {
     let seen = seen.unwrap();
     let spread: BTreeSet<_> = seen.values().collect();
     assert!(spread.len() > 3, "30 objects on {} sets of members: {spread:?}", spread.len());
-    // In small pages it is the same ledger.
+    // Small pages yield the same ledger.
     let http = cluster.node(1).http();
-    let paged = eventually("the same in pages", CONVERGE_TIMEOUT, async || {
+    let paged = eventually("the paged ledger matches", CONVERGE_TIMEOUT, async || {
         let mut paged = ledger(&http, "object-ledger", 7).await;
         paged.retain(|id, _| ids.contains(id));
         (paged == seen).then_some(paged)
@@ -561,7 +565,7 @@ async fn ledgers_show_all_replicas_at_every_member() {
     assert_eq!(paged.len(), ids.len());
 }
 
-/// The ledger says until when a replica is kept.
+/// The ledger shows each replica's expiry.
 #[tokio::test]
 async fn ledger_shows_replica_expiry() {
     let cluster = group();
@@ -581,8 +585,8 @@ async fn ledger_shows_replica_expiry() {
     }
 }
 
-/// The ledger calls of both gRPC services, at every member: a real holder is a duplicate, a node that does not hold the object
-/// is not entered, and a member that is alive is not forgotten.
+/// The ledger RPCs of both services, at every member: a real replica is a duplicate, a non-replica
+/// is refused, and a live member cannot be removed.
 #[tokio::test]
 async fn ledger_rpcs_work_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("referred"));
@@ -592,7 +596,7 @@ async fn ledger_rpcs_work_at_every_member() {
         libp2p_identity::Keypair::generate_ed25519().public().to_peer_id().to_string();
     for number in 0..MEMBERS {
         let node = cluster.node(number);
-        let (http, what) = (node.http(), format!("the holders at node {number}"));
+        let (http, what) = (node.http(), format!("the replicas at node {number}"));
         let held = eventually(&what, CONVERGE_TIMEOUT, async || {
             let held = ledger_replicas(&http, &ids).await.remove(&ids[0])?;
             (held.len() == REPLICAS).then_some(held)
@@ -629,8 +633,8 @@ async fn ledger_rpcs_work_at_every_member() {
     }
 }
 
-/// The repair calls of the contract, at every member: true when every named object has its replicas, false when there
-/// is no such object.
+/// The repair RPCs, at every member: true when every named object has its replicas, false if one
+/// does not exist.
 #[tokio::test]
 async fn repair_rpcs_work_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("repaired"));
@@ -668,7 +672,7 @@ async fn safe_put_trace_spans_nodes() {
             let ran = cli::nomad(["trace", "--request", &request]).on(node).ok().await;
             let text = ran.text();
             let named = others.iter().filter(|id| text.contains(short(id))).count();
-            // Two of the three replicas at most are other nodes' when this one holds it too.
+            // If this node is a replica itself, at most two replicas are on other nodes.
             (named >= 1 && text.matches("replica_writer").count() >= 2).then_some(text)
         });
         let shown = shown.await;
@@ -678,12 +682,11 @@ async fn safe_put_trace_spans_nodes() {
     }
 }
 
-/// The figures that the objects of a group add: each is in the metrics of every member, and in the status what people
-/// ask for first.
+/// Every member exports the replication metrics, and its status shows the most important ones.
 #[tokio::test]
 async fn status_and_metrics_report_replication_and_repair() {
     let (cluster, mut clients) = (group(), clients());
-    put_objects(&mut clients, &unique("figures"), 10).await;
+    put_objects(&mut clients, &unique("metrics"), 10).await;
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
         let metrics = http.get("/metrics").await.page(200).text();
@@ -695,7 +698,7 @@ async fn status_and_metrics_report_replication_and_repair() {
         }
         let status = http.get("/nomad/v1/status").await.ok();
         assert_mentions(&status.to_string(), "outbox");
-        // Other tests write to the same group: nothing is missing for long.
+        // Other tests write to the same group, so under-replication may appear briefly.
         eventually("no object is under-replicated", CONVERGE_TIMEOUT, async || {
             let status = http.get("/nomad/v1/status").await.ok();
             let missing = under_replicated(&status);

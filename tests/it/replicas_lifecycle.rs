@@ -1,5 +1,5 @@
-//! Groups that hold objects, while members join, leave, crash, lose their disks and miss changes, and while the replication factor
-//! changes. Nothing acknowledged is lost, and nothing deleted comes back.
+//! Replication while members join, leave, crash, lose their disks and miss writes, and while the
+//! replication factor changes. No acknowledged write is lost and no deleted object is resurrected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use nomad_core::{
 use nomad_proto::peerservice::RepairObjectRequest as RepairObjects;
 use serde_json::json;
 
-/// A group whose members remove the dead, repair and clean up within seconds.
+/// Starts a group that repairs and cleans up within seconds.
 async fn start_group(members: usize, cluster: Cluster) -> Cluster {
     let mut cluster = cluster
         .env("NODE_MAXPEERS", 7)
@@ -39,10 +39,10 @@ fn clients(cluster: &Cluster) -> BTreeMap<usize, Client> {
     cluster.members().iter().map(|(number, member)| (*number, Client::of(member))).collect()
 }
 
-/// Objects and what they hold.
+/// Values by object id.
 type Objects = BTreeMap<String, Bytes>;
 
-/// Puts so many objects, at all running nodes in turn.
+/// Puts `count` objects, spread over all running nodes.
 async fn fill(cluster: &Cluster, prefix: &str, count: usize, mode: Mode) -> Objects {
     let mut clients: Vec<_> = clients(cluster).into_values().collect();
     let share = clients.len();
@@ -61,7 +61,7 @@ async fn fill(cluster: &Cluster, prefix: &str, count: usize, mode: Mode) -> Obje
     join_all(writers).await.into_iter().flatten().collect()
 }
 
-/// Waits until every running node gives every object in every mode.
+/// Waits until every running node returns every object in every mode.
 async fn wait_until_readable(cluster: &Cluster, objects: &Objects) {
     for (number, mut client) in clients(cluster) {
         for mode in Mode::ALL {
@@ -83,7 +83,7 @@ async fn wait_until_readable(cluster: &Cluster, objects: &Objects) {
     }
 }
 
-/// Waits until no running node gives any of these in any mode, and none lists them.
+/// Waits until no running node returns any of `ids` in any mode, and asserts that none lists them.
 async fn wait_until_gone(cluster: &Cluster, prefix: &str, ids: &[String]) {
     for (number, mut client) in clients(cluster) {
         for mode in Mode::ALL {
@@ -107,8 +107,8 @@ async fn wait_until_gone(cluster: &Cluster, prefix: &str, ids: &[String]) {
     }
 }
 
-/// Waits until the ledger of this node shows every object at exactly so many holders of these nodes: at those where the
-/// protocol places it, and nowhere else.
+/// Waits until the ledger of node `at` shows every object on exactly the `count` nodes of `among`
+/// that rendezvous hashing selects.
 async fn wait_for_replicas(
     cluster: &Cluster,
     at: usize,
@@ -133,7 +133,8 @@ async fn wait_for_replicas(
     placement
 }
 
-/// Safe updates of an object of their own, at every running node, until told to stop. Gives how many there were.
+/// Sends safe updates to ten objects through every running node until stopped. Returns the values
+/// whose last update was acknowledged.
 async fn spawn_updater(cluster: &Cluster, tally: AckCounter) -> tokio::task::JoinHandle<Objects> {
     let mut clients: Vec<_> = clients(cluster).into_values().collect();
     let count = clients.len();
@@ -154,7 +155,7 @@ async fn spawn_updater(cluster: &Cluster, tally: AckCounter) -> tokio::task::Joi
                     last.insert(id, value);
                     tally.ack();
                 }
-                // The next one is a new value of the same object, whatever became of this one.
+                // The object's value is uncertain until its next successful update.
                 Err(RequestError::NotApplied(_) | RequestError::Unknown(_)) => {
                     last.remove(&id);
                 }
@@ -164,7 +165,8 @@ async fn spawn_updater(cluster: &Cluster, tally: AckCounter) -> tokio::task::Joi
     })
 }
 
-/// From three to five, then to two: the ledger follows, every object stays readable in every mode, writers go on.
+/// From three replicas to five, two and three: the ledger follows, every object stays readable in
+/// every mode, and writes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_factor_change_preserves_objects() {
     let cluster = start_group(5, Cluster::new()).await;
@@ -203,7 +205,7 @@ async fn replication_factor_change_preserves_objects() {
     report(&cluster.assert_one_history());
 }
 
-/// A group that grows takes its objects along: each is on as many members as before, new ones among them.
+/// A growing group rebalances: each object is fully replicated, and new members get replicas.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn growing_group_rebalances_replicas() {
     let mut cluster = start_group(2, Cluster::new()).await;
@@ -221,7 +223,7 @@ async fn growing_group_rebalances_replicas() {
     report(&cluster.assert_one_history());
 }
 
-/// `nomad leave` moves the replicas first: from the moment that it is through, the node is not needed for anything.
+/// `nomad leave` transfers the replicas first: once it returns, the node is no longer needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_member_transfers_replicas_first() {
     let mut cluster = start_group(5, Cluster::new()).await;
@@ -239,7 +241,7 @@ async fn leaving_member_transfers_replicas_first() {
     report(&cluster.assert_one_history());
 }
 
-/// A disk that is lost is replaced by a new member, and every object has all its replicas again.
+/// A node that lost its disk joins as a new member, and full replication is restored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_member_rejoins_and_receives_replicas() {
     let mut cluster = start_group(5, Cluster::new().env("GROUP_REMOVEAFTER", "3s")).await;
@@ -251,17 +253,17 @@ async fn wiped_member_rejoins_and_receives_replicas() {
         cluster.wipe(lost);
         objects.extend(fill(&cluster, &format!("disk-{lost}"), 10, Mode::Fast).await);
         cluster.start([lost]).await;
-        assert_ne!(cluster.id(lost), old, "who lost everything is somebody else");
+        assert_ne!(cluster.id(lost), old, "a wiped node has a new id");
         cluster.wait_for_group(0..5, CONVERGE_TIMEOUT * 2).await;
         let held = wait_for_replicas(&cluster, lost, &objects, 3, &cluster.ids(0..5)).await;
         assert!(held.values().any(|by| by.contains(cluster.id(lost))), "the new one holds nothing");
-        report(&format!("a lost disk is made up for after {:?}", start.elapsed()));
+        report(&format!("replication is restored after a disk loss in {:?}", start.elapsed()));
         wait_until_readable(&cluster, &objects).await;
     }
     report(&cluster.assert_one_history());
 }
 
-/// Changes the last byte of every object that a stopped node has on its disk.
+/// Flips a bit in the last byte of every object on a stopped node's disk.
 fn corrupt_objects(cluster: &Cluster, number: usize) {
     let store = cluster.dir().join(format!("node-{number}/store"));
     let db = fjall::Database::builder(store).open().unwrap();
@@ -275,7 +277,7 @@ fn corrupt_objects(cluster: &Cluster, number: usize) {
     db.persist(fjall::PersistMode::SyncAll).unwrap();
 }
 
-/// The disk of one member gives back other bytes than were written: no client sees them, and they are written anew.
+/// Corrupt copies on one member's disk are never served, and are rewritten.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_copy_is_never_served_and_is_repaired() {
     let mut cluster = start_group(3, Cluster::new()).await;
@@ -293,7 +295,7 @@ async fn corrupt_copy_is_never_served_and_is_repaired() {
     }
     let http = cluster.node(1).http();
     cluster
-        .eventually("all copies are whole again", CONVERGE_TIMEOUT, async || {
+        .eventually("all copies are repaired", CONVERGE_TIMEOUT, async || {
             let metrics = http.get("/metrics").await.page(200).text();
             let metric = |name: &str| {
                 let reported = metrics.lines().find_map(|line| line.strip_prefix(name));
@@ -303,14 +305,14 @@ async fn corrupt_copy_is_never_served_and_is_repaired() {
             (found && metric("nomad_store_damaged_left ") == Some(0.0)).then_some(())
         })
         .await;
-    wait_for_log(cluster.node(1), "the damage", |line| {
+    wait_for_log(cluster.node(1), "of the corruption", |line| {
         line["msg"].as_str().is_some_and(|reported| reported.contains("does not read back"))
     })
     .await;
 }
 
-/// A member that missed much catches up: what it says in fast mode is then what the others say, and nothing that was
-/// deleted meanwhile comes back with it.
+/// A member that missed many writes catches up: its fast reads match the others', and it resurrects
+/// no deleted object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_member_catches_up_without_resurrection() {
     let mut cluster = start_group(4, Cluster::new()).await;
@@ -338,7 +340,7 @@ async fn returning_member_catches_up_without_resurrection() {
                 assert_eq!(done.unwrap().outcome, WriteOutcome::Removed, "{id}");
             }
         }
-        // The others go about removing what is left of the deleted ones, as far as they may without it.
+        // Let the others collect tombstones, as far as they may without the absent member.
         let over = unix_now() + 5;
         eventually("a repair and a clean-up", CONVERGE_TIMEOUT, async || {
             (unix_now() > over).then_some(())
@@ -349,20 +351,20 @@ async fn returning_member_catches_up_without_resurrection() {
         wait_until_readable(&cluster, &objects).await;
         wait_until_gone(&cluster, "gone", &gone).await;
     }
-    // And not later either, when repairs and clean-ups have passed over it.
+    // Nothing is resurrected after further repairs and cleanups either.
     let over = unix_now() + 8;
     eventually("some repairs", CONVERGE_TIMEOUT, async || (unix_now() > over).then_some(())).await;
     wait_until_gone(&cluster, "gone", &gone).await;
     report(&cluster.assert_one_history());
 }
 
-/// All stop and all start again, in either order, in order or killed: the group has every object.
+/// A full restart, clean or by kill and in either order, preserves every object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_restart_preserves_every_object() {
     let mut cluster = start_group(4, Cluster::new()).await;
     let mut objects = fill(&cluster, "safe", 30, Mode::Safe).await;
     for round in 0..2 {
-        // Just acknowledged: some of it is in outboxes when the nodes go.
+        // Some of these writes are still in outboxes when the nodes stop.
         objects.extend(fill(&cluster, &format!("fast-{round}"), 30, Mode::Fast).await);
         if round == 0 {
             cluster.stop_all().await;
@@ -377,8 +379,8 @@ async fn full_restart_preserves_every_object() {
     report(&cluster.assert_one_history());
 }
 
-/// Two of three members do not come back in time. The survivor ends the group, founds another one and takes its objects with it.
-/// When the two start again, they join it, with their objects.
+/// Two of three members do not return in time. The survivor dissolves the group, founds a new one
+/// and salvages its objects. When the two restart, they join it with their objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survivor_of_dissolved_group_salvages_objects() {
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s").env("GROUP_REMOVEAFTER", "60s");
@@ -389,7 +391,7 @@ async fn survivor_of_dissolved_group_salvages_objects() {
     cluster.kill_9(0);
     cluster.kill_9(1);
     cluster
-        .eventually("another group of the survivor alone", CONVERGE_TIMEOUT * 2, async || {
+        .eventually("the survivor founds a new group", CONVERGE_TIMEOUT * 2, async || {
             let view = cluster.view(2).await?;
             (view.ready && view.group != old && !view.group.is_empty()).then_some(())
         })
@@ -401,8 +403,9 @@ async fn survivor_of_dissolved_group_salvages_objects() {
     wait_until_readable(&cluster, &objects).await;
 }
 
-/// Two groups that come from one each change objects. Once they are one again the newer versions have stayed, and what both had
-/// changed is told of, with the value that has lost. What one of them alone had changed is no conflict.
+/// Both sides of a split group change objects. After the merge the newer versions win, and
+/// concurrent changes are recorded as conflicts with the losing value. A change on one side only is
+/// not a conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_merge_records_concurrent_writes_as_conflicts() {
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "5s").env("GROUP_REMOVEAFTER", "60s");
@@ -432,12 +435,13 @@ async fn group_merge_records_concurrent_writes_as_conflicts() {
     cluster.kill_9(1);
     cluster.start([2]).await;
     let survivor_group = cluster
-        .eventually("another group of the third alone", CONVERGE_TIMEOUT * 2, async || {
+        .eventually("the third node founds a new group", CONVERGE_TIMEOUT * 2, async || {
             let view = cluster.view(2).await?;
             (view.ready && view.group != old && !view.group.is_empty()).then_some(view.group)
         })
         .await;
-    // What it brings along is merged into its new group. Before that, the new group has a line of its own of each object.
+    // Wait for the salvage to finish. Before that, writes would start a separate lineage of each
+    // object in the new group.
     wait_until_readable(&cluster, &whole).await;
     put(&cluster, 2, &["older", "newer", "there"], "of the third").await;
     cluster.node(2).http().delete("/nomad/v1/objects/gone").await.expect(204);
@@ -493,7 +497,7 @@ async fn group_merge_records_concurrent_writes_as_conflicts() {
     for (id, value) in [("here", "of the two"), ("there", "of the third"), ("same", "first")] {
         assert_eq!(http.get(&format!("/nomad/v1/objects/{id}")).await.expect(200).text(), value);
     }
-    // What a group keeps for itself is in no list of its objects.
+    // The group's internal objects are not listed.
     let listed: Vec<_> = listed(&http, "", 100).await.into_iter().collect();
     assert_eq!(listed, ["here", "newer", "older", "same", "there"]);
     let counted = join_all((0..3).map(|number| cluster.view(number))).await;
@@ -501,8 +505,8 @@ async fn group_merge_records_concurrent_writes_as_conflicts() {
     assert!(counted.flatten().sum::<u64>() >= 3);
 }
 
-/// Without a majority of an object's replica set safe operations on it are refused, soon and with the reason; fast ones
-/// go on. When the members are back, so is everything.
+/// Without a majority of an object's replica set, safe operations fail quickly with a reason, while
+/// fast ones continue. Everything recovers when the members return.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quorum_loss_fails_safe_but_not_fast_operations() {
     let mut cluster = start_group(5, Cluster::new()).await;
@@ -533,9 +537,9 @@ async fn quorum_loss_fails_safe_but_not_fast_operations() {
         }
     }
     assert!(refused > 0, "no object lost its majority: {held:?}");
-    report(&format!("two of five down: the slowest safe read was answered after {slowest:?}"));
+    report(&format!("two of five down: the slowest safe read took {slowest:?}"));
     assert!(slowest < Duration::from_secs(5), "{slowest:?}");
-    // Writes: those that cannot be safe are refused, and change nothing.
+    // Safe writes without a quorum are refused and change nothing.
     let mut after = objects.clone();
     let mut client = Client::of(&cluster.member(1));
     for (id, value) in &mut after {
@@ -593,12 +597,12 @@ async fn outbox_survives_crash_and_drains() {
     report(&cluster.assert_one_history());
 }
 
-/// A repair that is asked for does its work at once, long before the periodic one.
+/// An on-demand repair runs at once, long before the periodic one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_demand_repair_runs_immediately() {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, 3).await;
-    // One of three misses the writes; nothing tells it of them when it is back but a repair.
+    // One member misses the writes, and only a repair will deliver them.
     cluster.kill_9(2);
     let objects = fill(&cluster, "missed", 30, Mode::Safe).await;
     cluster.start([2]).await;
@@ -608,7 +612,7 @@ async fn on_demand_repair_runs_immediately() {
     assert!(response.into_inner().response);
     let there = cluster.ids(0..3);
     wait_for_replicas(&cluster, 1, &objects, 3, &there).await;
-    // It alone is left to read from.
+    // Leave only the repaired member to read from.
     cluster.kill_9(0);
     cluster.kill_9(1);
     let http = cluster.node(2).http();

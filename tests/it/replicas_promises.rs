@@ -1,5 +1,5 @@
-//! What the architecture promises of groups, one test for each promise, named after it. The promise that safe operations
-//! are linearizable has its test in `tests/faults`, where everything else goes wrong at the same time.
+//! One test for each guarantee of the architecture. Linearizability of safe operations is tested in
+//! `tests/faults`, under concurrent faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,7 +41,7 @@ fn clients(cluster: &Cluster) -> Vec<Client> {
     cluster.members().values().map(Client::of).collect()
 }
 
-/// Waits until every running node says of every object what is expected, in every mode.
+/// Waits until every running node returns the expected value of every object, in every mode.
 async fn wait_until_all_return(cluster: &Cluster, expected: &BTreeMap<String, Option<Bytes>>) {
     for (number, member) in cluster.members() {
         let mut client = Client::of(&member);
@@ -64,18 +64,19 @@ async fn wait_until_all_return(cluster: &Cluster, expected: &BTreeMap<String, Op
     }
 }
 
-/// Waits until so many seconds of the wall clock have passed, on which expiry and clean-up depend.
+/// Waits for `count` seconds of wall-clock time, on which expiry and cleanup depend.
 async fn wait_seconds(count: i64) {
     let over = unix_now() + count;
     eventually("the wall clock", CONVERGE_TIMEOUT, async || (unix_now() > over).then_some(()))
         .await;
 }
 
-/// "Safe write acknowledged: durable on a majority of the replica set; survives the loss of any minority of it; never
-/// undone by a later epoch."
+/// An acknowledged safe write is durable on a majority of the replica set, survives the loss of any
+/// minority of it, and is never undone by a later epoch.
 ///
-/// Method: on five replicas of five, two members lose their disks at once, right after the last acknowledgement; both
-/// are replaced, which is at least one later epoch. Then all are killed at once. Twice, with other members.
+/// Method: with five replicas on five members, two members lose their disks right after the last
+/// acknowledgement. Both are replaced, which takes at least one new epoch. Then all are killed at
+/// once. This is done twice, with different members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_write_survives_minority_loss_and_reconfiguration() {
     let cluster =
@@ -114,11 +115,12 @@ async fn promise_safe_write_survives_minority_loss_and_reconfiguration() {
     report(&cluster.assert_one_history());
 }
 
-/// "Fast write acknowledged: durable on one node; reaches R replicas without further action while that node lives; newest
-/// version wins."
+/// An acknowledged fast write is durable on one node and reaches R replicas without further action
+/// while that node lives. The newest version wins.
 ///
-/// Method: one node takes the writes while no other runs, and is killed right after that. Then all members write the same
-/// objects at once: the greatest version that a client got must win.
+/// Method: one node accepts the writes while the others are down, and is killed right afterwards.
+/// Then all members write the same objects concurrently; the greatest version that a client
+/// received must win.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_fast_write_replicates_and_newest_version_wins() {
     let mut cluster = start_group(5, Cluster::new()).await;
@@ -146,7 +148,7 @@ async fn promise_fast_write_replicates_and_newest_version_wins() {
             right.then_some(())
         })
         .await;
-    // Now everybody at once.
+    // Now all members write concurrently.
     let mut clients = clients(&cluster);
     let writers = clients.iter_mut().enumerate().map(async |(number, client)| {
         let mut acked: BTreeMap<String, (String, Bytes)> = BTreeMap::new();
@@ -193,10 +195,11 @@ async fn promise_fast_write_replicates_and_newest_version_wins() {
     report(&cluster.assert_one_history());
 }
 
-/// "Delete, expiry: never resurrect."
+/// Deleted and expired objects are never resurrected.
 ///
-/// Method: one member after the other is stopped while objects are deleted, expire, or are replaced by versions that expire.
-/// It comes back with old versions that do not expire. Clean-ups and repairs run more than once.
+/// Method: one member after the other is down while objects are deleted or replaced by versions
+/// that expire. It returns with old versions that do not expire. Cleanup and repair run more than
+/// once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_deleted_and_expired_objects_never_resurrect() {
     let mut cluster = start_group(4, Cluster::new()).await;
@@ -229,7 +232,7 @@ async fn promise_deleted_and_expired_objects_never_resurrect() {
             }
         }
         everything.extend(ids.iter().map(|id| (id.clone(), None)));
-        // Everything has expired, and been cleaned up as far as it may be without the one that is away.
+        // Wait for expiry, and for as much cleanup as is allowed without the absent member.
         wait_seconds(6).await;
         wait_until_all_return(&cluster, &everything).await;
         cluster.start([away]).await;
@@ -240,7 +243,7 @@ async fn promise_deleted_and_expired_objects_never_resurrect() {
             assert_eq!(held, None, "{id}, read safely where an old copy is");
         }
         wait_until_all_return(&cluster, &everything).await;
-        // Again, after the removal of what was left of them.
+        // Check again after tombstone collection.
         wait_seconds(8).await;
         wait_until_all_return(&cluster, &everything).await;
         for (number, client) in clients(&cluster).iter().enumerate() {
@@ -248,7 +251,7 @@ async fn promise_deleted_and_expired_objects_never_resurrect() {
             assert!(listed.is_empty(), "listed at node {number}: {listed:?}");
         }
     }
-    // A member that joins later is given none of them, and their ids are free.
+    // A member that joins later receives none of them, and their ids can be reused.
     cluster.add(Role::Peer).await;
     cluster.wait_for_group(0..5, CONVERGE_TIMEOUT * 2).await;
     wait_until_all_return(&cluster, &everything).await;
@@ -261,10 +264,10 @@ async fn promise_deleted_and_expired_objects_never_resurrect() {
     report(&cluster.assert_one_history());
 }
 
-/// "Membership: one truth per group; two groups never both own a member."
+/// All members of a group agree on its membership, and no node belongs to two groups.
 ///
-/// Method: seven nodes in groups of at most four lose their super-peers while clients write; every view of every node is
-/// kept, and at rest each node is in exactly one group, whose members all agree.
+/// Method: seven nodes in groups of at most four lose their super-peers while clients write. Every
+/// view of every node is recorded, and after convergence each node is in exactly one group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_each_member_is_in_exactly_one_group() {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", 4);
@@ -278,7 +281,8 @@ async fn promise_each_member_is_in_exactly_one_group() {
             let number = cluster.number(&group.id);
             let mut client = Client::of(&cluster.member(number));
             let id = format!("truth/{round}-{}", group.group);
-            // For a moment after a group has changed, too few nodes may be known to ask for the object's home.
+            // Right after a membership change, too few peers may be known to look up the object's
+            // home.
             let put = cluster.eventually("an object is created", CONVERGE_TIMEOUT, async || {
                 client
                     .write(Edge::Grpc, Mode::Safe, &id, "x".into(), &Precondition::Absent)
@@ -318,10 +322,10 @@ fn group_of_each_node(groups: &[View]) -> BTreeMap<String, String> {
     owners
 }
 
-/// "Bad input: refused with a code, nothing changed."
+/// Invalid input is refused with an error code and changes nothing.
 ///
-/// Method: what is wrong in itself, in every mode at every member, about an object that is there; afterwards every member
-/// has the same object, no other, and the same table.
+/// Method: invalid requests for an existing object, in every mode at every member. Afterwards every
+/// member has the same object, no other, and the same table.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_bad_input_is_refused_and_changes_nothing() {
     let cluster = start_group(3, Cluster::new()).await;
@@ -408,13 +412,14 @@ async fn assert_grpc_refusals(node: &Node, mode: &str, expired: i64) {
     assert_status(client.update(update).await, Code::InvalidArgument, "version");
 }
 
-/// Memory that a flood may make a node keep: what is in flight, and buffers that its allocator holds on to.
+/// The memory growth that a flood may cause: requests in flight and allocator buffers.
 const GROWTH_BYTES_MAX: u64 = 96 << 20;
 
-/// "Overload: refused early, memory bounded, what was accepted is finished."
+/// Under overload, requests are refused early, memory is bounded, and accepted requests complete.
 ///
-/// Method: one member of three accepts sixteen requests at a time and is sent four hundred. Another member is paused for a part
-/// of it. Every refusal comes at once and asks to try again; every acknowledged write is kept.
+/// Method: one member of three admits sixteen requests at a time and is sent four hundred. Another
+/// member is paused for part of the test. Every refusal is prompt and retryable, and every
+/// acknowledged write persists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_overload_is_shed_and_accepted_writes_complete() {
     let cluster = Cluster::new()
@@ -428,7 +433,7 @@ async fn promise_overload_is_shed_and_accepted_writes_complete() {
     let (mut refusals, mut unknown) = (0, BTreeSet::new());
     for (round, mode) in [Mode::Safe, Mode::Fast, Mode::Safe].into_iter().enumerate() {
         let mut clients: Vec<_> = (0..40).map(|_| Client::of(&cluster.member(0))).collect();
-        // In the last round the writes wait for one that does not answer: what piles up must not grow without end.
+        // In the last round one replica does not respond, and the backlog must stay bounded.
         if round == 2 {
             cluster.pause(1);
         }

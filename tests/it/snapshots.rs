@@ -1,4 +1,5 @@
-//! Snapshots: what was acknowledged before one began is in it, and comes back at another node.
+//! Snapshots contain every write acknowledged before they began, and can be restored on another
+//! node.
 
 use std::sync::{
     Arc,
@@ -15,7 +16,7 @@ fn path(number: u64) -> String {
     format!("/nomad/v1/objects/item:{number}")
 }
 
-/// Replaces all objects again and again, and counts the rounds that were acknowledged as a whole.
+/// Overwrites all objects in a loop, and counts the fully acknowledged rounds.
 async fn write_forever(http: Http, rounds: Arc<AtomicU64>) {
     for round in 1_u64.. {
         for number in 0..OBJECTS {
@@ -50,13 +51,13 @@ async fn snapshot_under_load_contains_all_acknowledged_writes() {
     assert_mentions(&output, &format!("{} objects restored", OBJECTS + 1));
     for number in 0..OBJECTS {
         let held: u64 = to.http().get(&path(number)).await.page(200).text().parse().unwrap();
-        assert!(held >= before, "item:{number} was written in round {before}, and is of {held}");
+        assert!(held >= before, "item:{number} was written in round {before}, but has round {held}");
     }
     let typed = to.http().get("/nomad/v1/objects/typed%2F1").await.page(200);
     assert_eq!((&*typed.text(), typed.header("content-type")), ("a map", "text/x-map"));
     assert_eq!(typed.header("nomad-expires"), expires);
 
-    // What is there stays, and a part of a file is known as such.
+    // A restore leaves existing objects alone, and detects a truncated file.
     to.http().call("PUT", &path(0)).body("newer").send().await.expect(204);
     let output = nomad(["restore"]).on(&to).stdin(saved.clone()).ok().await.text();
     assert_mentions(&output, &format!("{} were there already", OBJECTS + 1));

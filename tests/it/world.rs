@@ -1,5 +1,5 @@
-//! Nodes that stand in a world with two groups: they come to the group of their cell, move when they walk, and stay where there is no
-//! place for them.
+//! A world of two groups: nodes join the group of their cell, migrate when their position changes,
+//! and stay where they are if that group is full.
 
 use serde_json::{Value, json};
 
@@ -14,14 +14,14 @@ fn with_position(builder: Builder, x: f64) -> Builder {
     builder.env("NODE_POSITION_X", x).env("NODE_POSITION_Y", 5)
 }
 
-/// Has a node stand at (x, 5).
+/// Sets a node's position to (x, 5).
 async fn set_position(cluster: &Cluster, number: usize, x: f64) {
     let position = json!({ "x": x, "y": 5.0 });
     let reported = cluster.node(number).http().put("/nomad/v1/position", &position).await.ok();
     assert_eq!(reported, position);
 }
 
-/// What a node says of the cell of a group.
+/// Returns a group's cell as a node reports it.
 async fn cell(cluster: &Cluster, number: usize, group: &str) -> Value {
     let world = cluster.node(number).http().get("/nomad/v1/world").await.ok();
     let mut cells = world["cells"].as_array().into_iter().flatten();
@@ -56,7 +56,7 @@ async fn nodes_migrate_to_group_of_their_cell() {
         assert_eq!(get.send().await.expect(200).text(), "here", "at node {number}");
     }
 
-    // An object goes to live where it stands.
+    // An object settles in the group of its cell.
     let goes = cluster.node(0).http();
     let put = goes.call("PUT", "/nomad/v1/objects/goes").header("nomad-mode", "safe");
     put.header("nomad-position", "8.5,5").body("there").send().await.expect(201);
@@ -64,9 +64,10 @@ async fn nodes_migrate_to_group_of_their_cell() {
         let response = goes.get("/nomad/v1/objects/goes/location").await;
         (response.status == 200 && response.json()["home"]["group"] == right.group).then_some(())
     };
-    cluster.eventually("the object has moved", CONVERGE_TIMEOUT, has_new_home).await;
+    cluster.eventually("the object is transferred", CONVERGE_TIMEOUT, has_new_home).await;
 
-    // Whoever has moved it finds it there, though it lives elsewhere, and others are told by its home.
+    // The node that moves a remote object reads its own move at once; others learn it from the
+    // home.
     let position = "/nomad/v1/objects/goes/position";
     for x in [8.6, 8.7, 8.8] {
         goes.put(position, &json!({ "x": x, "y": 5.0 })).await.expect(204);
@@ -77,7 +78,7 @@ async fn nodes_migrate_to_group_of_their_cell() {
         let response = other.get(position).await;
         (response.status == 200 && response.json()["x"] == 8.8).then_some(())
     };
-    cluster.eventually("other nodes know where it stands", CONVERGE_TIMEOUT, is_visible).await;
+    cluster.eventually("other nodes know its position", CONVERGE_TIMEOUT, is_visible).await;
 
     // The group there is full now.
     set_position(&cluster, 3, 8.0).await;
@@ -86,8 +87,8 @@ async fn nodes_migrate_to_group_of_their_cell() {
         let view = cluster.view(3).await?;
         (view.document["away"] == away && view.group == left.group).then_some(())
     };
-    cluster.eventually("it says that it stays", CONVERGE_TIMEOUT, is_away).await;
-    // Any node shows who stands where, of both groups.
+    cluster.eventually("the node reports that its cell's group is full", CONVERGE_TIMEOUT, is_away).await;
+    // Any node shows the node positions of both groups.
     let shown = async || {
         let here = cell(&cluster, 4, &left.group).await;
         let mut nodes = here["nodes"].as_array().into_iter().flatten();
@@ -102,7 +103,7 @@ async fn nodes_migrate_to_group_of_their_cell() {
 async fn world_size_mismatch_is_refused_with_both_sizes() {
     let mut cluster = Cluster::new();
     cluster.add(Role::SuperPeer).await;
-    // It never says that it runs: it has no group.
+    // Without a group it never logs "Node running".
     let node = cluster.builder(Role::Peer).env("NODE_WORLD_WIDTH", 20).listening().await;
     let refused = async || {
         let view = status(&node.http()).await?;

@@ -1,5 +1,5 @@
-//! Groups on a real network of the test's own: multicast, name service, cables that are cut and networks that fall in two.
-//! `NOMAD_SOAK` runs the long forms, and measures what an idle member costs.
+//! Groups on an isolated virtual network: multicast, DNS, cut links and partitions. `NOMAD_SOAK`
+//! runs the long forms, and measures the cost of an idle member.
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +18,7 @@ use crate::support::{
     report, soak,
 };
 
-/// Nodes find each other by multicast alone.
+/// Returns a builder for a node that discovers others by mDNS only.
 fn mdns_builder(cluster: &Cluster, role: Role) -> Builder {
     let builder = cluster.builder_without_bootstrap().env("BOOTSTRAP_MDNS", true);
     match role {
@@ -27,12 +27,12 @@ fn mdns_builder(cluster: &Cluster, role: Role) -> Builder {
     }
 }
 
-/// On a machine of its own, listening on its address.
+/// Runs the node on `host`, listening on its address.
 fn on_host(host: &Host, builder: Builder) -> Builder {
     builder.netns(&host.netns).env("NODE_LISTEN", host.address)
 }
 
-/// A super-peer on the first host and a peer on each other, by multicast.
+/// Starts a super-peer on the first host and a peer on each other, with mDNS discovery.
 async fn start_group(hosts: &[Host], cluster: Cluster) -> (Cluster, View) {
     let mut cluster = cluster;
     let roles = std::iter::once(Role::SuperPeer).chain(std::iter::repeat(Role::Peer));
@@ -61,8 +61,8 @@ async fn four_lan_hosts_form_one_group() {
     report(&cluster.assert_one_history());
 }
 
-/// `nomad start --type super-peer` and three `nomad start` in four shells of one machine, with no settings at all but
-/// the name that keeps this test's nodes together.
+/// Runs `nomad start --type super-peer` and three `nomad start` on one machine, with default
+/// settings except for the network name.
 async fn start_four_local_nodes(netns: &NetNamespace) {
     let mut cluster = Cluster::new();
     let plain = |role| {
@@ -92,7 +92,7 @@ async fn four_nodes_on_loopback_form_one_group() {
     start_four_local_nodes(&lab.isolated_host("alone")).await;
 }
 
-/// As in a cluster without multicast: one name stands for all nodes, and what it stands for changes.
+/// Discovery without multicast: one DNS name resolves to all nodes, and its records change.
 #[tokio::test]
 async fn nodes_bootstrap_by_dns_name() {
     let Some(lab) = Lab::new("nodes_bootstrap_by_dns_name") else { return };
@@ -114,7 +114,7 @@ async fn nodes_bootstrap_by_dns_name() {
     cluster.add_all(std::iter::once(first).chain(others)).await;
     let before = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     assert!(names.query_count() > 0);
-    // The name stands for nobody who lives when the fourth one starts: it looks again.
+    // When the fourth node starts, the name resolves to no live node, so it must resolve it again.
     names.set([Ipv4Addr::new(10, 99, 7, 77)]);
     let queries = names.query_count();
     let fourth = on_host(&hosts[3], cluster.builder_without_bootstrap());
@@ -130,16 +130,17 @@ async fn nodes_bootstrap_by_dns_name() {
     report(&cluster.assert_one_history());
 }
 
-/// Goal: a network that is split in two has one history. Three nodes go on, two do not change the table, and after the healing
-/// all five are the same group. First the cut is shorter than all time limits, then it is longer: the two have lost their
-/// majority and ended their group, and still they come back.
-/// Method: two switches whose trunk is cut; no host sees a fault of its own cable.
+/// Goal: a partitioned group has one history. The majority of three continues, the minority of two
+/// does not change the table, and after healing all five are in the same group. The first cut is
+/// shorter than all timeouts. Later ones are longer: the minority dissolves its group and still
+/// returns.
+/// Method: cut the trunk between two switches, so that no host sees its own link go down.
 #[tokio::test]
 async fn partitioned_group_has_one_history() {
     let Some(lab) = Lab::new("partitioned_group_has_one_history") else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
     let trunk = lab.trunk(&left, &right);
-    // Nodes 0 and 1 are the two; the first of them leads when the network falls in two for the first time.
+    // Nodes 0 and 1 are the minority; node 0 leads at the first partition.
     let mut hosts: Vec<_> = [1, 2].map(|number| lab.host(&right, number)).into();
     hosts.extend([3, 4, 5].map(|number| lab.host(&left, number)));
     let (grace, cuts): (_, &[u64]) =
@@ -156,7 +157,7 @@ async fn partitioned_group_has_one_history() {
         trunk.cut();
         let start = instant_now();
         let lead = cluster.number(&before.id);
-        // The three go on with a super-peer of their own.
+        // The majority continues with its own super-peer.
         let three = cluster
             .eventually("the three have a super-peer", CONVERGE_TIMEOUT, async || {
                 let views = cluster.views([2, 3, 4]).await;
@@ -170,8 +171,8 @@ async fn partitioned_group_has_one_history() {
         let apart = cluster.views([0, 1]).await;
         for view in apart.into_iter().flatten() {
             let same = view.group == before.group;
-            assert!(!same || view.epoch <= before.epoch, "the two changed it: {}", view.summary());
-            assert!(!(same && view.leads()), "the two kept the lead: {}", view.summary());
+            assert!(!same || view.epoch <= before.epoch, "the minority changed the table: {}", view.summary());
+            assert!(!(same && view.leads()), "the minority still leads: {}", view.summary());
         }
         trunk.heal();
         let healed = instant_now();
@@ -186,10 +187,11 @@ async fn partitioned_group_has_one_history() {
     report(&cluster.assert_one_history());
 }
 
-/// Goal: a change of the members ends although objects have lost the majority of their replicas to a partition that is longer
-/// than a silent member is kept, and than a group without its majority is kept: the three go on with all objects, the two are
-/// members again, Method: five members and 60 objects, some of which have two
-/// of their three replicas on the two; the trunk between two switches is cut.
+/// Goal: a reconfiguration completes although a partition, longer than both `group.removeAfter` and
+/// `group.quorumLossGrace`, has taken the majority of some objects' replicas. The three continue
+/// with all objects, and the two rejoin after healing.
+/// Method: five members and 60 objects, some with two of their three replicas in the minority; the
+/// trunk between two switches is cut.
 #[tokio::test]
 async fn long_partition_forces_change_and_loses_nothing() {
     let test = "long_partition_forces_change_and_loses_nothing";
@@ -224,12 +226,12 @@ async fn long_partition_forces_change_and_loses_nothing() {
     assert_eq!(out.group, before.group, "{}", out.summary());
     let change_time = cut.elapsed();
     let two_id = cluster.id(4).to_owned();
-    wait_for_log(cluster.node(0), "what the change waits for", |line| {
+    wait_for_log(cluster.node(0), "of the pending change", |line| {
         let text = line.to_string();
         text.contains("a change of the members waits") && text.contains(&two_id)
     })
     .await;
-    wait_for_log(cluster.node(0), "the change that went on by force", |line| {
+    wait_for_log(cluster.node(0), "of the forced change", |line| {
         line.to_string().contains("went on by force")
     })
     .await;
@@ -256,13 +258,14 @@ async fn long_partition_forces_change_and_loses_nothing() {
             .await;
     }
     report(&format!(
-        "the three settled {change_time:?} after the cut; one group {:?} after the healing",
+        "the three converged {change_time:?} after the cut; one group {:?} after the healing",
         healed.elapsed()
     ));
     report(&cluster.assert_one_history());
 }
 
-/// A node whose cable is cut is missed. When the cable is back, the node is the same member again, without an operator.
+/// A disconnected node is detected as failed. Once reconnected it is the same member again, without
+/// an operator.
 #[tokio::test]
 async fn disconnected_node_recovers_automatically() {
     let Some(lab) = Lab::new("disconnected_node_recovers_automatically") else { return };
@@ -275,7 +278,7 @@ async fn disconnected_node_recovers_automatically() {
         let id = cluster.id(cut).to_owned();
         cluster
             .eventually(
-                "it is missed, and the rest follow one super-peer",
+                "its failure is detected, and the rest follow one super-peer",
                 CONVERGE_TIMEOUT,
                 async || {
                     let views: Option<Vec<_>> =
@@ -299,8 +302,8 @@ async fn disconnected_node_recovers_automatically() {
     report(&cluster.assert_one_history());
 }
 
-/// Goal: a node that starts while the super-peer of its network is cut off joins the group, and founds none beside it. When the
-/// cable is back, all are one group.
+/// Goal: a node that starts while the super-peer is disconnected joins the existing group instead
+/// of founding one. After reconnection all form one group.
 #[tokio::test]
 async fn new_node_joins_group_of_disconnected_super_peer() {
     let test = "new_node_joins_group_of_disconnected_super_peer";
@@ -340,11 +343,11 @@ async fn pairwise_partition_removes_no_member() {
     report(&format!("the pair's fault is reported: {line}"));
     tokio::time::sleep(Duration::from_secs(8)).await;
     for number in 0..4 {
-        let view = cluster.view(number).await.expect("an answer");
+        let view = cluster.view(number).await.expect("a status response");
         assert_eq!((&view.group, view.ids()), (&before.group, before.ids()), "{}", view.summary());
         assert_eq!(view.epoch, before.epoch, "{}", view.summary());
     }
-    let leader = cluster.view(0).await.expect("an answer");
+    let leader = cluster.view(0).await.expect("a status response");
     for id in [&two, &three] {
         assert_ne!(leader.members[id], "dead", "the super-peer reaches it: {}", leader.summary());
     }
@@ -353,7 +356,7 @@ async fn pairwise_partition_removes_no_member() {
     cluster.assert_one_history();
 }
 
-/// Processor time that a process has used, in clock ticks of 10 ms.
+/// Returns a process's CPU time in clock ticks of 10 ms.
 fn cpu_ticks(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let after_name = stat.rsplit_once(')').unwrap().1;
@@ -361,7 +364,7 @@ fn cpu_ticks(pid: u32) -> u64 {
     fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
 }
 
-/// What an idle member of a group of five costs, with the default timings.
+/// Measures the cost of an idle member in a group of five, with the default timings.
 #[tokio::test]
 async fn idle_member_uses_few_resources() {
     if !soak() {
@@ -379,7 +382,7 @@ async fn idle_member_uses_few_resources() {
         .env("BOOTSTRAP_PROVISIONALPOLLINTERVAL", "30s");
     let (cluster, _) = start_group(&hosts, cluster).await;
     cluster.stop_watching();
-    // The first minutes belong to the start: connections, announcements, first look-ups.
+    // Skip the startup traffic: connections, adverts and first lookups.
     tokio::time::sleep(Duration::from_secs(30)).await;
     let read = || -> Vec<_> {
         let costs = hosts.iter().enumerate();
@@ -391,7 +394,7 @@ async fn idle_member_uses_few_resources() {
     for (number, (((bytes, packets), used), ((bytes_0, packets_0), used_0))) in
         after.into_iter().zip(before).enumerate()
     {
-        #[expect(clippy::cast_precision_loss, reason = "figures for people")]
+        #[expect(clippy::cast_precision_loss, reason = "only for display")]
         let per_second = |count: u64| count as f64 / seconds;
         report(&format!(
             "idle {} {number}: {:.0} bytes/s and {:.1} packets/s sent, {:.2} % of a core",
@@ -404,10 +407,10 @@ async fn idle_member_uses_few_resources() {
     cluster.wait_for_group(0..5, CONVERGE_TIMEOUT).await;
 }
 
-/// Goal: a network of several groups falls in two halves that do not hear each other. No id is created on both sides, where it would have two
-/// homes for ever.
-/// Method: three nodes on each side of a trunk, in groups of three. Packets that are lost look like silence, which each connection finds out
-/// in a time of its own; so the cut lasts until all of them have.
+/// Goal: when a network of several groups is split in half, no id is created on both sides, which
+/// would give it two homes for ever.
+/// Method: three nodes on each side of a trunk, in groups of three. Each connection detects the
+/// packet loss after its own timeout, so the cut lasts until all have.
 #[tokio::test]
 async fn partitioned_halves_never_create_same_object() {
     let test = "partitioned_halves_never_create_same_object";

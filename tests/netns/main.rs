@@ -1,4 +1,5 @@
-//! Nodes in network namespaces of their own, whose links are cut. They need the rights to make namespaces.
+//! Tests with nodes in separate network namespaces, whose links are cut. They need permission to
+//! create namespaces.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

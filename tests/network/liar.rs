@@ -1,10 +1,10 @@
-//! A node that lies about objects, for the step `lies` of `run.py`. It is started with the name of the network and the overlay addresses of
-//! nodes, says who it is, and lies from each line that it reads on in the way that stands there.
+//! A Byzantine holder for the step `lies` of `run.py`. Takes the network name and overlay addresses
+//! as arguments, prints its id, and switches to the lie named on each line of stdin.
 #![allow(
     dead_code,
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "it is a part of a test, and uses a part of what is there for tests"
+    reason = "test code that uses only part of the shared support module"
 )]
 
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};

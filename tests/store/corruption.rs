@@ -1,4 +1,5 @@
-//! A damaged journal: a clear error or a recovered prefix, never a wrong value. And a disk that is really full.
+//! A corrupt journal yields a clear error or a recovered prefix, never a wrong value. Also tests a
+//! really full disk.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +36,7 @@ async fn write_history() -> (TempDir, PathBuf) {
             }
         }
     }
-    // Copied while open: what a killed process leaves behind.
+    // Copy while open, to get the state that a killed process leaves.
     let crashed = dir.path().join("crashed");
     copy(&dir.path().join("live"), &crashed);
     store.close().await;
@@ -65,14 +66,14 @@ fn journal(dir: &Path) -> PathBuf {
     journals.pop().expect("a store has a journal")
 }
 
-/// The bytes of a journal up to its last one that is not zero.
+/// Returns the length of a journal without its trailing zeros.
 fn written_len(path: &Path) -> usize {
     let bytes = fs::read(path).unwrap();
     bytes.iter().rposition(|&byte| byte != 0).map_or(0, |at| at + 1)
 }
 
-/// Opens a damaged copy and checks that it is a prefix of the history: after some round and key, everything before is
-/// there at its newest, and nothing of what came behind.
+/// Opens a corrupt copy and checks that it holds a prefix of the history: every write up to some
+/// point, and none after it.
 fn check_prefix(dir: &Path, what: &str) -> Result<(), StoreOpenError> {
     let store = Store::open(StoreOptions::new(dir))?;
     let mut rounds = BTreeMap::new();
@@ -142,7 +143,8 @@ async fn bit_flip_yields_error_or_prefix() {
     assert!(refused > 100, "{refused} of 150 flips were refused");
 }
 
-/// A store of one object, and one whose last batch, of `value`, is the last in its journal.
+/// Returns a crashed store with one object and a final batch that writes `value`, and the journal
+/// offset of that batch.
 async fn store_with_torn_batch(value: Vec<u8>) -> (TempDir, PathBuf, usize) {
     let dir = tempdir().unwrap();
     let store = Store::open(StoreOptions::new(dir.path().join("live"))).unwrap();
@@ -156,7 +158,7 @@ async fn store_with_torn_batch(value: Vec<u8>) -> (TempDir, PathBuf, usize) {
 }
 
 async fn assert_only_first_object(dir: &Path) {
-    // Twice: what was cut off stays away.
+    // Open twice: the truncated batch must not reappear.
     for _ in 0..2 {
         let store = Store::open(StoreOptions::new(dir)).unwrap();
         assert!(store.get("first").unwrap().is_some());
@@ -167,7 +169,7 @@ async fn assert_only_first_object(dir: &Path) {
     }
 }
 
-/// The disk has written the pages of the last batch out of order when the power failed.
+/// Simulates a power failure while the disk wrote the last batch's pages out of order.
 #[tokio::test]
 async fn last_batch_with_zeroed_page_opens_as_prefix() {
     let (dir, crashed, before) = store_with_torn_batch(vec![7; 64 << 10]).await;
@@ -182,7 +184,7 @@ async fn last_batch_with_zeroed_page_opens_as_prefix() {
     }
 }
 
-/// A value that holds what looks like batches does not stop a start after a crash.
+/// A torn value that contains what looks like journal batches does not prevent recovery.
 #[tokio::test]
 async fn forged_batch_in_torn_value_does_not_block_open() {
     let (_dir, crashed, before) = store_with_torn_batch(vec![7; 1 << 10]).await;
@@ -219,7 +221,8 @@ async fn interrupted_initialization_is_retried() {
     }
 }
 
-/// With an interval a power cut may tear any batch since the last fsync: what is before it opens.
+/// With interval durability a power failure may tear any batch since the last fsync. The prefix
+/// before it opens.
 #[tokio::test]
 async fn interval_durability_truncates_at_corruption() {
     let (_dir, crashed) = write_history().await;
@@ -241,7 +244,7 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` where this process may not mount.
+    /// `None` if this process may not mount.
     fn new(megabytes: u32) -> Option<Self> {
         let dir = tempdir().unwrap();
         let mounted = Command::new("mount")
@@ -255,13 +258,14 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A disk that stays mounted is the test machine's affair, and shows there.
+        // Best effort: a leftover mount does not affect the test.
         let _ = Command::new("umount").arg(self.dir.path()).status();
     }
 }
 
-/// Goal: on a disk that is full without warning, writes are refused, reads go on, and room brings the store back.
-/// Method: a real small file system, the reserve switched off, a ballast file that is removed later.
+/// Goal: when the disk fills without warning, writes are refused, reads continue, and the store
+/// recovers once space is freed.
+/// Method: a real small file system, no reserve, and a ballast file that is removed later.
 #[tokio::test]
 async fn full_disk_refuses_writes_and_recovers_automatically() {
     let Some(disk) = SmallDisk::new(160) else {

@@ -1,4 +1,5 @@
-//! What a node keeps as a holder of objects: claims are compared and set in one step, outlive a restart, and have a limit.
+//! A holder's location records: claims are compared and set atomically, survive a restart, and are
+//! bounded in size.
 
 use std::sync::mpsc::Receiver;
 
@@ -22,7 +23,7 @@ use nomad_ports::{
 
 const HOUR: u64 = 3_600_000;
 
-/// The store looks at no signature: whoever hands it a request has done that.
+/// The store checks no signatures; its caller does.
 fn unsigned<T>(payload: T) -> Signed<T> {
     let founder = NodeId::from_key([0; 32]);
     let certificate =
@@ -91,7 +92,7 @@ fn concurrent_claims_grant_one_that_survives_restart() {
         let page = test_store.store.location_record(&a).unwrap().unwrap();
         assert_eq!(page.claims, [entry(&a, 1, "group-1")], "{}", test_store.name);
         assert_eq!(test_store.store.location_record(&id("b")).unwrap(), None);
-        // It is no object of this node's group.
+        // A location record is not an object of this node's group.
         assert_eq!((test_store.get(&a), test_store.store.register(&a).unwrap()), (None, None));
     }
 }
@@ -132,7 +133,7 @@ fn full_store_refuses_values_but_accepts_claims() {
         matches!(&replies[2], HolderResponse::Refused { reason, .. } if reason.contains("10000"))
     );
     assert_eq!(test_store.execute(claim(&id("d"), 1, "x")), HolderResponse::Granted);
-    // What others hold makes room.
+    // Cleanup under space pressure evicts a published copy.
     test_store.tidy(vec![ids[0].clone()], true);
     assert_eq!(test_store.execute(publish(&ids[2], 5, value(), START)), HolderResponse::Done);
     let (sum, limit) = test_store.store.location_usage();

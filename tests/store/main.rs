@@ -1,4 +1,5 @@
-//! The local store from outside: objects, registers and the outbox on a real disk, crashes, damage, a failing disk.
+//! Black-box tests of the local store: objects, registers and the outbox on a real disk, with
+//! crashes, corruption and disk failures.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

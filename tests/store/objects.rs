@@ -1,4 +1,4 @@
-//! The local store as an embedding program uses it: durable, with conditions and expiry, and with clear errors when the disk fails.
+//! The embedded store's API: durability, conditions, expiry, and clear errors when the disk fails.
 
 use std::{
     io,
@@ -137,7 +137,7 @@ async fn expired_object_is_absent_before_sweep_frees_it() {
     let listed = store.list("", None, 10).unwrap();
     assert_eq!(listed.items.len(), 1);
     assert_eq!(store.update("short1", "y", None).await, Err(WriteRefusal::Missing.into()));
-    // The id is free again, and the object that takes it is not the sweep's to remove.
+    // The id can be reused, and the sweep must not remove the new object.
     store.put("short2", "new", None).await.unwrap();
 
     let swept = store.sweep(3).await.unwrap();
@@ -212,7 +212,7 @@ fn locked_directory_cannot_be_opened_twice() {
     assert!(again.to_string().contains(&dir.path().display().to_string()), "{again}");
 }
 
-/// A disk that fails while `broken` is set, at one step.
+/// Returns an injector that fails `step`, and reopening, while `broken` is set.
 fn switchable_fault(
     step: FaultPoint,
 ) -> (nomad_storage::FaultInjector, Arc<AtomicBool>, Arc<AtomicUsize>) {
@@ -237,7 +237,8 @@ async fn wait_until_writable(store: &Store) {
     tokio::time::timeout(Duration::from_secs(30), up).await.expect("the store recovers by itself");
 }
 
-/// Writes are refused, reads go on, nothing acknowledged is lost, and the store recovers by itself.
+/// Writes are refused, reads continue, no acknowledged write is lost, and the store recovers by
+/// itself.
 #[tokio::test]
 async fn failing_disk_makes_store_read_only_until_recovery() {
     for step in [FaultPoint::Write, FaultPoint::Fsync] {
@@ -255,7 +256,7 @@ async fn failing_disk_makes_store_read_only_until_recovery() {
             matches!(failed, Err(StoreWriteError::Store(StoreError::OutcomeUnknown { .. }))),
             "{step:?}: {failed:?}"
         );
-        // Refused again and again, until the store has tried to recover at least twice.
+        // Writes stay refused through at least two recovery attempts.
         while hits.load(SeqCst) < 3 {
             let refused = store.put("later", "x", None).await.unwrap_err();
             let refused = refused.to_string();
@@ -263,7 +264,7 @@ async fn failing_disk_makes_store_read_only_until_recovery() {
             tokio::task::yield_now().await;
         }
         assert!(matches!(store.health(), StoreHealth::ReadOnly { .. }));
-        // Without a gap: nothing that reads is given up before the disk is known to work.
+        // Reads never fail: the old handle stays open until the disk is known to work.
         for index in 0..50 {
             assert!(value(&store, &format!("before{index}")).is_some(), "{step:?}");
         }
@@ -322,7 +323,7 @@ async fn interval_durability_acks_early_and_syncs_on_close() {
     assert!((0..100).all(|index| value(&store, &format!("k{index}")).is_some()));
 }
 
-/// What a reader sees of a key only moves forward, also when several changes of it share a batch.
+/// Reads of a key are monotonic, even when several writes to it share a batch.
 #[tokio::test]
 async fn reads_are_monotonic_under_concurrent_writes() {
     let dir = tempdir().unwrap();
@@ -387,13 +388,13 @@ async fn sweeps_in_one_batch_count_nothing_twice() {
     let removed = [a, b, c].map(|swept| swept.unwrap().removed);
     assert_eq!(removed.iter().sum::<usize>(), 20);
     assert_eq!(store.counts().swept, 20);
-    // A sweep that was at its end starts over.
+    // A sweep that reached the end starts over.
     store.put("late", "x", Some(UnixSecs(START.secs().0 + 11))).await.unwrap();
     clock.advance_ms(1_000);
     assert_eq!(store.sweep(8).await.unwrap().removed, 1);
 }
 
-/// The journal that a failed fsync has made doubtful is not written on.
+/// A journal is never appended to after a failed fsync.
 #[tokio::test]
 async fn failed_fsync_rotates_journal() {
     let dir = tempdir().unwrap();
@@ -437,7 +438,7 @@ async fn writer_panic_yields_unknown_outcome_and_failed_store() {
     assert_eq!(value(&store, "a").as_deref(), Some("1"));
 }
 
-/// While the disk hangs, the waiting writes are limited in bytes, and a request for the store's state does not wait.
+/// While the disk stalls, queued writes are bounded in bytes, and status calls do not block.
 #[tokio::test]
 async fn stalled_disk_bounds_queue_and_serves_status() {
     let dir = tempdir().unwrap();
@@ -445,7 +446,7 @@ async fn stalled_disk_bounds_queue_and_serves_status() {
     let gate = std::sync::Mutex::new(gate);
     let faults: nomad_storage::FaultInjector = Arc::new(move |at| {
         if at == FaultPoint::Write {
-            // Ends once the test has dropped its side.
+            // Returns once the test drops the sender.
             let _ = gate.lock().unwrap().recv();
         }
         Ok(())
@@ -458,7 +459,7 @@ async fn stalled_disk_bounds_queue_and_serves_status() {
         let (store, large) = (store.clone(), large.clone());
         puts.spawn(async move { store.put(&format!("k{index}"), large, None).await });
     }
-    // Only what is refused is answered.
+    // Only refused writes complete while the disk stalls.
     let refused = puts.join_next().await.unwrap().unwrap();
     assert!(matches!(refused, Err(StoreWriteError::Store(StoreError::Full { .. }))), "{refused:?}");
     assert_eq!(store.health(), StoreHealth::Up);
@@ -473,7 +474,7 @@ async fn stalled_disk_bounds_queue_and_serves_status() {
     assert_eq!(store.counts().waiting, 0);
 }
 
-/// The bytes of a directory's files but for the journals, whose length says little.
+/// Returns the size of a directory's files, excluding the journals, whose length says little.
 fn table_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let of = |entry: std::fs::DirEntry| match entry.metadata().unwrap() {
@@ -484,13 +485,13 @@ fn table_bytes(dir: &Path) -> u64 {
     entries.map(of).sum()
 }
 
-/// Goal: the disk comes back after deletions, though nothing is written after them.
+/// Goal: disk space is reclaimed after deletes, even with no further writes.
 #[tokio::test]
 async fn sweep_reclaims_space_of_deleted_objects() {
     let dir = tempdir().unwrap();
     let (options, _) = options(dir.path());
     let store = Store::open(options.clone()).unwrap();
-    // Bytes that cannot be compressed.
+    // Incompressible values.
     let mut rng = SmallRng::seed_from_u64(1);
     let puts = (0..640).map(|index| {
         let mut value = vec![0; 64 << 10];

@@ -1,4 +1,4 @@
-//! The outbox in the store, the same on both: one entry per object, the newest; counted, durable, in order.
+//! The outbox on both stores: one entry per object (the newest), counted, durable and ordered.
 
 use crate::stores::*;
 use nomad_core::{
@@ -40,7 +40,7 @@ fn entry_holds_newest_version_and_removal_must_match() {
         test_store.outbox(remove(&a, 5)).unwrap();
         test_store.restart();
         assert_eq!(test_store.store.outbox_entry(&a).unwrap(), Some(gone), "{}", test_store.name);
-        // It is no object of the group yet.
+        // An outbox entry is not yet an object of the group.
         assert_eq!((test_store.get(&a), test_store.store.register(&a).unwrap()), (None, None));
         test_store.outbox(remove(&a, 7)).unwrap();
         test_store.restart();
@@ -86,14 +86,14 @@ fn watermark_only_change_is_persisted() {
         test_store.write(Tier::Overlay, &overlay, content("x", None)).unwrap().unwrap();
         let written = test_store.store.get(Tier::Overlay, &overlay, START).unwrap().unwrap();
         assert!(written.version > watermark);
-        // And that of an entry.
+        // An entry's version is persisted too.
         test_store.outbox(put(&overlay, 1 << 40)).unwrap();
         test_store.restart();
         assert!(test_store.store.latest_version() >= version(1 << 40));
     }
 }
 
-/// What is written over a value from another group comes from there too, until a quorum has it.
+/// A write over a salvaged value inherits its version vector until the entry is removed.
 #[test]
 fn version_vector_stays_with_entry() {
     for mut test_store in TestStore::both() {
@@ -171,7 +171,7 @@ fn low_disk_accepts_tombstones_and_removals() {
     assert_eq!((entry(&test_store, &a), entry(&test_store, &b)), (None, Some(version(3))));
 }
 
-/// Goal: the entries, and what they are counted for, are those of a map, on both stores and across restarts.
+/// Goal: the entries and their counters match a map, on both stores and across restarts.
 #[test]
 fn both_stores_match_model() {
     for mut test_store in TestStore::both() {

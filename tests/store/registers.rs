@@ -1,4 +1,5 @@
-//! Registers and shard states, the same on both stores: kept whole, joined with their objects, listed, expired, wiped.
+//! Registers and shard states on both stores: round trips, consistency with their objects, listing,
+//! expiry and wipes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +52,8 @@ fn register_round_trips_across_restart() {
     }
 }
 
-/// A shard that is wiped and kept its state would take itself for the one that it was, and be wiped at every start.
+/// A wipe must also clear the shard's state. Otherwise the shard would load its old identity and be
+/// wiped at every start.
 #[test]
 fn shard_state_persists_until_wiped() {
     for mut test_store in TestStore::both() {
@@ -109,7 +111,7 @@ fn object_delete_leaves_tombstone_register_delete_nothing() {
     }
 }
 
-/// Only a round may make an expired object a tombstone: the sweep leaves it to the repair.
+/// Only a round may turn an expired register into a tombstone, so the sweep leaves it to repair.
 #[test]
 fn expired_registers_are_listed_not_swept() {
     for mut test_store in TestStore::both() {
@@ -145,7 +147,7 @@ fn expired_registers_are_listed_not_swept() {
             test_store.store.register(&ids[0]).unwrap().unwrap().value,
             Value::Live(_)
         ));
-        // A new expiry takes the place of the old one, a promise changes nothing about it.
+        // A new expiry replaces the old one; a promise leaves it unchanged.
         let longer = live(&ids[0], 9, Some(UnixSecs(NOW.0 + 100)));
         test_store.persist_one(&ids[0], Some(longer)).unwrap();
         let stored = test_store.store.register(&ids[1]).unwrap().unwrap();
@@ -193,7 +195,7 @@ fn unregistered_objects_get_lowest_ballot() {
             (loose.accepted, loose.value.live(START).map(|o| &o.value[..])),
             (BALLOT_OF_UNREGISTERED, Some(&b"x"[..]))
         );
-        // Its first promise makes it one like the others; then only rounds may change it.
+        // Its first promise gives it a register; from then on only rounds may change it.
         test_store.persist_one(&ids[1], Some(promise(&loose, 7))).unwrap();
         assert_eq!(test_store.store.register(&ids[1]).unwrap(), Some(promise(&loose, 7)));
         for id in [&ids[0], &ids[1], &ids[2]] {
@@ -204,13 +206,13 @@ fn unregistered_objects_get_lowest_ballot() {
         }
         test_store.write(Tier::Group, &ids[4], content("y", None)).unwrap().unwrap();
         test_store.clock.advance_ms(9_000);
-        assert_eq!(test_store.sweep(9).removed, 1, "the seventh; the first is handed out");
+        assert_eq!(test_store.sweep(9).removed, 1, "only ids[7] is swept; ids[1] now has a register");
         let expired = test_store.store.expired(test_store.now(), None, 9).unwrap();
         assert_eq!(
             expired.into_iter().map(|expired| expired.id).collect::<Vec<_>>(),
             [ids[1].clone()]
         );
-        // Deleted, an object without a register is gone as well.
+        // Deleting the register also removes an object that has none.
         test_store.persist_one(&ids[4], None).unwrap();
         assert_eq!((test_store.get(&ids[4]), test_store.heads(5, 100).len()), (None, 7));
     }
@@ -256,7 +258,8 @@ fn wipe_clears_one_shard_then_applies_writes() {
     }
 }
 
-/// What other nodes gave may lie ahead of this node's clock: its versions follow, its sense of time does not.
+/// Versions from other nodes may be ahead of the local clock. They advance the HLC, but not the
+/// time used for expiry.
 #[test]
 fn future_versions_advance_hlc_but_expire_nothing() {
     for mut test_store in TestStore::both() {
@@ -334,7 +337,8 @@ fn jobs_complete_in_order_despite_refusals() {
     }
 }
 
-/// A change of the members deletes at once what is not this node's any more, however much it is.
+/// A reconfiguration deletes all registers that the node no longer replicates in one job, however
+/// many.
 #[test]
 fn one_job_deletes_or_wipes_many_registers() {
     let mut test_store = TestStore::fjall(|_| {});
@@ -372,9 +376,8 @@ fn one_job_deletes_or_wipes_many_registers() {
     is_empty(&test_store);
 }
 
-// ---- against a model ----
 
-/// What both stores are to hold.
+/// The expected contents of both stores.
 #[derive(Default)]
 struct Model {
     registers: BTreeMap<ObjectId, Register>,
@@ -460,7 +463,7 @@ impl Model {
     }
 }
 
-/// Goal: after any jobs in any order, both stores hold the same, and all ways of reading show it.
+/// Goal: after any sequence of jobs both stores match the model, through every read path.
 #[test]
 fn both_stores_match_model() {
     let seed: u64 = std::env::var("NOMAD_SEED").map_or(1, |seed| seed.parse().unwrap());
@@ -534,7 +537,7 @@ fn random_job(
     Registers { shard, wipe, state, writes }
 }
 
-/// A write as the embedded store makes it.
+/// Writes an object as the embedded store does.
 fn write_without_register(
     test_store: &TestStore,
     rng: &mut SmallRng,

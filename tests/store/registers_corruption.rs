@@ -1,4 +1,4 @@
-//! Registers and the outbox when the disk fails, a batch is torn, a record is damaged, or an older version wrote them.
+//! Registers and the outbox under disk failures, torn batches, corrupt records and older formats.
 
 use std::{
     fs::{self, OpenOptions},
@@ -37,20 +37,20 @@ fn journal(dir: &Path) -> PathBuf {
     journals.pop().expect("a store has a journal")
 }
 
-/// The bytes of a journal up to its last one that is not zero.
+/// Returns the length of a journal without its trailing zeros.
 fn written_len(path: &Path) -> usize {
     let bytes = fs::read(path).unwrap();
     bytes.iter().rposition(|&byte| byte != 0).map_or(0, |at| at + 1)
 }
 
-/// A job over several registers and its state, and what it changes: it is there whole or not at all.
+/// Returns a job that writes several registers and the shard state, which must apply atomically.
 fn multi_register_job(ids: &[ObjectId], counter: u64) -> Registers {
     let later = Some(UnixSecs(NOW.0 + 100 + counter));
     let writes = ids.iter().map(|id| (id.clone(), Some(live(id, counter, later)))).collect();
     Registers { shard: shard_of(&ids[0]), wipe: false, state: Some(state(counter)), writes }
 }
 
-/// Tells under which counter the job is there, and checks that all of it is.
+/// Checks that one job is present in full, and returns its counter.
 fn check_job_is_atomic(store: &FjallStore, ids: &[ObjectId], what: &str) -> u64 {
     let shard = shard_of(&ids[0]);
     let counter = store.shard_state(shard).unwrap().map_or(0, |state| state.counter_limit);
@@ -77,7 +77,7 @@ fn torn_batch_is_atomic() {
     let after = written_len(&journal(test_store.dir()));
     let copies = tempfile::tempdir().unwrap();
     let crashed = copies.path().join("crashed");
-    // Copied while open: what a killed process leaves behind.
+    // Copy while open, to get the state that a killed process leaves.
     copy(test_store.dir(), &crashed);
     test_store.close();
     for cut in (before..after).step_by(17).chain([after]) {
@@ -92,8 +92,8 @@ fn torn_batch_is_atomic() {
     }
 }
 
-/// Goal: of what was answered nothing is lost, and nothing is there in part, whenever the process is killed.
-/// Method: a thread keeps on, the directory is copied under it.
+/// Goal: whenever the process is killed, no acknowledged job is lost and none is partly applied.
+/// Method: copy the directory while a thread keeps writing.
 #[test]
 fn acknowledged_jobs_survive_kill_at_any_point() {
     let test_store = TestStore::fjall(|_| {});
@@ -166,7 +166,7 @@ fn failing_disk_reports_unknown_outcome_and_recovers() {
         assert!(matches!(unknown, StoreError::OutcomeUnknown { .. }), "{step:?}: {unknown}");
         let refused = test_store.outbox(put(&b, 2)).unwrap_err();
         assert!(matches!(refused, StoreError::ReadOnly { .. }), "{step:?}: {refused}");
-        // What was there reads on.
+        // Existing data stays readable.
         assert!(test_store.store.register(&ids[0]).unwrap().is_some());
         assert!(test_store.store.outbox_entry(&a).unwrap().is_some());
         broken.store(false, SeqCst);
@@ -195,7 +195,8 @@ fn corrupt_register_is_reported_and_isolated() {
     let key = |tag: &[u8], id: &ObjectId| [tag, id.as_str().as_bytes()].concat();
     test_store.edit_while_closed(|dir| {
         edit(dir, |records| {
-            // Another format, cut short, nothing, another version of the object, no object, another value.
+            // Unknown format, truncated, empty, mismatched object version, missing object, altered
+            // value.
             records.insert(key(&[5, 2], &ids[0]), [9, 1, 2]).unwrap();
             let short = records.get(key(&[5, 2], &ids[1])).unwrap().unwrap();
             records.insert(key(&[5, 2], &ids[1]), &short[..40]).unwrap();
@@ -213,7 +214,7 @@ fn corrupt_register_is_reported_and_isolated() {
     let damaged_ids = [&ids[..5], &ids[6..]].concat();
     for (at, id) in damaged_ids.iter().enumerate() {
         let register = test_store.store.register(id).unwrap().unwrap();
-        // What is left of it says what was accepted.
+        // If the register's record is intact, it still gives the accepted ballot and version.
         let (accepted, held) =
             if at < 3 { (Ballot::NONE, Version::default()) } else { (ballot(1), version(1)) };
         assert_eq!((register.accepted, register.value), (accepted, Value::Damaged(held)), "{id}");
@@ -225,7 +226,7 @@ fn corrupt_register_is_reported_and_isolated() {
     }
     assert_eq!(test_store.store.damaged().unwrap(), damaged_ids);
     assert!(test_store.store.register(&ids[5]).unwrap().is_some());
-    // A promise that has to be written leaves what is left of it as it is.
+    // Persisting a promise preserves the remains of a corrupt register.
     let promised = promise(&test_store.store.register(&ids[6]).unwrap().unwrap(), 9);
     test_store.persist_one(&ids[6], Some(promised.clone())).unwrap();
     assert_eq!(test_store.store.register(&ids[6]).unwrap(), Some(promised));
@@ -237,13 +238,13 @@ fn corrupt_register_is_reported_and_isolated() {
     let damaged: Vec<_> = heads.iter().map(|head| head.is_damaged).collect();
     assert_eq!(damaged, [true, true, true, false, false, false, false]);
     assert_eq!(heads[0].accepted, Ballot::NONE);
-    // They can be written over and deleted, and leave nothing behind.
+    // Corrupt registers can be overwritten or deleted without leftovers.
     test_store.persist_one(&ids[0], Some(live(&ids[0], 2, None))).unwrap();
     test_store.persist_one(&ids[1], Some(tombstone(2))).unwrap();
     test_store.persist_one(&ids[2], None).unwrap();
     test_store.persist_one(&ids[3], Some(live(&ids[3], 2, None))).unwrap();
     test_store.persist_one(&ids[4], None).unwrap();
-    // Whatever is accepted next takes its place, also under the same version.
+    // The next accepted value replaces it, even with the same version.
     let again = Register { accepted: ballot(2), promised: ballot(9), ..live(&ids[6], 1, None) };
     test_store.persist_one(&ids[6], Some(again.clone())).unwrap();
     assert_eq!(test_store.store.register(&ids[6]).unwrap(), Some(again));
@@ -285,14 +286,14 @@ fn corrupt_shard_state_or_outbox_entry_is_isolated() {
     assert!(matches!(damaged, StoreError::Damaged { id, .. } if id == "a"));
     let listed = test_store.store.outbox(None, 10).unwrap();
     assert_eq!(listed.into_iter().map(|(id, _)| id).collect::<Vec<_>>(), [b]);
-    // Any newer write takes its place.
+    // Any newer write replaces the corrupt entry.
     let put = vec![(a.clone(), Value::Live(object(&a, 1, None)))];
     test_store.outbox(OutboxChange { put, ..OutboxChange::default() }).unwrap();
     assert_eq!(test_store.store.outbox(None, 10).unwrap().len(), 2);
     assert_eq!(test_store.store.stats().outbox_entries, 2);
 }
 
-/// Makes of a directory what the program before this one would have left.
+/// Rewrites a directory into format 1.
 fn downgrade_to_format_1(dir: &Path) {
     edit(dir, |records| {
         records.insert(b"\x01format", [1]).unwrap();
@@ -324,7 +325,8 @@ fn format_1_directory_is_upgraded() {
         assert!(listed.iter().all(|head| head.accepted.epoch == 0 && head.accepted > Ballot::NONE));
         test_store.restart();
     }
-    // Once all have a register, nobody looks for others any more, and the sweep leaves them alone.
+    // Once every object has a register, the store stops scanning for unregistered ones, and the
+    // sweep leaves them alone.
     for id in &ids {
         let register = test_store.store.register(id).unwrap().unwrap();
         test_store.persist_one(id, Some(promise(&register, 9))).unwrap();

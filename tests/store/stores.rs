@@ -41,7 +41,7 @@ pub struct TestStore {
     disk: Option<Disk>,
 }
 
-/// What a store on fjall is opened with again.
+/// A fjall store with the options to reopen it.
 struct Disk {
     store: Arc<FjallStore>,
     options: StoreOptions,
@@ -49,7 +49,7 @@ struct Disk {
 }
 
 impl TestStore {
-    /// One of each.
+    /// Returns one store of each kind.
     pub fn both() -> [Self; 2] {
         [Self::memory(), Self::fjall(|_| {})]
     }
@@ -76,7 +76,7 @@ impl TestStore {
         &self.disk.as_ref().unwrap().options.dir
     }
 
-    /// Stops the store, changes how it is opened, and opens it again. The store in memory just goes on.
+    /// Closes the store, changes its options, and reopens it. A no-op for the memory store.
     pub fn restart_with(&mut self, change: impl FnOnce(&mut StoreOptions)) {
         let Some(disk) = &mut self.disk else { return };
         disk.store.close();
@@ -89,7 +89,7 @@ impl TestStore {
         self.restart_with(|_| {});
     }
 
-    /// Stops the store and gives its directory to a test.
+    /// Runs `change` on the directory while the store is closed.
     pub fn edit_while_closed(&mut self, change: impl FnOnce(&Path)) {
         self.restart_with(|options| change(&options.dir));
     }
@@ -106,7 +106,7 @@ impl TestStore {
         reply.recv().unwrap()
     }
 
-    /// Keeps registers of any shards, a job for each.
+    /// Persists registers with one job per shard.
     pub fn persist_all(&self, writes: Vec<(ObjectId, Option<Register>)>) {
         for shard in 0..nomad_core::register::SHARDS {
             let writes: Vec<_> =
@@ -181,7 +181,7 @@ impl Completion for ChannelCompletion {
     }
 }
 
-/// A job for registers without its caller.
+/// A `RegisterJob` without its completion callback.
 #[derive(Default)]
 pub struct Registers {
     pub shard: u8,
@@ -197,10 +197,10 @@ impl Registers {
     }
 }
 
-/// A caller that waits.
+/// Returns a completion callback and the receiver of its result.
 pub fn channel<T: Debug + Send + 'static>() -> (Box<dyn FnOnce(T) + Send>, mpsc::Receiver<T>) {
     let (sender, reply) = mpsc::channel();
-    // A test that does not wait for the answer has its reasons.
+    // The test may not wait for the result.
     (Box::new(move |result| drop(sender.send(result))), reply)
 }
 
@@ -302,7 +302,7 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Changes the records of a store that is closed, past its own code.
+/// Edits the raw records of a closed store.
 pub fn edit(dir: &Path, change: impl FnOnce(&fjall::Keyspace)) {
     let db = fjall::Database::builder(dir).open().unwrap();
     let records = db.keyspace("nomad", fjall::KeyspaceCreateOptions::default).unwrap();

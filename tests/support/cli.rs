@@ -1,4 +1,4 @@
-//! Runs the command line as a user does, and keeps its output.
+//! Runs the `nomad` command and captures its output.
 
 use std::{
     path::Path,
@@ -15,7 +15,7 @@ use super::{
     within,
 };
 
-/// One run of the program, being prepared.
+/// A builder for one run of the program.
 pub struct Invocation {
     command: StdCommand,
     stdin: Option<Vec<u8>>,
@@ -28,9 +28,7 @@ pub struct Invocation {
 pub struct CliOutput {
     /// The exit code; -1 for a death by signal.
     pub code: i32,
-    /// All of standard output.
     pub stdout: Vec<u8>,
-    /// All of standard error.
     pub stderr: String,
 }
 
@@ -40,7 +38,7 @@ pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
     let mut command = StdCommand::new(env!("CARGO_BIN_EXE_nomad"));
     clean_env(&mut command).args(&args).current_dir(std::env::temp_dir());
     if args.first() == Some(&"start") {
-        // As for every node of a test: it must not find the nodes of other tests.
+        // Keep the node from discovering the nodes of other tests.
         command.env("BOOTSTRAP_MDNS", "false");
     }
     Invocation {
@@ -52,25 +50,24 @@ pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
 }
 
 impl Invocation {
-    /// Talks to this node, found by its REST address.
+    /// Targets this node by its REST address.
     pub fn on(mut self, node: &Node) -> Self {
         self.command.args(["--url", &format!("http://{}", node.rest)]);
         self
     }
 
-    /// Gives standard input.
+    /// Sets the standard input.
     pub fn stdin(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.stdin = Some(bytes.into());
         self
     }
 
-    /// Sets an environment variable.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.command.env(name, value);
         self
     }
 
-    /// Lets it have so much of the processor's time. Then the system ends it.
+    /// Limits the CPU time; the kernel kills the process at the limit.
     pub fn cpu_seconds(mut self, seconds: u64) -> Self {
         self.cpu_seconds = Some(seconds);
         self
@@ -82,7 +79,7 @@ impl Invocation {
         self
     }
 
-    /// The command, for a test that wants to read while it runs. Killed when dropped.
+    /// Returns the command, for reading its output while it runs. Killed when dropped.
     pub fn into_command(self) -> Command {
         let mut command = Command::from(self.command);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -90,7 +87,7 @@ impl Invocation {
         command
     }
 
-    /// Runs it to its end.
+    /// Runs the command to completion.
     pub async fn run(mut self) -> CliOutput {
         let (name, stdin, cpu_seconds) = (self.name.clone(), self.stdin.take(), self.cpu_seconds);
         let mut command = self.into_command();
@@ -123,13 +120,14 @@ impl Invocation {
         ran
     }
 
-    /// Runs it, asserts this exit code and an empty standard output, and returns the error text.
+    /// Runs the command, asserts this exit code and a message without a panic, and returns the
+    /// output.
     pub async fn fails(self, code: i32) -> String {
         let name = self.name.clone();
         let ran = self.run().await;
         let text = ran.combined_output();
         assert_eq!(ran.code, code, "{name}: {text}");
-        assert!(!text.trim().is_empty(), "{name}: exit {code} without a word");
+        assert!(!text.trim().is_empty(), "{name}: exit {code} without a message");
         assert!(!text.contains("panicked at"), "{name}: {text}");
         text
     }

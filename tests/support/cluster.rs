@@ -1,7 +1,7 @@
-//! A cluster of real node processes that find each other, and the status that each of them reports about its group.
+//! A cluster of real node processes, and the group status that each reports.
 //!
-//! A `Cluster` names its nodes by number, in the order in which they were added; a number keeps its data directory and
-//! its identity through stops, kills and restarts. What nodes say is polled over REST; nothing else is known about them.
+//! A `Cluster` numbers its nodes in the order in which they were added. A number retains its data
+//! directory and identity through stops, kills and restarts. Node state is polled over REST.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,13 +24,12 @@ use super::{
     unique,
 };
 
-/// How long a group may take to settle before the test fails. Long, because other tests may keep the machine busy.
+/// Deadline for a group to converge. Generous, because other tests may load the machine.
 pub const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a node may take to answer a status request.
+/// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node is started as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// `nomad start`
@@ -42,11 +41,10 @@ pub enum Role {
 /// The status of a group as one node reports it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct View {
-    /// The node that reports it.
+    /// The id of the reporting node.
     pub id: String,
     /// `peer` or `super-peer`.
     pub role: String,
-    /// Its state.
     pub state: String,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
@@ -56,15 +54,13 @@ pub struct View {
     pub epoch: u64,
     /// The id of the super-peer that it knows.
     pub super_peer: Option<String>,
-    /// Whether it is ready.
     pub ready: bool,
-    /// Why it is not ready.
     pub reason: String,
     /// Each member's state, by id.
     pub members: BTreeMap<String, String>,
     /// How many members vote.
     pub voters: usize,
-    /// The whole document.
+    /// The whole status document.
     pub document: Value,
 }
 
@@ -95,7 +91,7 @@ impl View {
         }
     }
 
-    /// Whether it says that it leads its group.
+    /// Whether the node reports that it leads its group.
     pub fn leads(&self) -> bool {
         self.role == "super-peer" && self.super_peer.as_deref() == Some(&self.id)
     }
@@ -105,7 +101,7 @@ impl View {
         self.members.keys().cloned().collect()
     }
 
-    /// What it says about this member.
+    /// Returns the status entry of a member.
     #[track_caller]
     pub fn member(&self, id: &str) -> &Value {
         let mut members = self.document["members"].as_array().into_iter().flatten();
@@ -133,7 +129,7 @@ impl View {
     }
 }
 
-/// The end of an id. It is enough to tell nodes apart.
+/// Returns the end of an id, which is enough to tell nodes apart.
 pub fn short(id: &str) -> &str {
     &id[id.len().saturating_sub(6)..]
 }
@@ -157,7 +153,7 @@ struct ClusterNode {
 pub struct Cluster {
     base: Builder,
     nodes: Vec<ClusterNode>,
-    /// Overlay addresses that do not change; empty = nodes start from the first one's.
+    /// Fixed bootstrap addresses. If empty, nodes bootstrap from the first running node.
     known: Vec<String>,
     network: String,
     history: History,
@@ -165,7 +161,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// No nodes yet. Every node gets timings that suit a test, and a network name that no other cluster has.
+    /// Creates an empty cluster with short timings and a unique network name.
     pub fn new() -> Self {
         let network = format!("{}-{}", unique("test"), std::process::id());
         let base = Node::builder()
@@ -184,7 +180,6 @@ impl Cluster {
         self
     }
 
-    /// The name of their network.
     pub fn network(&self) -> &str {
         &self.network
     }
@@ -194,12 +189,10 @@ impl Cluster {
         self.dir.path()
     }
 
-    /// How many nodes were added.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether no node was added.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -225,8 +218,9 @@ impl Cluster {
         self.base.clone()
     }
 
-    /// Adds a group of so many nodes, the first of them in this role. The first two have fixed overlay addresses, and all nodes
-    /// bootstrap from both. So any node can lose its disk and still find the others.
+    /// Adds a group of `members` nodes, the first in role `first`. The first two have fixed overlay
+    /// addresses and all nodes bootstrap from both, so any node can lose its disk and still find
+    /// the others.
     pub async fn add_group(&mut self, first: Role, members: usize) -> View {
         assert!(
             self.nodes.is_empty() && members > 1,
@@ -249,19 +243,19 @@ impl Cluster {
         self.wait_for_group(0..members, CONVERGE_TIMEOUT * 2).await
     }
 
-    /// Adds a node that starts from the first one.
+    /// Adds a node that bootstraps from the first one.
     pub async fn add(&mut self, role: Role) -> usize {
         let builder = self.builder(role);
         self.add_all([builder]).await.start
     }
 
-    /// Adds so many nodes at the same moment, each starting from the first one.
+    /// Adds `count` nodes concurrently, each bootstrapping from the first one.
     pub async fn add_many(&mut self, role: Role, count: usize) -> std::ops::Range<usize> {
         let builder = self.builder(role);
         self.add_all(std::iter::repeat_n(builder, count)).await
     }
 
-    /// Adds nodes that are started as these builders say, all at the same moment.
+    /// Adds and starts one node per builder, concurrently.
     pub async fn add_all(
         &mut self,
         builders: impl IntoIterator<Item = Builder>,
@@ -277,13 +271,14 @@ impl Cluster {
         added
     }
 
-    /// Starts nodes that do not run, all at the same moment, each with the data that it left.
+    /// Restarts stopped nodes concurrently, on their existing data.
     pub async fn start(&mut self, numbers: impl IntoIterator<Item = usize>) {
         let numbers: Vec<_> = numbers.into_iter().collect();
         self.start_staggered(&numbers, Duration::ZERO).await;
     }
 
-    /// Starts nodes that do not run, in this order, with this time between them. Does not wait until one is ready.
+    /// Restarts stopped nodes in this order, `gap` apart, without waiting for one before starting
+    /// the next.
     pub async fn start_staggered(&mut self, numbers: &[usize], gap: Duration) {
         let builders = numbers.iter().map(|n| self.nodes[*n].builder.clone());
         let starts = builders.zip(0_u32..).map(async |(builder, turn)| {
@@ -306,18 +301,16 @@ impl Cluster {
         entry.node = Some(node);
     }
 
-    /// A node that runs.
+    /// Returns a running node.
     #[track_caller]
     pub fn node(&self, number: usize) -> &Node {
-        self.nodes[number].node.as_ref().unwrap_or_else(|| panic!("node {number} does not run"))
+        self.nodes[number].node.as_ref().unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
-    /// A node's id.
     pub fn id(&self, number: usize) -> &str {
         &self.nodes[number].id
     }
 
-    /// The ids of these nodes.
     pub fn ids(&self, numbers: impl IntoIterator<Item = usize>) -> BTreeSet<String> {
         numbers.into_iter().map(|number| self.id(number).to_owned()).collect()
     }
@@ -329,23 +322,23 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("no node of this cluster is {id}"))
     }
 
-    /// The numbers of the nodes that run.
+    /// Returns the numbers of the running nodes.
     pub fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|number| self.nodes[*number].node.is_some()).collect()
     }
 
-    /// The addresses of a node that runs, for clients.
+    /// Returns the client addresses of a running node.
     #[track_caller]
     pub fn member(&self, number: usize) -> Member {
         Member::of(self.id(number), self.node(number))
     }
 
-    /// The addresses of all nodes that run, by number.
+    /// Returns the client addresses of all running nodes, by number.
     pub fn members(&self) -> BTreeMap<usize, Member> {
         self.running().into_iter().map(|number| (number, self.member(number))).collect()
     }
 
-    /// Removes a node's data directory, like the loss of its disk. Started again, it has a new id.
+    /// Removes a node's data directory, as in a disk loss. It gets a new id at its next start.
     #[track_caller]
     pub fn wipe(&mut self, number: usize) {
         let entry = &mut self.nodes[number];
@@ -354,7 +347,7 @@ impl Cluster {
         entry.id.clear();
     }
 
-    /// Starts a node that the others refuse as a new one, with a new id.
+    /// Restarts a fenced node with `--rejoin-as-new`.
     pub async fn start_as_new(&mut self, number: usize) {
         self.nodes[number].id.clear();
         let node = self.nodes[number].builder.clone().arg("--rejoin-as-new").started().await;
@@ -385,7 +378,7 @@ impl Cluster {
     #[track_caller]
     fn take(&mut self, number: usize) -> Node {
         let node = self.nodes[number].node.take();
-        node.unwrap_or_else(|| panic!("node {number} does not run"))
+        node.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
     /// Pauses a node (`SIGSTOP`), like a long pause of its machine.
@@ -398,7 +391,7 @@ impl Cluster {
         self.node(number).signal(Signal::CONT);
     }
 
-    /// A node's current status; `None` when it does not answer in time.
+    /// Returns a node's status; `None` if it does not respond in time.
     pub async fn view(&self, number: usize) -> Option<View> {
         status(&self.nodes[number].node.as_ref()?.http()).await
     }
@@ -416,12 +409,13 @@ impl Cluster {
             Some(view) => {
                 format!("node {number}: {} knows {}", view.summary(), self.known(*number).await)
             }
-            None => format!("node {number} ({}): no answer", short(self.id(*number))),
+            None => format!("node {number} ({}): no response", short(self.id(*number))),
         });
         join_all(lines).await.join("\n")
     }
 
-    /// What the rounds of each running node have done in a second, and the last steps of an object: tells why it cannot be read.
+    /// Diagnoses an unreadable object: each node's round metrics that changed within a second, and
+    /// the object's last trace steps.
     pub async fn describe_rounds(&self, id: &str) -> String {
         let metrics = async || {
             let nodes = self.running().into_iter().map(async |number| {
@@ -451,13 +445,13 @@ impl Cluster {
         text
     }
 
-    /// The groups that a node knows, in a line.
+    /// Formats the groups that a node knows.
     async fn known(&self, number: usize) -> String {
         let Some(node) = &self.nodes[number].node else { return String::new() };
         let http = node.http();
         let response = http.call("GET", "/nomad/v1/groups").try_send();
         let Ok(Ok(response)) = tokio::time::timeout(STATUS_TIMEOUT, response).await else {
-            return "no answer".to_owned();
+            return "no response".to_owned();
         };
         let groups: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let groups = groups["groups"].as_array().into_iter().flatten();
@@ -486,9 +480,10 @@ impl Cluster {
         }
     }
 
-    /// Waits until these nodes are one group, and nobody else is in it: each is ready, names the same group, epoch,
-    /// super-peer and members, knows of no change under way, sees every member alive and as many of them voting as can, and
-    /// exactly the super-peer says that it leads. Gives what the super-peer says.
+    /// Waits until exactly these nodes form one converged group, and returns the super-peer's view.
+    /// Converged means: each is ready; all report the same group, epoch, super-peer and members; no
+    /// change is pending; every member is alive; the voter count is as expected; and only the
+    /// super-peer reports that it leads.
     pub async fn wait_for_group(
         &self,
         numbers: impl IntoIterator<Item = usize>,
@@ -533,7 +528,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the groups have settled: each node is in exactly one, and all member lists agree. Returns the groups.
+    /// Waits until each node is in exactly one converged group, and returns the groups.
     pub async fn wait_for_groups(&self, limit: Duration) -> Vec<View> {
         self.eventually("every node in one group each", limit, async || {
             let views: Option<Vec<_>> = self.views(self.running()).await.into_iter().collect();
@@ -550,14 +545,14 @@ impl Cluster {
         .await
     }
 
-    /// The groups that a node that runs has been in since its start, one after the other, as its log says.
+    /// Returns the groups that a running node has entered since its start, in order, from its log.
     pub fn group_history(&self, number: usize) -> Vec<String> {
         let lines = self.node(number).output().json_lines();
         let entered = lines.iter().filter(|line| line["msg"] == "the node is in a group");
         entered.filter_map(|line| line["group"].as_str().map(ToOwned::to_owned)).collect()
     }
 
-    /// Sends no more status requests, so that the test does not disturb what it measures.
+    /// Stops status polling, so that it does not disturb a measurement.
     pub fn stop_watching(&self) {
         self.nodes.iter().for_each(|entry| self.history.forget(&entry.id));
     }
@@ -569,13 +564,13 @@ impl Cluster {
     }
 }
 
-/// A port that nobody listens on now. It is none of those that the system or a node chooses by itself: else another test may get it before
-/// it is used, or while its node is down.
+/// Returns a free port outside the ranges that the kernel or a node picks from. Otherwise another
+/// test could take it before it is used, or while its node is down.
 pub fn free_port() -> u16 {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let ports = 20_000..32_000;
     let next = |_| {
-        // Processes begin at different places.
+        // Each process starts at a different offset.
         let offset = std::process::id().wrapping_mul(997).wrapping_add(GIVEN.fetch_add(1, Relaxed));
         ports.start + (offset % ports.len() as u32) as u16
     };
@@ -590,12 +585,12 @@ pub async fn status(http: &Http) -> Option<View> {
     (response.status == 200).then(|| View::of(response.json()))
 }
 
-/// How many of so many members are voters once the group has settled: an odd number, at most the default of `group.voters`.
+/// Returns the voter count of a converged group: odd, and at most the default of `group.voters`.
 fn expected_voters(members: usize) -> usize {
     members.saturating_sub(1).min(4) / 2 * 2 + 1
 }
 
-/// The super-peer's view when these views are those of one group of exactly these members, at rest.
+/// Returns the super-peer's view if `views` show one converged group of exactly `ids`.
 pub fn one_group(views: Vec<View>, ids: &BTreeSet<String>) -> Option<View> {
     let first = views.first()?.clone();
     let same = views.iter().all(|view| {
@@ -621,7 +616,7 @@ pub fn assert_logged(node: &Node, what: &str, wanted: impl Fn(&Value) -> bool) -
     found.unwrap_or_else(|| panic!("no log line {what} in:\n{}", node.output().text()))
 }
 
-/// Waits for such a line.
+/// Waits for a JSON log line for which `wanted` holds.
 pub async fn wait_for_log(node: &Node, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(&format!("a log line {what}"), CONVERGE_TIMEOUT, async || {
         node.output().json_lines().into_iter().find(&wanted)

@@ -1,4 +1,4 @@
-//! Data directories that are copied, or put back from an older copy, as snapshots of volumes are.
+//! Clones and rollbacks of data directories, as volume snapshots cause them.
 
 use std::{
     fs,
@@ -11,24 +11,24 @@ use super::{
     node::Builder,
 };
 
-/// A copy of a directory, as a snapshot of its volume would be.
+/// Replaces `to` with a copy of `from`.
 pub fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     let copied = Command::new("cp").arg("-a").args([from, to]).status().unwrap();
     assert!(copied.success());
 }
 
-/// Where a node of a cluster keeps its data.
 pub fn node_data_dir(cluster: &Cluster, number: usize) -> PathBuf {
     cluster.dir().join(format!("node-{number}"))
 }
 
-/// As after a reboot, or on another machine: what nodes keep in memory is not there.
+/// Removes the nodes' boot markers, as a reboot does.
 pub fn remove_boot_markers(cluster: &Cluster) {
     fs::remove_dir_all(cluster.dir().join("nomad-memory")).unwrap();
 }
 
-/// A node with this directory, on another machine than the cluster's.
+/// Returns a builder for a node on `dir` that does not see the cluster's boot markers, as if on
+/// another host.
 pub fn builder_on_other_host(cluster: &Cluster, dir: &Path) -> Builder {
     let memory = dir.with_extension("memory");
     fs::create_dir_all(&memory).unwrap();

@@ -1,5 +1,5 @@
-//! A name server of a test: it knows one name, whose IPv4 addresses can change while it runs (RFC 1035, UDP, no
-//! compression in questions, no extensions). Any other name does not exist.
+//! A DNS server for tests (RFC 1035 over UDP; no name compression in queries, no extensions). It
+//! serves one name, whose IPv4 addresses can change at run time. All other names get NXDOMAIN.
 
 use std::{
     io,
@@ -28,7 +28,7 @@ struct Zone {
 pub struct NameServer(Arc<Zone>);
 
 impl NameServer {
-    /// Serves `name` at `at`, from this place.
+    /// Serves `name` at address `at` in `netns`.
     pub async fn start(netns: &NetNamespace, at: SocketAddr, name: &str) -> Self {
         let zone = Arc::new(Zone { name: name.to_owned(), ..Zone::default() });
         let socket = netns.run(move || UdpSocket::bind(at)).await.unwrap().unwrap();
@@ -38,12 +38,12 @@ impl NameServer {
         Self(zone)
     }
 
-    /// The addresses that it answers from now on.
+    /// Sets the addresses that the name resolves to.
     pub fn set(&self, addresses: impl IntoIterator<Item = Ipv4Addr>) {
         *self.0.addresses.lock().unwrap() = addresses.into_iter().collect();
     }
 
-    /// How often it was asked for addresses of its name.
+    /// Returns the number of A queries for the name.
     pub fn query_count(&self) -> u32 {
         self.0.query_count.load(Ordering::Relaxed)
     }
@@ -69,7 +69,7 @@ fn serve(socket: &UdpSocket, zone: &Zone) {
     }
 }
 
-/// The reply to one packet; `None` for what is no question.
+/// Builds the reply to a query; `None` for a malformed packet.
 fn build_reply(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
     let (mut at, mut labels) = (HEADER, Vec::new());
     loop {
@@ -90,14 +90,14 @@ fn build_reply(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
         addresses.clone_from(&zone.addresses.lock().unwrap());
     }
     let mut reply = packet.get(..2)?.to_vec();
-    // An answer with authority, recursion as asked; "no such name" for others.
+    // An authoritative response with the recursion flags set; NXDOMAIN for other names.
     reply.extend([0x85, if known { 0x80 } else { 0x83 }]);
     for count in [1, u16::try_from(addresses.len()).ok()?, 0, 0] {
         reply.extend(count.to_be_bytes());
     }
     reply.extend(query);
     for address in addresses {
-        // The name of the question, type A, class IN, to be kept for one second, four bytes.
+        // A pointer to the queried name, type A, class IN, TTL 1 s, four bytes of data.
         reply.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4]);
         reply.extend(address.octets());
     }

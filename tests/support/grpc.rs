@@ -1,4 +1,4 @@
-//! gRPC clients of a node, and what every refusal of the contract must look like.
+//! gRPC clients of a node, and assertions on the contract's responses and errors.
 
 use bytes::Bytes;
 use nomad_proto::{
@@ -21,7 +21,7 @@ use super::{
     node::Node,
 };
 
-/// Messages may be larger than tonic's default, so that the node's limit is the one that is met.
+/// Larger than tonic's default, so that tests hit the node's limit and not the client's.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A connection to `address` (host:port).
@@ -29,7 +29,7 @@ pub async fn channel(address: &str) -> Channel {
     channel_from(&NetNamespace::default(), address).await
 }
 
-/// A connection from a place to `address` (host:port).
+/// Connects from `netns` to `address` (host:port).
 pub async fn channel_from(netns: &NetNamespace, address: &str) -> Channel {
     let endpoint: Endpoint = format!("http://{address}").parse().unwrap();
     let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
@@ -75,14 +75,14 @@ pub fn object(id: &str, value: impl Into<Bytes>) -> GameObjectGrpc {
     GameObjectGrpc { id: id.to_owned(), value: value.into(), ..Default::default() }
 }
 
-/// A request with a mode of its own.
+/// Returns a request with `nomad-mode` set.
 pub fn with_mode<T>(mode: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("nomad-mode", mode.parse().unwrap());
     request
 }
 
-/// Asserts the metadata that every answer has, and gives the request id.
+/// Asserts the metadata that every response has, and returns the request id.
 #[track_caller]
 pub fn assert_metadata<T>(response: &Response<T>, durability: &str) -> String {
     let text = |name: &str| metadata_text(response.metadata(), name);
@@ -103,17 +103,18 @@ fn assert_request_id(id: &str) -> String {
     id.to_owned()
 }
 
-/// Asserts that a call was refused with this code, in words that name `needle`, and gives the status.
+/// Asserts that a call failed with `code` and a message that mentions `needle`, and returns the
+/// status.
 #[track_caller]
 pub fn assert_status<T: std::fmt::Debug>(
     result: Result<Response<T>, Status>,
     code: Code,
     needle: &str,
 ) -> Status {
-    let status = result.expect_err("the call was to be refused");
+    let status = result.expect_err("the call should have been refused");
     assert_eq!(status.code(), code, "{status:?}");
     assert_mentions(status.message(), needle);
-    assert!(!status.message().contains(".rs:"), "a trace: {status:?}");
+    assert!(!status.message().contains(".rs:"), "a backtrace in: {status:?}");
     assert_request_id(&metadata_text(status.metadata(), "nomad-request-id"));
     status
 }

@@ -1,8 +1,8 @@
-//! Watches a cluster from its start to its end, and checks that each group had one history.
+//! Monitors a cluster and checks that each group has a single history.
 //!
-//! A task polls each node's status. It records the members of each group and epoch, the epochs of each node in order, and
-//! which nodes reported that they lead. `assert_consistent` fails when an epoch of a group ever had two member lists, or when a
-//! node's epoch in its group went back.
+//! A task polls each node's status. It records the members of each group and epoch, each node's
+//! epochs in order, and the nodes that reported leading. `assert_consistent` fails if an epoch ever
+//! had two member lists, or if a node's epoch in a group decreased.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 #[derive(Default)]
 struct Observations {
-    /// Each node's client, and how often it was started: an answer to a request from before the last start does not count.
+    /// Each node's generation and client. Responses from an earlier generation are ignored.
     watched: BTreeMap<String, (u64, Http)>,
     generations: u64,
     members: BTreeMap<(String, u64), BTreeSet<String>>,
@@ -40,7 +40,7 @@ pub struct History {
 }
 
 impl History {
-    /// Watches no node yet.
+    /// Starts the polling task, with no nodes yet.
     pub fn start() -> Self {
         let observations = Arc::new(Mutex::new(Observations::default()));
         let task = tokio::spawn(watch(Arc::clone(&observations)));

@@ -1,5 +1,5 @@
-//! Where a process runs: in the machine's own network, or in a network namespace of the test. A socket belongs to the
-//! namespace in which it was made, so a short-lived thread enters the namespace, makes it there, and hands it out.
+//! The network namespace of a process or socket. A socket belongs to the namespace in which it was
+//! created, so a temporary thread enters the namespace, creates the socket and returns it.
 
 use std::{
     io,
@@ -21,7 +21,7 @@ use tower_service::Service;
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The machine's own network by default.
+/// A network namespace; the machine's own by default.
 #[derive(Debug, Clone, Default)]
 pub struct NetNamespace {
     namespace: Option<String>,
@@ -33,7 +33,8 @@ impl NetNamespace {
         Self { namespace: Some(name.to_owned()) }
     }
 
-    /// `program`, to be run in this place. The process started is the program itself, with no shell around it.
+    /// Returns a command that runs `program` in this namespace. The child process is the program
+    /// itself, not a wrapper.
     pub fn command(&self, program: &str) -> Command {
         let Some(namespace) = &self.namespace else { return Command::new(program) };
         let mut command = Command::new("ip");
@@ -41,7 +42,7 @@ impl NetNamespace {
         command
     }
 
-    /// Runs `work` on a thread that stands in this place.
+    /// Runs `work` on a thread in this namespace.
     pub fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -68,7 +69,7 @@ impl NetNamespace {
     }
 }
 
-/// Moves the calling thread into a namespace, for good.
+/// Moves the calling thread into a namespace permanently.
 fn enter(namespace: Option<String>) -> io::Result<()> {
     let Some(name) = namespace else { return Ok(()) };
     let file = std::fs::File::open(PathBuf::from("/run/netns").join(name))?;
@@ -76,7 +77,7 @@ fn enter(namespace: Option<String>) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens the connections of the HTTP and gRPC clients from a place.
+/// Opens the connections of the HTTP and gRPC clients in a namespace.
 #[derive(Debug, Clone)]
 pub struct Connector(pub NetNamespace);
 

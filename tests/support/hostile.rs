@@ -1,8 +1,8 @@
-//! A hostile node: it has a key of its own, or one that it has taken from another node's directory, opens links as nodes do, and
-//! says on them whatever a test wants.
+//! Hostile nodes. They use a fresh key or one from another node's directory, open real links, and
+//! send whatever a test wants.
 //!
-//! The links' own code makes the handshake, so that what is tried here is what a node does with messages of one that has proved
-//! its key. Handshakes that are not in order are tried beside the links, in `src/network/link/tests/raw_frames.rs`.
+//! The product's link code performs the handshake, so these test how a node treats messages from an
+//! authenticated peer. Invalid handshakes are tested in `src/network/link/tests/raw_frames.rs`.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -29,29 +29,27 @@ use tokio::task::JoinHandle;
 
 use super::node::Node;
 
-/// How long it waits for an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The node.
+/// A hostile peer on the links.
 pub struct HostilePeer {
-    /// Its id.
     pub id: NodeId,
     links: Arc<Links>,
 }
 
 impl HostilePeer {
-    /// A node that knows the name of the network, and nothing else.
+    /// A peer that knows only the network name.
     pub fn non_member(network: &str) -> Self {
         Self::with_key(network, Keypair::generate_ed25519(), StubBootRegistry::new(1))
     }
 
-    /// A member that has gone bad: it speaks with the key of this data directory, whose node must not run.
+    /// A compromised member that uses the key in `data_dir`. The real node must not be running.
     pub fn member(network: &str, data_dir: &Path) -> Self {
         let key = std::fs::read(data_dir.join("identity.key")).unwrap();
         let key = Keypair::from_protobuf_encoding(&key).unwrap();
         let boots = std::fs::read(data_dir.join("starts.json")).unwrap();
         let boots: BootHistory = serde_json::from_slice(&boots).unwrap();
-        // What the node had reached is in its witness.
+        // The node's durable sequence numbers are in its boot marker.
         let id = NodeId::from_key(key.public().try_into_ed25519().unwrap().to_bytes());
         let boot_marker = data_dir.with_file_name("nomad-memory").join(format!("nomad-{id}"));
         let boot_marker = std::fs::read(boot_marker).unwrap();
@@ -70,7 +68,7 @@ impl HostilePeer {
         Self { id: NodeId::from_key(public.to_bytes()), links }
     }
 
-    /// Asks a node, and returns its answer or the reason of its refusal.
+    /// Sends a request, and returns the response or the reason for its refusal.
     pub async fn ask(&self, node: &Node, service: Service, body: Vec<u8>) -> Result<Bytes, String> {
         let trace = TraceContext::default();
         let to = node.peer.clone();
@@ -83,28 +81,28 @@ impl HostilePeer {
         }
     }
 
-    /// Tells a node something. It has been asked before, so that the link stands; what is told comes before the next question.
+    /// Sends a notification over the link that an earlier [`ask`](Self::ask) opened. It arrives
+    /// before the next request.
     pub fn tell(&self, node: &str, service: Service, body: Vec<u8>) {
         let (to, trace) = (node.parse().unwrap(), TraceContext::default());
         self.links.tell(to, service, trace, Bytes::from(body)).unwrap();
     }
 
-    /// Ends its links.
+    /// Closes the links.
     pub async fn stop(self) {
         self.links.close().await;
     }
 }
 
-/// A node of the overlay, with a fresh key, that offers whatever a test wants. It ends when it is dropped.
+/// An overlay node with a fresh key that advertises whatever a test wants. Stops when dropped.
 pub struct HostileOverlay {
-    /// Its id.
     pub id: NodeId,
     overlay: Arc<Libp2pOverlay>,
     run: JoinHandle<String>,
 }
 
 impl HostileOverlay {
-    /// Starts one that goes to the node at this address.
+    /// Starts a node that bootstraps from `known`.
     pub async fn start(network: &str, known: &str) -> Self {
         let keypair = Keypair::generate_ed25519();
         let public = keypair.public().try_into_ed25519().unwrap();
@@ -128,7 +126,7 @@ impl HostileOverlay {
         Self { id: NodeId::from_key(public.to_bytes()), overlay, run }
     }
 
-    /// Offers a group, signed with the node's own key alone.
+    /// Announces an advert that is signed with the node's key only.
     pub fn announce(&self, advert: GroupAdvert) {
         self.overlay.announce(Some(advert), None);
     }

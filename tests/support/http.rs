@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client on hyper, and what every answer of the contract must look like.
+//! A small HTTP client on hyper, and assertions on the contract's responses.
 
 use std::fmt::Write as _;
 
@@ -21,21 +21,18 @@ pub struct Http {
     client: Client<Connector, Full<Bytes>>,
 }
 
-/// A request being written.
+/// A request builder.
 pub struct Call<'a> {
     http: &'a Http,
     builder: http::request::Builder,
     body: Bytes,
 }
 
-/// A whole answer.
+/// A fully read response.
 #[derive(Debug, Clone)]
 pub struct HttpResponse {
-    /// The status code.
     pub status: u16,
-    /// All headers.
     pub headers: HeaderMap,
-    /// The whole body.
     pub body: Bytes,
 }
 
@@ -52,13 +49,13 @@ impl Http {
         Self { base: format!("http://{address}"), client }
     }
 
-    /// The same, from a place.
+    /// Like [`new`](Self::new), connecting from `netns`.
     pub fn at(netns: &NetNamespace, address: &str) -> Self {
         let client = Client::builder(TokioExecutor::new()).build(Connector(netns.clone()));
         Self { base: format!("http://{address}"), client }
     }
 
-    /// Reads a figure of the node.
+    /// Reads the first sample whose name starts with `name`.
     pub async fn metric(&self, name: &str) -> u64 {
         let metrics = self.get("/metrics").await.page(200).text();
         let line = metrics.lines().find(|line| line.starts_with(name) && !line.starts_with('#'));
@@ -101,13 +98,11 @@ impl Http {
 }
 
 impl Call<'_> {
-    /// Adds a header.
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.builder = self.builder.header(name, value.as_ref());
         self
     }
 
-    /// Sets the body.
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
@@ -118,7 +113,7 @@ impl Call<'_> {
         self.header("content-type", "application/json").body(body.to_string())
     }
 
-    /// Sends it; an error of the connection is an `Err` with its whole chain.
+    /// Sends the request; a connection error is returned with its whole chain.
     pub async fn try_send(self) -> Result<HttpResponse, String> {
         let request = self.builder.body(Full::new(self.body)).unwrap();
         let name = format!("{} {}", request.method(), request.uri());
@@ -131,7 +126,7 @@ impl Call<'_> {
         within(&name, RESPONSE_TIMEOUT, exchange).await
     }
 
-    /// Sends it; an error of the connection fails the test.
+    /// Sends the request; a connection error fails the test.
     pub async fn send(self) -> HttpResponse {
         self.try_send().await.unwrap()
     }
@@ -157,21 +152,21 @@ impl HttpResponse {
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
-            .unwrap_or_else(|error| panic!("{error} in a {} answer: {}", self.status, self.text()))
+            .unwrap_or_else(|error| panic!("{error} in a {} response: {}", self.status, self.text()))
     }
 
-    /// A header that must be there.
+    /// Returns a required header.
     #[track_caller]
     pub fn header(&self, name: &str) -> &str {
         self.find_header(name).unwrap_or_else(|| panic!("no {name} in {self:?}"))
     }
 
-    /// A header that may be there.
+    /// Returns an optional header.
     pub fn find_header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
 
-    /// Asserts the status, and the request id that every answer has.
+    /// Asserts the status, and the request id that every API response has.
     #[track_caller]
     pub fn expect(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{} {:?}", self.text(), self.headers);
@@ -179,14 +174,14 @@ impl HttpResponse {
         self
     }
 
-    /// Asserts the status of a page that is no part of the API: it needs no request id.
+    /// Asserts the status of a page outside the API, which needs no request id.
     #[track_caller]
     pub fn page(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{} {:?}", self.text(), self.headers);
         self
     }
 
-    /// Asserts 200 and gives the JSON body.
+    /// Asserts 200 and returns the JSON body.
     #[track_caller]
     pub fn ok(self) -> Value {
         self.expect(200).json()
@@ -201,14 +196,15 @@ impl HttpResponse {
         id
     }
 
-    /// Asserts how durable the answer says that it is.
+    /// Asserts the `Nomad-Durability` header.
     #[track_caller]
     pub fn durability(self, expected: &str) -> Self {
         assert_eq!(self.header("nomad-durability"), expected);
         self
     }
 
-    /// Asserts a complete problem document (RFC 9457) with this status and code, and gives its detail.
+    /// Asserts a complete problem document (RFC 9457) with this status and code, and returns its
+    /// detail.
     #[track_caller]
     pub fn problem(&self, status: u16, code: &str) -> String {
         assert_eq!(self.status, status, "{}", self.text());
@@ -220,13 +216,13 @@ impl HttpResponse {
         for name in ["type", "title", "detail"] {
             let text = problem[name].as_str().unwrap_or_else(|| panic!("no {name} in {problem}"));
             assert!(!text.is_empty(), "{name} is empty in {problem}");
-            assert!(!text.contains("panicked at") && !text.contains(".rs:"), "a trace: {problem}");
+            assert!(!text.contains("panicked at") && !text.contains(".rs:"), "a backtrace in: {problem}");
         }
         problem["detail"].as_str().unwrap().to_owned()
     }
 }
 
-/// One path segment, with everything percent-encoded that is no unreserved character.
+/// Percent-encodes a path segment: everything but ASCII letters and digits.
 pub fn segment(id: &str) -> String {
     percent_encoding::utf8_percent_encode(id, percent_encoding::NON_ALPHANUMERIC).to_string()
 }

@@ -1,4 +1,4 @@
-//! Reading JSON documents whose exact shape the contract leaves open: find a key wherever it stands.
+//! Lookups in JSON documents whose exact shape the contract leaves open.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -33,8 +33,8 @@ pub fn all<'a>(document: &'a Value, key: &str) -> Vec<&'a Value> {
     found
 }
 
-/// Every JSON object in the document, at any depth, whose `name` or `actor` is `name`: alone, with its path before it
-/// (`node/storage/local_store`) or the node after it (`local_store@12D3..`).
+/// Returns every JSON object, at any depth, whose `name` or `actor` is `name`: bare, with a path
+/// (`node/storage/local_store`) or with a node suffix (`local_store@12D3..`).
 pub fn objects_named<'a>(document: &'a Value, name: &str) -> Vec<&'a Value> {
     let mut found = Vec::new();
     walk(document, &mut |value| {

@@ -1,5 +1,6 @@
-//! A node of the overlay that lies about objects. It speaks the protocols by hand, with a key of its own, so that it can say what the code
-//! of the tree has no way to say. The others take it for a holder like any other.
+//! A Byzantine holder: an overlay node that lies about objects. It implements the protocols itself,
+//! with its own key, so that it can send what the product cannot. Other nodes treat it as an
+//! ordinary holder.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -32,39 +33,39 @@ use nomad_core::{
 use nomad_ports::{Clock as _, SystemClock};
 use tokio::{sync::mpsc, task::JoinHandle};
 
-/// The version of the overlay's protocols, as `src/network/overlay/behaviour.rs` has it.
+/// The overlay protocol version; must match `src/network/overlay/behaviour.rs`.
 const VERSION: u32 = 5;
-/// What it says that objects are.
+/// The value of every forged object.
 pub const LIE: &str = "a lie";
 const DAY_MS: u64 = 24 * 3_600_000;
-/// More than a message may have.
+/// Exceeds the message size limit.
 const TOO_LONG: usize = 2 << 20;
 
-/// A way to lie.
+/// A kind of lie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Every group may become the home of every object.
+    /// Grants every claim.
     GrantsAll,
-    /// None may, and there is no object.
+    /// Denies every claim and knows no object.
     DeniesAll,
-    /// A group that exists on paper alone has the object, with another value.
+    /// Reports a made-up group as the home, with another value.
     Invents,
-    /// It has what was published, with another value.
+    /// Returns the published record with another value.
     Alters,
-    /// What was published first is the newest.
+    /// Returns the first published record as the newest.
     Stale,
-    /// The true home has another value, says nobody.
+    /// Returns a later version in the real home's name, without a valid signature.
     Forges,
-    /// It will be elsewhere tomorrow.
+    /// Like `Invents`, dated a day ahead.
     Postdates,
-    /// Its answers cannot be read.
+    /// Sends undecodable responses.
     Malformed,
-    /// They are longer than any may be.
+    /// Sends oversized responses.
     Oversized,
 }
 
 impl Lie {
-    /// All ways, with their names.
+    /// All lies, with their names.
     pub const ALL: [(&str, Self); 9] = [
         ("grants-all", Self::GrantsAll),
         ("denies-all", Self::DeniesAll),
@@ -78,16 +79,15 @@ impl Lie {
     ];
 }
 
-/// The node. It ends when it is dropped.
+/// The lying node. Stops when dropped.
 pub struct ByzantineHolder {
-    /// Its id.
     pub id: NodeId,
     lies: mpsc::Sender<Lie>,
     task: JoinHandle<()>,
 }
 
 impl ByzantineHolder {
-    /// Starts one that knows the nodes at these addresses of the overlay.
+    /// Starts a node that dials the overlay addresses in `known`.
     pub fn start(network: &str, known: &[String]) -> Self {
         let key = ed25519::Keypair::generate();
         let id = NodeId::from_key(key.public().to_bytes());
@@ -109,7 +109,7 @@ impl ByzantineHolder {
                         }
                     }
                     event = swarm.select_next_some() => match event {
-                        // Whoever is called learns where this node listens.
+                        // Dial only now, so that peers learn the listen address.
                         SwarmEvent::NewListenAddr { .. } if !is_listening => {
                             is_listening = true;
                             addresses.iter().for_each(|known| swarm.dial(known.clone()).unwrap());
@@ -133,8 +133,8 @@ impl ByzantineHolder {
         Self { id, lies, task }
     }
 
-    /// Lies like this from now on, and says false things to all nodes once: some that cannot be read, that are too long, not signed, from
-    /// tomorrow, and from yesterday.
+    /// Switches to `lie`, and sends every peer one set of invalid requests: malformed, oversized,
+    /// unsigned, postdated and outdated.
     pub async fn set_lie(&self, lie: Lie) {
         self.lies.send(lie).await.unwrap();
     }
@@ -146,7 +146,7 @@ impl Drop for ByzantineHolder {
     }
 }
 
-/// Reads an address as nodes say it, or as `host:port`.
+/// Parses a multiaddr or `host:port`.
 fn multiaddr(address: &str) -> Multiaddr {
     match address.rsplit_once(':') {
         Some((host, port)) => format!("/ip4/{host}/tcp/{port}").parse().unwrap(),
@@ -160,15 +160,14 @@ fn learn(swarm: &mut Swarm<LiarBehaviour>, peer: PeerId, addresses: Vec<Multiadd
     }
 }
 
-/// What it thinks.
 struct LiarState {
-    /// A group that was founded on paper.
+    /// The credentials of the made-up group.
     credentials: GroupCredentials,
-    /// Nothing: it still tells the truth.
+    /// `None` while it is still honest.
     lie: Option<Lie>,
     /// What an honest holder would have.
     pages: BTreeMap<ObjectId, LocationRecord>,
-    /// The first record that it was given of each object.
+    /// The first published record of each object.
     first: BTreeMap<ObjectId, LocationRecord>,
 }
 
@@ -228,7 +227,7 @@ impl LiarState {
         }
     }
 
-    /// An object as the group on paper says that it has it since then.
+    /// Returns a record in which the made-up group has been the object's home since `at`.
     fn invented(&self, id: &ObjectId, at: UnixMs) -> LocationRecord {
         let version = Version { time: at.0 << 16, node: self.credentials.founder.tag() };
         let claim = HomeClaim { epoch: HomeEpoch(version), group: self.credentials.group().into() };
@@ -241,7 +240,7 @@ impl LiarState {
         }
     }
 
-    /// Requests that no holder may take.
+    /// Returns requests that every holder must reject.
     fn attacks(&self) -> Vec<Vec<u8>> {
         let id = ObjectId::parse("nobody's").unwrap();
         let now = SystemClock::new().wall();
@@ -276,7 +275,7 @@ fn object(id: &ObjectId, version: Version) -> Object {
     object.with_checksum()
 }
 
-/// Another value under the same version, as if it had been signed.
+/// Replaces the value, leaving the version and signature unchanged.
 fn altered(mut page: LocationRecord) -> LocationRecord {
     if let Some(record) = &mut page.record {
         record.payload.copy =
@@ -285,7 +284,7 @@ fn altered(mut page: LocationRecord) -> LocationRecord {
     page
 }
 
-/// A later version in the home's name.
+/// Forges a later version in the home's name.
 fn forged(mut page: LocationRecord) -> LocationRecord {
     if let Some(record) = &mut page.record {
         record.payload.version.time += 1;
@@ -293,11 +292,11 @@ fn forged(mut page: LocationRecord) -> LocationRecord {
     altered(page)
 }
 
-/// The protocols that make a holder.
+/// The protocols that a holder must speak.
 #[derive(NetworkBehaviour)]
 struct LiarBehaviour {
     identify: identify::Behaviour,
-    /// Without it a connection counts as a silent one.
+    /// Without it, peers consider the connection dead.
     ping: ping::Behaviour,
     kad: kad::Behaviour<kad::store::MemoryStore>,
     hold: request_response::Behaviour<RawCodec>,
@@ -329,7 +328,7 @@ fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
     swarm.with_swarm_config(|config| config.with_idle_connection_timeout(idle)).build()
 }
 
-/// Messages with their lengths in front, of any length.
+/// Length-prefixed messages without a size limit.
 #[derive(Clone, Copy)]
 struct RawCodec;
 

@@ -1,8 +1,9 @@
-//! Checks whether a history of operations on one object is linearizable. It is Wing and Gong's search (1993), with Lowe's
-//! cache of states that were tried (2017). An operation of unknown outcome may take effect at any time after it began, or never.
+//! Linearizability checker for the history of one object: the search of Wing and Gong (1993) with
+//! Lowe's memoization (2017). An operation of unknown outcome may take effect at any time after it
+//! began, or never.
 //!
-//! Each write carries a number of its own, so that a value says which write it came from. A condition that names a
-//! version is given here as the number of the write that has this version.
+//! Each write has a unique token, so a value identifies its write. A condition on a version is
+//! given as the token of the write that has that version.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -15,20 +16,20 @@ use std::{
     fmt,
 };
 
-/// Names a write.
+/// Identifies a write.
 pub type Token = u64;
 
-/// What must be true for a write or a delete to happen.
+/// The precondition of a write or delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     Any,
     Absent,
     Present,
-    /// The object is the one that this write wrote.
+    /// The current value is from this write.
     Is(Token),
 }
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Read,
@@ -39,11 +40,11 @@ pub enum Action {
     Delete {
         condition: Condition,
     },
-    /// Removes the object if it has expired; says nothing.
+    /// Removes the object if it has expired; has no visible result.
     Expire,
 }
 
-/// What a refusal says about the object.
+/// The state that a refusal reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
     Unspecified,
@@ -51,28 +52,29 @@ pub enum Seen {
     Value(Token),
 }
 
-/// What the client got.
+/// The result that a client observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Read(Option<Token>),
-    /// It took effect. Whether there was no object before, if that was said.
+    /// The operation took effect. `created` is `None` if the response does not tell.
     Done {
         created: Option<bool>,
     },
     Refused(Seen),
 }
 
-/// One operation. Times are of one clock that all clients share.
+/// One operation. Times are from a clock that all clients share.
 #[derive(Debug, Clone)]
 pub struct Operation {
     pub action: Action,
     pub began: u64,
     /// `None` = its outcome is unknown.
     pub ended: Option<(u64, Outcome)>,
-    /// The least and the greatest that the deciding node's wall clock showed meanwhile: what expires before the first one
-    /// is absent, what expires after the last one is there, and in between it may be either.
+    /// The range of the deciding node's wall clock during the operation. A value that expires
+    /// before the range is absent, one that expires after it is present, and within it either is
+    /// allowed.
     pub wall: (u64, u64),
-    /// For the text of a failure.
+    /// For failure messages.
     pub client: usize,
 }
 
@@ -80,36 +82,35 @@ pub struct Operation {
 #[derive(Debug, Clone, Default)]
 pub struct History {
     pub operations: Vec<Operation>,
-    /// From which wall time on a written value is absent.
+    /// The wall time from which each written value is absent.
     pub expiries: BTreeMap<Token, u64>,
 }
 
-/// What the search has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
     NotLinearizable,
-    /// It took more steps than it was allowed.
+    /// The search exceeded its limits.
     GaveUp,
 }
 
-/// The object at a point of the search: the last write, if there is an object.
+/// The object's state: its last write, or `None` if it is absent.
 type State = Option<Token>;
 
-/// A point of the search. Operations with a known outcome are in the order of their beginning.
+/// A node of the search. Operations with a known outcome are indexed by start time.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct SearchState {
-    /// All known ones before this have been placed.
+    /// All known operations below this index are linearized.
     low: usize,
-    /// Those from there on that have been.
+    /// Bit set of the linearized known operations, from `low` on.
     linearized: u128,
-    /// The unknown ones that have been.
+    /// Bit set of the linearized unknown operations.
     unknown: Vec<u64>,
     state: State,
 }
 
 impl History {
-    /// Searches for an order that explains what every client was told, in at most `steps_max` steps.
+    /// Searches for a linearization in at most `steps_max` steps.
     pub fn check(&self, steps_max: usize) -> Verdict {
         let (mut known, unknown): (Vec<_>, Vec<_>) =
             self.operations.iter().partition(|operation| operation.ended.is_some());
@@ -142,7 +143,7 @@ impl History {
         Verdict::NotLinearizable
     }
 
-    /// Pushes what may come next. False if more than 128 operations ran at once.
+    /// Pushes the successors of `point`. False if more than 128 operations overlap.
     fn expand(
         &self,
         point: &SearchState,
@@ -151,7 +152,7 @@ impl History {
         stack: &mut Vec<SearchState>,
     ) -> bool {
         let is_linearized = |n: usize| n < 128 && point.linearized >> n & 1 == 1;
-        // Nothing may be placed before something that had ended when it began.
+        // An operation cannot precede one that had ended before it began.
         let mut limit = u64::MAX;
         let mut open = Vec::new();
         for (n, operation) in known[point.low..].iter().enumerate() {
@@ -174,7 +175,7 @@ impl History {
             for state in self.successor_states(point.state, operation, None) {
                 if state != point.state {
                     let mut next = SearchState { state, ..point.clone() };
-                    // Begun again, it may find another object that has expired.
+                    // An expiry can apply again, to another expired value.
                     if operation.action != Action::Expire {
                         next.unknown[n / 64] |= 1 << (n % 64);
                     }
@@ -182,7 +183,7 @@ impl History {
                 }
             }
         }
-        // What ended first is tried first: it is pushed last.
+        // Try the earliest to end first, by pushing it last.
         open.sort_by_key(|n| std::cmp::Reverse(known[point.low + n].ended.unwrap().0));
         for n in open {
             let operation = known[point.low + n];
@@ -200,7 +201,7 @@ impl History {
         true
     }
 
-    /// Returns the states that an operation may leave behind, if it was told this.
+    /// Returns the states that an operation may produce, given its observed outcome.
     fn successor_states(
         &self,
         state: State,
@@ -226,7 +227,7 @@ impl History {
 }
 
 impl Outcome {
-    /// Tells whether a client that was told `observed` may have been told this.
+    /// Whether this outcome is consistent with `observed`.
     fn matches_observed(self, observed: Outcome) -> bool {
         match (self, observed) {
             (Self::Refused(_), Self::Refused(Seen::Unspecified))
@@ -236,7 +237,8 @@ impl Outcome {
     }
 }
 
-/// What an action does: the state that it leaves, and what is told. `visible` is what it finds.
+/// Applies an action, and returns the new state and the outcome. `visible` is the state after
+/// expiry.
 fn decide(action: Action, state: State, visible: State) -> (State, Outcome) {
     let seen = visible.map_or(Seen::Nothing, Seen::Value);
     match action {
@@ -350,7 +352,7 @@ mod tests {
         assert_eq!(history.check(1_000), Verdict::NotLinearizable);
     }
 
-    /// Histories of real runs are long. Operations whose order is settled must not be searched again.
+    /// Real histories are long, so a linearized prefix must not be searched again.
     #[test]
     fn long_history_is_checked_in_few_steps() {
         let mut operations = Vec::new();

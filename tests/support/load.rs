@@ -1,7 +1,8 @@
-//! Writers that record every acknowledgement, so that a test knows afterwards what the store must hold.
+//! Writers that record every acknowledgement, so that a test knows what the store must hold.
 //!
-//! Each key belongs to one writer. Its possible states are always known: one state after an acknowledged operation, two after
-//! an operation of unknown outcome. Each value can be checked: its bytes follow from its id and its sequence number.
+//! Each key belongs to one writer, so its possible states are always known: one after an
+//! acknowledged operation, two after an unknown outcome. Each value is verifiable: its bytes are
+//! derived from its id and sequence number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,23 +30,20 @@ use super::{
     node::Node,
 };
 
-/// What a key holds: nothing, or the value with this sequence number.
+/// The sequence number of a key's value; `None` if it is absent.
 pub type State = Option<u64>;
 
 /// A client over one of the two edges.
 pub enum LoadClient {
-    /// Over REST.
     Rest(Http),
-    /// Over gRPC.
     Grpc(GroupStorageServiceClient<Channel>),
 }
 
-/// Why an operation has no answer.
+/// A failed operation.
 #[derive(Debug)]
 pub struct Failed {
-    /// Whether the client may try again: the node said so, or did not answer.
+    /// Whether the error is retryable, or there was no response.
     pub retryable: bool,
-    /// All details.
     pub text: String,
 }
 
@@ -153,7 +151,8 @@ impl LoadClient {
     }
 }
 
-/// The bytes of the value with this sequence number: a head that names it, then noise that follows from it.
+/// Returns the value with this sequence number: a header that identifies it, then deterministic
+/// noise.
 pub fn content(id: &str, sequence: u64) -> Bytes {
     let seed = id.bytes().fold(sequence.wrapping_mul(0x9E37_79B9_7F4A_7C15), |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
@@ -167,13 +166,13 @@ pub fn content(id: &str, sequence: u64) -> Bytes {
     bytes.into()
 }
 
-/// Which value these bytes are. Fails the test if they are no whole value of this id.
+/// Returns a value's sequence number. Fails the test if the value is torn or belongs to another id.
 pub fn parse_sequence(id: &str, bytes: &[u8]) -> u64 {
     let head = bytes.strip_prefix(format!("{id}#").as_bytes());
     let digits = head.and_then(|rest| rest.split(|byte| *byte == b'#').next());
     let sequence = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     let sequence = sequence.unwrap_or_else(|| panic!("{id} holds bytes of something else"));
-    assert!(content(id, sequence) == bytes, "{id} holds half of its value {sequence}");
+    assert!(content(id, sequence) == bytes, "{id} holds a torn copy of value {sequence}");
     sequence
 }
 
@@ -185,7 +184,6 @@ pub struct AckCounter {
 }
 
 impl AckCounter {
-    /// Nothing acknowledged, nothing stopped.
     pub fn new() -> Self {
         Self { acks: watch::Sender::new(0), stop: watch::Sender::new(false) }
     }
@@ -233,7 +231,7 @@ impl Writer {
         Self { client, keys: keys.collect(), next: 0, rng, seed }
     }
 
-    /// Talks to another node (or the same one after its restart) from now on.
+    /// Switches to another node, or to the same one after its restart.
     pub fn set_client(&mut self, client: LoadClient) {
         self.client = client;
     }
@@ -253,7 +251,7 @@ impl Writer {
         }
     }
 
-    /// Writes until told to stop. Failures must be retryable; a read then finds out whether the write was done.
+    /// Writes until stopped. Failures must be retryable; a read then resolves the outcome.
     pub async fn until_stopped(mut self, tally: AckCounter) -> Self {
         while !tally.is_stopped() {
             match self.operate().await {
@@ -282,12 +280,12 @@ impl Writer {
             (_, None) => self.client.delete(&id).await?,
         };
         let seed = self.seed;
-        assert!(done, "NOMAD_SEED={seed}: {id} was {before:?}, but {after:?} found it otherwise");
+        assert!(done, "NOMAD_SEED={seed}: {id} was {before:?}, but the change to {after:?} was refused");
         self.keys.insert(id, BTreeSet::from([after]));
         Ok(())
     }
 
-    /// What the key holds now. It is read if the last operation's outcome is unknown.
+    /// Returns the key's current state, reading it if the last outcome is unknown.
     async fn resolve_state(&mut self, id: &str) -> Result<State, Failed> {
         let possible = &self.keys[id];
         if let (1, Some(state)) = (possible.len(), possible.first()) {
@@ -307,8 +305,8 @@ impl Writer {
         );
     }
 
-    /// Reads every key through both edges and asserts that nothing acknowledged is lost, undone or torn.
-    /// Gives the ids that are there.
+    /// Reads every key through both edges, asserts that no acknowledged write is lost, undone or
+    /// torn, and returns the ids that exist.
     pub async fn verify(&mut self, node: &Node) -> BTreeSet<String> {
         let mut clients = [LoadClient::number(0, node).await, LoadClient::number(1, node).await];
         let mut present = BTreeSet::new();
@@ -331,7 +329,7 @@ impl Writer {
     }
 }
 
-/// The ids that the node lists under `prefix`, page by page. None comes twice.
+/// Lists the ids under `prefix`, page by page, and asserts that none is repeated.
 pub async fn listed(http: &Http, prefix: &str, limit: usize) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
     let mut cursor = String::new();
@@ -351,7 +349,8 @@ pub async fn listed(http: &Http, prefix: &str, limit: usize) -> BTreeSet<String>
     }
 }
 
-/// A ledger of the node, page by page: what is held by whom (`peer-ledger`), or who holds what (`object-ledger`).
+/// Reads a whole ledger, page by page: objects by node (`peer-ledger`) or nodes by object
+/// (`object-ledger`).
 pub async fn ledger(http: &Http, name: &str, limit: usize) -> BTreeMap<String, BTreeSet<String>> {
     let mut ledger: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut cursor = String::new();
@@ -372,7 +371,7 @@ pub async fn ledger(http: &Http, name: &str, limit: usize) -> BTreeMap<String, B
     }
 }
 
-/// Who holds each of these objects, as the node's ledger has it.
+/// Returns the replicas of each object according to the node's ledger.
 pub async fn ledger_replicas(
     http: &Http,
     ids: impl IntoIterator<Item = &String>,

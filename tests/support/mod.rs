@@ -1,7 +1,7 @@
-//! What the black-box tests share: real node processes, HTTP and gRPC clients, raw connections for malformed requests,
-//! command line runs, and load that records every acknowledgement. Nothing here uses the node's code: only its wire
-//! contract and its command line. The exceptions are the hostile nodes, which open links and speak
-//! in the overlay as a node does.
+//! Shared code of the black-box tests: node processes, HTTP and gRPC clients, raw connections for
+//! malformed requests, command line runs, and load that records every acknowledgement. It uses only
+//! the node's wire contract and command line, except for the hostile nodes, which use its link and
+//! overlay code.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -34,7 +34,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// The longest that any single answer, start or stop may take before the test fails.
+/// Deadline for any single response, start or stop.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An id that no other test of this process uses.
@@ -61,7 +61,7 @@ pub fn instant_now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-/// Calls `probe` again and again until it returns something. Fails the test after `limit`.
+/// Polls `probe` until it returns something. Fails the test after `limit`.
 pub async fn eventually<T>(
     what: &str,
     limit: Duration,
@@ -89,16 +89,16 @@ pub async fn within<T>(what: &str, limit: Duration, work: impl Future<Output = T
     }
 }
 
-/// The seed of a randomised test, which is printed first: `NOMAD_SEED`, or else a fixed one, so that all runs are the same.
+/// Prints and returns the seed of a randomised test: `NOMAD_SEED`, or else a fixed one.
 pub fn seed() -> u64 {
     let seed = std::env::var("NOMAD_SEED").map_or(2_006, |text| {
-        text.parse().unwrap_or_else(|_| panic!("NOMAD_SEED={text} is no unsigned number"))
+        text.parse().unwrap_or_else(|_| panic!("NOMAD_SEED={text} is not an unsigned number"))
     });
     eprintln!("NOMAD_SEED={seed}");
     seed
 }
 
-/// Text that must be found in `text`, whatever the case.
+/// Asserts that `text` contains `needle`, ignoring case.
 #[track_caller]
 pub fn assert_mentions(text: &str, needle: &str) {
     assert!(
@@ -112,7 +112,7 @@ pub fn soak() -> bool {
     std::env::var_os("NOMAD_SOAK").is_some()
 }
 
-/// Prints a line also when the test passes: a measured figure, or why something was skipped.
+/// Prints a line even if the test passes: a measurement, or the reason for a skip.
 pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "\n    {line}");
 }

@@ -1,9 +1,10 @@
-//! A small network of its own for a test: hosts are network namespaces, switches are namespaces with one bridge, cables
-//! are veth pairs. Nothing of it is in the machine's own network, so nothing there can disturb it or be disturbed.
+//! An isolated virtual network for one test: hosts are network namespaces, switches are namespaces
+//! with one bridge, and cables are veth pairs. The machine's own network is not involved.
 //!
-//! Multicast works as on a LAN. A cable can be cut (the host sees it), a trunk between two switches can be cut (nobody sees
-//! it: packets are lost), and two hosts can be made deaf to each other alone. Everything is removed when the `Lab` is
-//! dropped; if the test process is killed, a small watchdog removes it.
+//! Multicast works as on a LAN. Three faults are available: cutting a host's cable (the host sees
+//! it), cutting the trunk between two switches (silent packet loss), and dropping the traffic
+//! between two hosts. Everything is removed when the `Lab` is dropped, or by a watchdog if the test
+//! process is killed.
 
 use std::{
     fs,
@@ -15,7 +16,7 @@ use std::{
 
 use super::{host::NetNamespace, report};
 
-/// The network of every lab; labs do not see each other.
+/// The subnet of every lab; labs are isolated from each other.
 const PREFIX: [u8; 3] = [10, 99, 7];
 
 /// Runs `ip` and fails the test when it fails.
@@ -33,14 +34,15 @@ fn try_ip(args: &str) -> Result<String, String> {
     Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-/// A set of namespaces with names of their own.
+/// A set of uniquely named namespaces.
 pub struct Lab {
     prefix: String,
     watchdog: Child,
 }
 
 impl Lab {
-    /// A lab, or `None` after saying why there can be none here. With `NOMAD_REQUIRE_NETNS` set, that is a failure.
+    /// Returns `None`, after reporting the skip, if namespaces are unavailable. With
+    /// `NOMAD_REQUIRE_NETNS` set, that fails the test.
     pub fn new(test: &str) -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -111,7 +113,8 @@ impl Lab {
     }
 }
 
-/// Removes the namespaces when this process ends, also after a kill: then the standard input of the watchdog closes.
+/// Spawns a watchdog that removes the namespaces when its stdin closes, which happens even if this
+/// process is killed.
 fn watchdog(prefix: &str) -> Child {
     let script = r#"read -r _
         for file in /run/netns/"$1"*; do [ -e "$file" ] && ip netns del "${file##*/}"; done
@@ -142,7 +145,6 @@ impl Drop for Lab {
     }
 }
 
-/// A switch.
 pub struct Switch {
     namespace: String,
 }
@@ -153,12 +155,12 @@ pub struct Trunk {
 }
 
 impl Trunk {
-    /// Loses every packet from now on. The hosts notice nothing: their own cables are whole.
+    /// Drops every packet. The hosts' own links stay up.
     pub fn cut(&self) {
         ip(&format!("-n {} link set trunk down", self.namespace));
     }
 
-    /// Carries packets again.
+    /// Restores the trunk.
     pub fn heal(&self) {
         ip(&format!("-n {} link set trunk up", self.namespace));
     }
@@ -166,9 +168,7 @@ impl Trunk {
 
 /// A machine on a switch.
 pub struct Host {
-    /// Where its processes run.
     pub netns: NetNamespace,
-    /// Its address.
     pub address: Ipv4Addr,
     namespace: String,
     switch: String,

@@ -1,7 +1,8 @@
-//! A node as a user runs it: the built binary, in a directory of its own, watched through its log lines.
+//! A node process: the built binary in its own directory, observed through its log.
 //!
-//! A `Node` kills its process when it is dropped, and prints its last log lines when the test fails. A `SharedNode` node
-//! lives as long as the test process; a small watchdog ends it and removes its directory even if that process is killed.
+//! A `Node` kills its process on drop, and prints its last log lines if the test fails. A
+//! `SharedNode` lives as long as the test process; a watchdog kills it and removes its directory
+//! even if that process is killed.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,8 @@ use tempfile::TempDir;
 
 use super::{RESPONSE_TIMEOUT, eventually, host::NetNamespace, http::Http};
 
-/// Removes all variables from the child's environment that could change a setting, and keeps nodes of different tests apart.
+/// Clears the child's environment of anything that could change a setting, and disables mDNS to
+/// isolate tests.
 pub fn clean_env(command: &mut Command) -> &mut Command {
     command.env_clear();
     for name in ["PATH", "HOME", "LLVM_PROFILE_FILE", "TMPDIR"] {
@@ -33,7 +35,7 @@ pub fn clean_env(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Everything that a process has written so far.
+/// A process's output so far.
 #[derive(Default)]
 pub struct Output {
     lines: Mutex<OutputState>,
@@ -93,7 +95,6 @@ impl Output {
     }
 }
 
-/// How a node is to be started.
 #[derive(Clone, Default)]
 pub struct Builder {
     env: BTreeMap<String, String>,
@@ -116,44 +117,45 @@ impl Builder {
         self
     }
 
-    /// Uses this data directory, which the test owns, instead of one that goes with the node.
+    /// Uses a data directory that the test owns, instead of a temporary one.
     pub fn data_dir(mut self, dir: &Path) -> Self {
         self.data_dir = Some(dir.to_owned());
         self
     }
 
-    /// Lets the node have no more open files than this.
+    /// Limits the node's open files.
     pub fn files_max(mut self, max: u32) -> Self {
         self.files_max = Some(max);
         self
     }
 
-    /// Runs the node in this place.
+    /// Runs the node in a network namespace.
     pub fn netns(mut self, netns: &NetNamespace) -> Self {
         self.netns = netns.clone();
         self
     }
 
-    /// Starts the node on a thread of its own, so that other tasks of the test go on, and several nodes start at once.
+    /// Like [`start`](Self::start), on a blocking thread, so that other tasks continue and nodes
+    /// can start concurrently.
     pub async fn started(&self) -> Node {
         let builder = self.clone();
         tokio::task::spawn_blocking(move || builder.start()).await.unwrap()
     }
 
-    /// Starts a node that others refuse, and waits until it says that it takes no part any more.
+    /// Starts a node and waits until it is fenced.
     pub async fn start_fenced(&self) -> Node {
         let node = self.listening().await;
         let is_fenced = async || node.is_fenced().then_some(());
-        eventually("it takes no part any more", RESPONSE_TIMEOUT, is_fenced).await;
+        eventually("the node is fenced", RESPONSE_TIMEOUT, is_fenced).await;
         node
     }
 
-    /// Starts the node on a thread of its own, and waits until it listens, whatever comes of it.
+    /// Starts the node and waits only until it listens, not until it is ready.
     pub async fn listening(&self) -> Node {
         let builder = self.clone();
         let mut node = tokio::task::spawn_blocking(move || builder.spawn()).await.unwrap();
         let file = node.data_dir.join("addresses.json");
-        // A copied directory has those of another process.
+        // A copied directory holds another process's addresses.
         let addresses = eventually("its addresses", RESPONSE_TIMEOUT, async || {
             let addresses: Value = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
             (addresses["pid"] == node.pid()).then_some(addresses)
@@ -164,12 +166,12 @@ impl Builder {
         node
     }
 
-    /// Starts the node and waits until it says that it serves. Unless the environment says otherwise it looks for
-    /// nobody on the local network, where the nodes of other tests are.
+    /// Starts the node and waits for its "Node running" line. mDNS is off unless the builder
+    /// enables it, so that it does not find the nodes of other tests.
     pub fn start(&self) -> Node {
         let mut node = self.spawn();
         let running = node.output.wait_for_msg("Node running", RESPONSE_TIMEOUT);
-        node.running = running.expect("the node did not say that it runs");
+        node.running = running.expect("the node did not log its start");
         let address = |name: &str| node.running[name].as_str().unwrap_or_default().to_owned();
         (node.rest, node.peer, node.storage) =
             (address("REST"), address("peer"), address("storage"));
@@ -194,7 +196,7 @@ impl Builder {
                 command
             }
         };
-        // The nodes of one directory are on one machine, as far as they know.
+        // Nodes under one parent directory share their boot markers, as on one machine.
         let memory = data_dir.with_file_name("nomad-memory");
         fs::create_dir_all(&memory).unwrap();
         clean_env(&mut command).env("BOOTSTRAP_MDNS", "false").env("XDG_RUNTIME_DIR", memory);
@@ -222,7 +224,8 @@ impl Builder {
     }
 }
 
-/// Ends the node when this process ends, also after a kill: then the standard input of the watchdog closes.
+/// Spawns a watchdog that kills the node when its stdin closes, which happens even if this process
+/// is killed.
 fn watchdog(child: &Child, dir: &Path) -> Child {
     let script = r#"read -r _; kill -9 "$1"; rm -rf "$2""#;
     let mut command = Command::new("sh");
@@ -236,7 +239,6 @@ pub struct Node {
     child: Child,
     watchdog: Child,
     output: Arc<Output>,
-    /// Where it keeps its objects.
     pub data_dir: PathBuf,
     /// host:port of the REST listener.
     pub rest: String,
@@ -246,7 +248,6 @@ pub struct Node {
     pub storage: String,
     /// The whole "Node running" line.
     pub running: Value,
-    /// Where it runs.
     pub netns: NetNamespace,
     _scratch: TempDir,
 }
@@ -267,30 +268,28 @@ impl Node {
         Http::at(&self.netns, &self.rest)
     }
 
-    /// The multiaddr of its overlay listener, which others start from.
+    /// The multiaddr of the overlay listener, for use as a bootstrap address.
     #[track_caller]
     pub fn overlay(&self) -> String {
         let overlay = self.running["overlay"].as_str();
         overlay.unwrap_or_else(|| panic!("no overlay in {}", self.running)).to_owned()
     }
 
-    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has written so far.
     pub fn output(&self) -> &Output {
         &self.output
     }
 
-    /// Whether it has said that it takes no part any more.
+    /// Whether the node has logged that it is fenced.
     pub fn is_fenced(&self) -> bool {
         let lines = self.output.json_lines();
         lines.iter().any(|line| line["msg"] == "this node takes no part any more")
     }
 
-    /// The memory that its process has.
+    /// Returns the process's resident set size.
     pub fn resident_bytes(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
@@ -365,11 +364,10 @@ impl Drop for Node {
     }
 }
 
-/// One node for all tests of a file, started by the first that asks.
+/// One node for all tests of a file, started on first use.
 pub struct SharedNode(OnceLock<Node>);
 
 impl SharedNode {
-    /// Nothing is started yet.
     pub const fn new() -> Self {
         Self(OnceLock::new())
     }

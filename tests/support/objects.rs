@@ -1,7 +1,7 @@
 //! A client for a group's objects, over every edge and in every mode.
 //!
-//! A request ends in one of three ways, as in the API contract: it is answered, it failed and changed nothing, or its outcome is unknown.
-//! Any other answer breaks the contract and fails the test at once.
+//! As in the API contract, a request completes, definitely fails with no effect, or has an unknown
+//! outcome. Any other response violates the contract and fails the test at once.
 
 use std::{error::Error as _, time::Duration};
 
@@ -26,7 +26,7 @@ use super::{
     node::Node,
 };
 
-/// The longest that a client waits: longer than any node works on a request.
+/// The client timeout, which is longer than any node's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -43,25 +43,22 @@ pub enum Edge {
 }
 
 impl Edge {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Resource, Self::Legacy, Self::Grpc];
 }
 
-/// In which mode.
+/// The consistency mode of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// One node.
     Fast,
     /// A quorum.
     Safe,
-    /// Whoever is first; of reads only.
+    /// The first replica to respond; reads only.
     Parallel,
 }
 
 impl Mode {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Safe, Self::Parallel];
-    /// Those of writes.
     pub const WRITE_MODES: [Self; 2] = [Self::Fast, Self::Safe];
 
     /// Its name on the wire.
@@ -73,7 +70,7 @@ impl Mode {
         }
     }
 
-    /// What a write in this mode says of its durability.
+    /// The `Nomad-Durability` value of a write in this mode.
     pub fn durability(self) -> &'static str {
         if self == Self::Fast { "local" } else { "quorum" }
     }
@@ -95,74 +92,68 @@ pub enum Precondition {
 /// The addresses of a member of a group.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its id.
     pub id: String,
     /// host:port of its REST listener.
     pub rest: String,
     /// host:port of its storage listener.
     pub storage: String,
-    /// Where it runs, and its clients too.
+    /// The namespace of the node and of its clients.
     pub netns: NetNamespace,
 }
 
 impl Member {
-    /// A node that runs.
+    /// Returns the addresses of a running node.
     pub fn of(id: &str, node: &Node) -> Self {
         let (rest, storage) = (node.rest.clone(), node.storage.clone());
         Self { id: id.to_owned(), rest, storage, netns: node.netns.clone() }
     }
 }
 
-/// The answer to a write or a delete.
+/// The outcome of a write or delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// Written, and there was nothing before.
+    /// Written; the object did not exist.
     Created,
-    /// Written in the place of something.
+    /// Written over an existing object.
     Replaced,
-    /// Removed.
     Removed,
-    /// Refused: there is something.
+    /// Refused: the object exists.
     Exists,
-    /// Refused: there is nothing.
+    /// Refused: the object does not exist.
     Missing,
-    /// Refused: there is something else.
+    /// Refused: the object has another version.
     VersionMismatch,
-    /// Refused: there is something else, or nothing.
+    /// Refused: the object has another version or does not exist.
     Unmet,
 }
 
-/// A write that was answered.
+/// The response to a write or delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteResponse {
-    /// What it did, or why it did nothing.
     pub outcome: WriteOutcome,
-    /// The version that it made, where the edge says so.
+    /// The new version, if the edge reports it.
     pub version: Option<String>,
-    /// How durable it says that it is; empty for a refusal.
+    /// The reported durability; empty for a refusal.
     pub durability: String,
 }
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadValue {
-    /// Its bytes.
     pub value: Bytes,
-    /// Its version.
     pub version: String,
 }
 
 /// A request that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestError {
-    /// Nothing was changed, and nothing will be.
+    /// The request definitely had no effect.
     NotApplied(String),
-    /// Nobody knows whether something was changed, or will be.
+    /// The request may have taken effect, or may still do so.
     Unknown(String),
 }
 
 impl RequestError {
-    /// All details.
     pub fn text(&self) -> &str {
         let (Self::NotApplied(text) | Self::Unknown(text)) = self;
         text
@@ -172,14 +163,13 @@ impl RequestError {
 /// A client of one member.
 #[derive(Clone)]
 pub struct Client {
-    /// Whose.
     pub member: Member,
     http: Http,
     grpc: GroupStorageServiceClient<Channel>,
 }
 
 impl Client {
-    /// A client that connects when it is used.
+    /// Returns a client that connects lazily.
     pub fn of(member: &Member) -> Self {
         let endpoint: Endpoint = format!("http://{}", member.storage).parse().unwrap();
         let endpoint = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
@@ -190,7 +180,6 @@ impl Client {
         Self { member: member.clone(), http: Http::at(&member.netns, &member.rest), grpc }
     }
 
-    /// Its HTTP client.
     pub fn http(&self) -> &Http {
         &self.http
     }
@@ -205,7 +194,7 @@ impl Client {
         when: &Precondition,
     ) -> Result<WriteResponse, RequestError> {
         let can = edge == Edge::Resource || *when != Precondition::Always;
-        assert!(can, "{edge:?} writes only what is there, or only what is not");
+        assert!(can, "{edge:?} has no unconditional write");
         match edge {
             Edge::Resource => {
                 let path = resource_path(id);
@@ -277,7 +266,7 @@ impl Client {
         })
     }
 
-    /// Removes an object, or its version. Over the older paths there is no condition.
+    /// Deletes an object. The legacy paths ignore the precondition.
     pub async fn delete(
         &mut self,
         edge: Edge,
@@ -426,7 +415,8 @@ fn with_mode<T>(mode: Mode, message: T) -> Request<T> {
     request
 }
 
-/// When a connection is refused, the request was not sent. When it breaks, the request may have been done.
+/// A refused connection means that the request was not sent. After a broken one the outcome is
+/// unknown.
 fn transport_error(text: String) -> RequestError {
     let maybe_sent = !text.contains("Connection refused") && !text.contains("No route to host");
     if maybe_sent { RequestError::Unknown(text) } else { RequestError::NotApplied(text) }
@@ -435,11 +425,11 @@ fn transport_error(text: String) -> RequestError {
 async fn send(call: Call<'_>) -> Result<HttpResponse, RequestError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, call.try_send()).await {
         Ok(response) => response.map_err(transport_error),
-        Err(_) => Err(RequestError::Unknown(format!("no answer within {REQUEST_TIMEOUT:?}"))),
+        Err(_) => Err(RequestError::Unknown(format!("no response within {REQUEST_TIMEOUT:?}"))),
     }
 }
 
-/// What an answer means that is not about the object.
+/// Classifies an error response that is unrelated to the object's state.
 fn http_error(response: &HttpResponse) -> RequestError {
     let text = format!("{} {}", response.status, response.text());
     match response.status {
@@ -452,11 +442,11 @@ fn http_error(response: &HttpResponse) -> RequestError {
             RequestError::NotApplied(response.problem(503, "UNAVAILABLE"))
         }
         504 => RequestError::Unknown(response.problem(504, "DEADLINE_EXCEEDED")),
-        _ => panic!("no answer of the contract: {text}"),
+        _ => panic!("the response violates the contract: {text}"),
     }
 }
 
-/// `None` is a condition that does not hold.
+/// `Ok(None)` is a failed precondition.
 fn grpc_result<T>(
     result: Result<Response<T>, Status>,
 ) -> Result<Option<Response<T>>, RequestError> {
@@ -466,7 +456,8 @@ fn grpc_result<T>(
     };
     let mut text = format!("{:?} {}", status.code(), status.message());
     let mut cause = status.source();
-    // What the node says itself has none. A node that is killed may have sent the beginning of its answer.
+    // A status from the node itself has no source error. A killed node may have sent only part of
+    // its response.
     let is_broken = cause.is_some() || !status.metadata().contains_key("nomad-request-id");
     while let Some(error) = cause {
         text = format!("{text}: {error}");
@@ -479,6 +470,6 @@ fn grpc_result<T>(
         Code::FailedPrecondition => Ok(None),
         Code::Unavailable | Code::ResourceExhausted => Err(RequestError::NotApplied(text)),
         Code::DeadlineExceeded => Err(RequestError::Unknown(text)),
-        _ => panic!("no answer of the contract: {text}"),
+        _ => panic!("the response violates the contract: {text}"),
     }
 }

@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{RESPONSE_TIMEOUT, http::HttpResponse, within};
 
-/// An HTTP/1.1 connection on which a test writes what it likes.
+/// A raw HTTP/1.1 connection.
 pub struct RawHttp {
     stream: TcpStream,
 }
@@ -29,7 +29,7 @@ impl RawHttp {
         Self { stream }
     }
 
-    /// Connects to `address` as the machine with this loopback address, which is another client to the node.
+    /// Connects from the loopback address `source`, so that the node sees another client.
     pub async fn open_from(source: Ipv4Addr, address: &str) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from((source, 0))).unwrap();
@@ -48,12 +48,13 @@ impl RawHttp {
         assert!(self.try_write(bytes).await, "the node closed the connection");
     }
 
-    /// Starts an upload whose body the node is now waiting for: it has answered `100 Continue`.
+    /// Starts an upload and waits for `100 Continue`; the node then waits for the body. `None` if
+    /// it is refused.
     pub async fn slow_upload(address: &str, path: &str, length: usize) -> Option<Self> {
         Self::open(address).await.begin_upload(address, path, length).await
     }
 
-    /// Starts such an upload on this connection, if the node takes it.
+    /// Like [`slow_upload`](Self::slow_upload), on this connection.
     pub async fn begin_upload(mut self, address: &str, path: &str, length: usize) -> Option<Self> {
         let head = format!(
             "PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n\
@@ -66,7 +67,7 @@ impl RawHttp {
         head.starts_with("HTTP/1.1 100").then_some(self)
     }
 
-    /// Reads up to and including the empty line; what there was, if the connection ends before it.
+    /// Reads up to and including the empty line, or until the connection closes.
     pub async fn read_head(&mut self) -> String {
         let mut head = Vec::new();
         let read = async {
@@ -97,7 +98,7 @@ impl RawHttp {
         all
     }
 
-    /// Reads one whole answer that ends with the connection or its content length.
+    /// Reads one response, delimited by its content length or the end of the connection.
     pub async fn read_response(&mut self) -> HttpResponse {
         let head = self.read_head().await;
         let mut lines = head.lines();
@@ -123,14 +124,14 @@ impl RawHttp {
     }
 }
 
-/// Sends one request as raw bytes and reads the answer.
+/// Sends one request as raw bytes and reads the response.
 pub async fn raw_http(address: &str, request: impl AsRef<[u8]>) -> HttpResponse {
     let mut wire = RawHttp::open(address).await;
     wire.write(request).await;
     wire.read_response().await
 }
 
-/// An HTTP/2 connection for gRPC frames built by hand.
+/// An HTTP/2 connection for raw gRPC frames.
 pub struct RawGrpc {
     send: SendRequest<Bytes>,
     connection: JoinHandle<()>,
@@ -144,7 +145,7 @@ pub struct RawCall {
     response: h2::client::ResponseFuture,
 }
 
-/// How a raw call ended.
+/// The final status of a raw call.
 #[derive(Debug)]
 pub struct RawStatus {
     /// HTTP status; 0 when the stream was reset.
@@ -161,7 +162,7 @@ impl RawGrpc {
         Self::open_with_window(address, 65_535).await
     }
 
-    /// Connects to a gRPC listener, and lets it send so many bytes of each answer.
+    /// Connects to a gRPC listener with an initial stream window of `bytes`.
     pub async fn open_with_window(address: &str, bytes: u32) -> Self {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut builder = h2::client::Builder::new();
@@ -188,7 +189,7 @@ impl RawGrpc {
         RawCall { body, response }
     }
 
-    /// How many calls the node lets this connection have at a time, once it has answered one.
+    /// Returns the node's limit of concurrent streams; known after the first response.
     pub fn streams_max(&self) -> usize {
         self.send.current_max_send_streams()
     }
@@ -205,7 +206,7 @@ impl RawGrpc {
         call.end().await
     }
 
-    /// Cuts the connection, as a client does that disappears.
+    /// Drops the connection abruptly.
     pub async fn cut(self) {
         self.connection.abort();
         let _ = self.connection.await;
@@ -217,7 +218,7 @@ impl RawCall {
     pub async fn end(self) -> RawStatus {
         let RawCall { body, response } = self;
         let end = async move {
-            // Kept until the end: dropping it would reset the stream.
+            // Hold the body until the end: dropping it would reset the stream.
             let _body = body;
             match response.await {
                 Ok(response) => read_end(response).await,

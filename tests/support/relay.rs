@@ -1,4 +1,4 @@
-//! The way to a node, which changes some of what goes over it.
+//! A TCP proxy that corrupts some of the traffic to and from a node.
 
 use std::{
     net::Ipv4Addr,
@@ -14,7 +14,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// What is changed into what, and how often it has come by.
+/// A byte replacement and the number of matches so far.
 #[derive(Clone)]
 struct Corruption {
     from: &'static [u8],
@@ -22,25 +22,25 @@ struct Corruption {
     seen: Arc<AtomicU64>,
 }
 
-/// Takes connections for a node and hands them on to it. It ends when it is dropped.
+/// Forwards connections to a node. Stops when dropped.
 pub struct CorruptingProxy {
     seen: Arc<AtomicU64>,
     run: JoinHandle<()>,
 }
 
 impl CorruptingProxy {
-    /// Where it listens, on the port of the node.
+    /// The proxy's listen address; it uses the node's port.
     pub const HOST: &str = "127.0.0.2";
 
-    /// Starts one for the listener of a node on this port. Of all that comes by and is `from`, it changes every other one into
-    /// `to`, which has the same length. What comes in two pieces stays as it is.
+    /// Starts a proxy for the node's listener on `port`. Every second occurrence of `from` is
+    /// replaced by `to`, which has the same length. Occurrences split across reads are not changed.
     pub async fn start(port: u16, from: &'static [u8], to: &'static [u8]) -> Self {
-        assert_eq!(from.len(), to.len(), "lengths go over the same way");
+        assert_eq!(from.len(), to.len(), "a replacement must not invalidate length prefixes");
         let listener = TcpListener::bind((Self::HOST, port)).await.unwrap();
         let seen = Arc::new(AtomicU64::new(0));
         let change = Corruption { from, to, seen: Arc::clone(&seen) };
         let run = tokio::spawn(async move {
-            // They end with the relay.
+            // The forwarding tasks end with the proxy.
             let mut tasks = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else {
@@ -55,7 +55,7 @@ impl CorruptingProxy {
         Self { seen, run }
     }
 
-    /// How many it has changed.
+    /// Returns the number of replacements made.
     pub fn changed(&self) -> u64 {
         self.seen.load(Ordering::Relaxed).div_ceil(2)
     }

@@ -8,16 +8,16 @@ use std::{
 
 use super::cluster::Cluster;
 
-/// One cluster for all tests of a file, started by the first that asks. It lives as long as the test process.
+/// One cluster for all tests of a file, started on first use. It lives as long as the test process.
 pub struct SharedCluster(OnceLock<&'static Cluster>);
 
 impl SharedCluster {
-    /// Nothing is started yet.
     pub const fn new() -> Self {
         Self(OnceLock::new())
     }
 
-    /// The cluster; `start` makes it, on a runtime of its own that outlives every test's.
+    /// Returns the cluster. The first call runs `start` on a dedicated runtime that outlives every
+    /// test's.
     pub fn get<F>(&'static self, start: impl FnOnce() -> F + Send) -> &'static Cluster
     where
         F: Future<Output = Cluster>,

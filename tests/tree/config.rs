@@ -1,4 +1,4 @@
-//! The configuration from outside: what a user writes in a file, the environment and flags, and what comes of it.
+//! Black-box tests of configuration loading from a file, the environment and flags.
 
 use std::{
     collections::BTreeMap,
@@ -194,7 +194,7 @@ fn lists_parse_from_commas_and_repeated_flags() {
     assert_eq!(loaded.config.bootstrap.peers, ["b:2", "c:3", "b:2"]);
 }
 
-/// A value that is allowed, and not the default.
+/// Returns a valid value other than the default.
 fn non_default_value(key: &ConfigKey) -> String {
     match key.kind {
         ValueType::Bool => (key.default_text() == "false").to_string(),

@@ -1,4 +1,4 @@
-//! What can be said of the tree without running a node: its rules, its texts, its configuration files.
+//! Static checks of the source tree: its rules, documents and configuration files.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

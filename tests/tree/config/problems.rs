@@ -1,4 +1,4 @@
-//! What is wrong with a configuration is reported all at once, and each problem names its way out.
+//! Configuration errors are reported all at once, each with its remedy.
 
 use super::*;
 

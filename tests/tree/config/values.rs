@@ -1,10 +1,10 @@
-//! Every key: its range, its types, and that what is written loads back.
+//! Every key's range, type and round trip through YAML.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Values at and just beyond both ends of the range.
+/// Returns the values at, and just outside, both ends of the range.
 fn boundary_values(kind: ValueType) -> Option<([String; 2], Vec<String>)> {
     let ns = |duration: Duration| format!("{}ns", duration.as_nanos());
     let tick = Duration::from_nanos(1);
@@ -120,14 +120,14 @@ fn effective_yaml_annotates_origins() {
     assert_eq!(load_all(&written, &[], &[]).unwrap().config, loaded.config);
 }
 
-/// Any allowed value of a key, as a variable would hold it.
+/// Generates any valid value of a key, in its environment variable form.
 fn any_value(kind: ValueType) -> BoxedStrategy<String> {
     match kind {
         ValueType::Bool => any::<bool>().prop_map(|on| on.to_string()).boxed(),
         ValueType::Count { min, max } | ValueType::Size { min, max } => {
             (min..=max).prop_map(|number| number.to_string()).boxed()
         }
-        // Sides of 10 and more, so that every place up to 10 is inside.
+        // Sides of at least 10, so that every generated position is inside the world.
         ValueType::Real { min_exclusive: true, max, .. } => {
             (10.0..=max).prop_map(|side| side.to_string()).boxed()
         }
@@ -175,7 +175,7 @@ proptest! {
             .collect();
         let default_file = "no/such/file.yaml".into();
         let loaded = load(Sources { default_file, ..Sources::new(&env) });
-        // Rules between keys may refuse the combination, no key may refuse its value.
+        // Cross-key rules may refuse the combination, but no key may refuse its value.
         match loaded {
             Ok(loaded) => {
                 let again = load_all(&loaded.to_yaml(), &[], &[]).unwrap();
