@@ -1,4 +1,4 @@
-# A loopback-only node on the well-known ports, so that the commands in the README work unchanged.
+# A loopback-only node on the well-known ports, for the commands in docs/use/quickstart.md.
 
 node:
   ports:
