@@ -1,17 +1,17 @@
-# The image has the nomad binary, the libraries that it is linked with, and an empty directory for its data. It has no shell,
-# and no certificates: nomad speaks no TLS.
+# The image contains the nomad binary, its shared libraries and an empty data directory. It has no shell,
+# and no certificates because nomad does not use TLS.
 #
 #   deploy/build-image.sh                                        with docker or podman
 #   docker build -f deploy/Dockerfile -t nomad .                 the same by hand
 
-# To build: Rust 1.95, a C compiler, make. To run: empty, or an image of the same distribution as the one above.
+# BUILD_IMAGE needs Rust 1.95, a C compiler and make. RUN_IMAGE is scratch, or of the same distribution.
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG RUN_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 COPY . .
-# Dependencies and objects stay in the two caches: after a change, only what depends on it is built again.
+# The cache mounts preserve downloaded crates and build artifacts, so rebuilds are incremental.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
     cargo build --locked --release --bin nomad && deploy/bundle.sh target/release/nomad /bundle
@@ -23,7 +23,7 @@ COPY --from=build /bundle/lib64/ /lib64/
 COPY --from=build /bundle/usr/ /usr/
 COPY --from=build --chown=65532:65532 /bundle/data/ /var/lib/nomad/
 
-# These win over a configuration file. NOMAD_URL is for the client commands: docker exec CONTAINER nomad status
+# These override a configuration file. NOMAD_URL is for the client commands: docker exec CONTAINER nomad status
 ENV NODE_LISTEN=0.0.0.0 \
     NODE_DATADIR=/var/lib/nomad \
     NODE_PORTS_REST=8080 \

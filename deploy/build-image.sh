@@ -3,9 +3,9 @@
 #
 #   deploy/build-image.sh [--binary FILE] [NAME[:TAG] [FLAG..]]
 #
-# NAME is `nomad` if none is given; flags go to the build, such as --build-arg BUILD_IMAGE=registry.local/rust:1.95 or --platform.
-# --binary packs a binary that is there already. It has to run on this machine, whose libraries go into the image too.
-# ENGINE names the program if both are there: ENGINE=podman deploy/build-image.sh
+# NAME defaults to `nomad`. Flags are passed to the build, such as --build-arg BUILD_IMAGE=registry.local/rust:1.95 or --platform.
+# --binary packages an existing binary. It must run on this machine, whose libraries are copied into the image.
+# ENGINE selects the program if both are installed: ENGINE=podman deploy/build-image.sh
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -23,12 +23,12 @@ esac
 
 if [ -z "${ENGINE-}" ]; then
     for ENGINE in docker podman ''; do
-        # The client of docker may be there without the service.
+        # The docker client can be installed without a running daemon.
         if [ -n "$ENGINE" ] && "$ENGINE" info >/dev/null 2>&1; then break; fi
     done
-    [ -n "$ENGINE" ] || { echo "neither docker nor podman answers: start one, or name it with ENGINE" >&2; exit 1; }
+    [ -n "$ENGINE" ] || { echo "neither docker nor podman responds: start one, or set ENGINE" >&2; exit 1; }
 fi
-# Podman leaves the health check out of images of its own format.
+# Podman's default image format (OCI) drops the health check.
 case $ENGINE in
 *podman*) set -- --format docker "$@" ;;
 esac
@@ -41,7 +41,7 @@ if [ -n "$binary" ]; then
     from=$(mktemp -d)
     trap 'rm -rf "$from"' EXIT
     deploy/bundle.sh "$binary" "$from/bundle"
-    # The same file without the stage that builds.
+    # The Dockerfile without its build stage.
     file=$from/Dockerfile
     sed -e '/ AS build$/,/^$/d' -e 's|--from=build ||' -e 's| /bundle/| bundle/|' deploy/Dockerfile > "$file"
 fi

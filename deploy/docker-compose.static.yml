@@ -1,6 +1,6 @@
-# The same four nodes where multicast does not reach: each starts from an address that it is given.
+# Override for a network without multicast: the four nodes use static bootstrap addresses.
 #
-#   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.static.yml up --build
+#   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.static.yml up
 
 x-found-by-address: &found-by-address
   environment:

@@ -1,6 +1,6 @@
-# Two groups of three side by side, in one network: two more nodes, and each super-peer leads a group.
+# Override for two groups of three in one network: adds two nodes, and each super-peer leads a group.
 #
-#   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.two-groups.yml up --build
+#   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.two-groups.yml up
 #   curl http://localhost:8080/nomad/v1/groups
 
 x-of-three: &of-three

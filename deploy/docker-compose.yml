@@ -1,10 +1,11 @@
-# A super-peer and three peers, which find each other by multicast DNS. From the top folder:
+# A super-peer and three peers, which discover each other by multicast DNS. From the repository root:
 #
-#   docker compose -f deploy/docker-compose.yml up --build
+#   deploy/build-image.sh
+#   docker compose -f deploy/docker-compose.yml up
 #   curl http://localhost:8080/nomad/v1/status                the super-peer; the peers are on 8081, 8082 and 8083
-#   docker compose -f deploy/docker-compose.yml down -v       ends them and deletes their data
+#   docker compose -f deploy/docker-compose.yml down -v       stops them and deletes their data
 #
-# nomad checks nobody's identity. On a machine that others reach, write 127.0.0.1: before the published ports.
+# nomad has no authentication. On a machine that others can reach, prefix the published ports with 127.0.0.1:.
 
 name: nomad
 
@@ -14,7 +15,7 @@ x-node: &node
     context: ..
     dockerfile: deploy/Dockerfile
   restart: unless-stopped
-  # Longer than limits.lameDuck and twice limits.drain.
+  # Must exceed limits.lameDuck plus twice limits.drain.
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]

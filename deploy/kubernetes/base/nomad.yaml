@@ -1,4 +1,4 @@
-# The names of the pods, for each other. Those that are not ready yet have one too: they have to find each other first.
+# Headless service for discovery. It includes pods that are not ready: readiness needs a group first.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ spec:
     - {name: rest, port: 8080}
     - {name: storage, port: 6735}
 ---
-# A pod that ends asks whether it comes back (`nomad leave --if-scaled-down`): it may read how many pods there are to be.
+# Lets a terminating pod read the StatefulSet's replica count, for `nomad leave --if-scaled-down`.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -61,7 +61,7 @@ metadata:
 spec:
   serviceName: nomad
   replicas: 4
-  # After all have stopped, none is ready before most are there: they cannot start one after the other.
+  # After a full stop no pod is ready until a majority runs, so an ordered start would deadlock.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: nomad}
@@ -70,9 +70,9 @@ spec:
       labels: {app.kubernetes.io/name: nomad}
     spec:
       serviceAccountName: nomad
-      # Its variables would look like configuration.
+      # Service link variables could be mistaken for configuration keys.
       enableServiceLinks: false
-      # Longer than it may take to leave, and twice limits.drain.
+      # Must exceed the time to leave (90s) plus twice limits.drain.
       terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
@@ -89,7 +89,7 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app.kubernetes.io/name: nomad}
-      # Lets the node ask Kubernetes, which wants TLS and a token. It runs for as long as the node (Kubernetes 1.29).
+      # Sidecar (Kubernetes 1.29 or later) that proxies the Kubernetes API, which needs TLS and a token.
       initContainers:
         - name: kubernetes
           image: registry.k8s.io/kubectl:v1.33.0
@@ -129,14 +129,14 @@ spec:
             - {name: BOOTSTRAP_MDNS, value: "false"}
             - name: NOMAD_STATEFULSET
               value: http://127.0.0.1:8001/apis/apps/v1/namespaces/$(POD_NAMESPACE)/statefulsets/nomad
-            # The most pods that one group takes.
+            # Maximum number of pods in one group.
             - {name: NODE_MAXPEERS, value: "16"}
-          # After a scale down the pod goes for good, and hands its objects over. After a restart it comes back, and does nothing.
+          # On a scale-down the pod leaves its group and hands off its objects. On a restart this does nothing.
           lifecycle:
             preStop:
               exec:
                 command: [/usr/bin/nomad, leave, --if-scaled-down, --within, 90s]
-          # /healthz answers as soon as the process runs, also while it reads a long journal. /readyz needs a group.
+          # /healthz responds as soon as the process runs, even during journal replay. /readyz needs a group.
           startupProbe:
             httpGet: {path: /healthz, port: rest}
             periodSeconds: 1
@@ -160,7 +160,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/nomad}
-  # A pod that comes back finds its data. What is left of one that went for good is yours to delete.
+  # A returning pod finds its data. Delete the volumes of removed pods by hand.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:
@@ -170,7 +170,7 @@ spec:
         resources:
           requests: {storage: 1Gi}
 ---
-# One at a time: a group of four with three copies of each object goes on without one of its members, not without two.
+# With three replicas per object, the group tolerates one unavailable member, not two.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -181,7 +181,8 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: nomad}
 ---
-# nomad checks nobody's identity. Nodes reach each other on every port; the pods of this namespace are clients.
+# nomad has no authentication. Nodes reach each other on every port; other pods of this namespace reach
+# only the client ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

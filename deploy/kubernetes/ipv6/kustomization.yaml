@@ -1,4 +1,4 @@
-# The same on a cluster whose pods have IPv6 addresses, alone or beside IPv4 ones.
+# The base for a cluster whose pods have IPv6 addresses. The overlay port then accepts IPv6 only.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base]

@@ -1,4 +1,4 @@
-# The same with a ServiceMonitor, for a cluster with the Prometheus operator in the namespace `monitoring`.
+# The base plus a ServiceMonitor, for a cluster with the Prometheus operator in the namespace `monitoring`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base, servicemonitor.yaml]

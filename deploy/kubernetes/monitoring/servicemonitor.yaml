@@ -4,7 +4,7 @@ metadata:
   name: nomad
   labels: {app.kubernetes.io/name: nomad}
 spec:
-  # The service of all pods, not the one for clients: figures are wanted most of a node that is not ready.
+  # Selects the headless service, not the client one, so that nodes that are not ready are scraped too.
   selector:
     matchLabels: {app.kubernetes.io/name: nomad}
     matchExpressions:
