@@ -285,7 +285,8 @@ impl Systems {
                 let before = self.node.counters().await?.context("the node has no counters")?;
                 let done = drive(*protocol, address.clone(), load).await;
                 runs.push(done.with_context(|| (*name).to_owned())?);
-                let added = self.node.counters().await?.context("the node has no counters")?.since(before);
+                let added =
+                    self.node.counters().await?.context("the node has no counters")?.since(before);
                 counted.fsyncs += added.fsyncs;
                 counted.writes += added.writes;
             }
@@ -370,7 +371,10 @@ impl Row {
             let is_same = (hits - node.hits).abs() <= 0.05 * node.hits && hits > 0.0;
             ensure!(is_same, "{system} has found {hits:.1} objects, a node {:.1}", node.hits);
             let client = other.client;
-            ensure!(client < CLIENT_MAX, "the load generator was the bottleneck: {client:.2} cores, {system}");
+            ensure!(
+                client < CLIENT_MAX,
+                "the load generator was the bottleneck: {client:.2} cores, {system}"
+            );
         }
         let speed = node.per_second.median;
         let ratio = speed / redis.per_second.median;

@@ -111,7 +111,10 @@ impl GrpcClient {
         self.out.clear();
         self.message.clear();
         while !self.take_frames(id)? {
-            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "the node closed the connection");
+            ensure!(
+                self.stream.read_buf(&mut self.input).await? > 0,
+                "the node closed the connection"
+            );
         }
         ensure!(self.message.len() >= 5, "the call failed: the response has no message");
         self.message.drain(..5);

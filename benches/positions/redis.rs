@@ -108,7 +108,10 @@ impl RedisClient {
         self.stream.write_all(&self.out).await?;
         self.input.clear();
         loop {
-            ensure!(self.stream.read_buf(&mut self.input).await? > 0, "redis closed the connection");
+            ensure!(
+                self.stream.read_buf(&mut self.input).await? > 0,
+                "redis closed the connection"
+            );
             if let Some((parts, _)) = parse_reply(&self.input)? {
                 return Ok(parts);
             }

@@ -92,9 +92,7 @@ impl LossJson {
                 let _ = writeln!(text, "{more}{count} {what}");
             }
         }
-        text.push_str(
-            "changes from the group's last seconds are missing from these copies\n",
-        );
+        text.push_str("changes from the group's last seconds are missing from these copies\n");
         if self.counted_by < self.nodes {
             let silent = self.nodes - self.counted_by;
             let _ = writeln!(

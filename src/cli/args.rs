@@ -682,7 +682,9 @@ fn version(text: &str) -> Result<String, String> {
         !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"');
     match is_valid {
         true => Ok(bare.to_owned()),
-        false => Err("it must be a version from the output of nomad put or from an ETag".to_owned()),
+        false => {
+            Err("it must be a version from the output of nomad put or from an ETag".to_owned())
+        }
     }
 }
 

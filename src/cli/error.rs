@@ -29,47 +29,30 @@ pub(super) enum CliError {
     #[error(
         "no node runs in {}: start one with nomad start, or name one with --url http://HOST:PORT (or NOMAD_URL) or --data-dir DIR", .dir.display()
     )]
-    NoNode {
-        dir: PathBuf,
-    },
+    NoNode { dir: PathBuf },
     /// No node runs in the specified data directory.
     #[error(
         "no node runs with the data directory {}: {reason}; start one with nomad start --data-dir, or name one with --url http://HOST:PORT", .dir.display()
     )]
-    NoNodeIn {
-        dir: PathBuf,
-        reason: String,
-    },
+    NoNodeIn { dir: PathBuf, reason: String },
     /// `NOMAD_URL` is not a valid URL.
     #[error("environment variable NOMAD_URL: {0}")]
     BadUrl(super::bench::PlanError),
     /// A part of the request cannot be sent.
     #[error("{what} cannot be part of a request: {reason}")]
-    InvalidRequest {
-        what: &'static str,
-        reason: String,
-    },
+    InvalidRequest { what: &'static str, reason: String },
     /// The connection to the node failed.
     #[error("no response from the node at {url}: {reason}; check that it runs there")]
-    Connection {
-        url: RestBase,
-        reason: String,
-    },
+    Connection { url: RestBase, reason: String },
     /// The request timed out; its outcome is unknown.
     #[error(
         "no response from the node at {url} within {}; the outcome is unknown; --timeout allows more time",
         humantime::format_duration(*.waited)
     )]
-    Timeout {
-        url: RestBase,
-        waited: Duration,
-    },
+    Timeout { url: RestBase, waited: Duration },
     /// The response is not from a nomad node.
     #[error("the response from {url} is not that of a nomad node: {reason}; check the address")]
-    UnexpectedResponse {
-        url: String,
-        reason: String,
-    },
+    UnexpectedResponse { url: String, reason: String },
     /// The node returned an error.
     #[error("cannot {what}: {refused}{hint}")]
     Refused {
@@ -81,39 +64,25 @@ pub(super) enum CliError {
     },
     /// Some of several objects were not found; each has already been reported.
     #[error("{missing} of {count} objects are not there")]
-    SomeMissing {
-        missing: usize,
-        count: usize,
-    },
+    SomeMissing { missing: usize, count: usize },
     /// A prefix matches no object.
     #[error("there is no object whose id begins with {prefix:?}")]
-    NoneSelected {
-        prefix: String,
-    },
+    NoneSelected { prefix: String },
     /// A prefix matches more objects than one command handles.
     #[error("the ids of more than {max} objects begin with {prefix:?}; give a longer prefix")]
-    TooManySelected {
-        prefix: String,
-        max: usize,
-    },
+    TooManySelected { prefix: String, max: usize },
     /// The object has no home in any group.
     #[error("there is no object {id:?}")]
-    NoObject {
-        id: String,
-    },
+    NoObject { id: String },
     /// The user did not confirm the deletion.
     #[error("nothing was deleted: not confirmed; --yes skips the confirmation")]
     NotConfirmed,
     /// The user did not confirm that the group is lost.
-    #[error(
-        "the group was not declared lost: not confirmed; --yes skips the confirmation"
-    )]
+    #[error("the group was not declared lost: not confirmed; --yes skips the confirmation")]
     NotAdopted,
     /// There is no such entry in the lost-and-found.
     #[error("there is no {key:?} in the lost-and-found; nomad lost list shows what is there")]
-    NotFound {
-        key: String,
-    },
+    NotFound { key: String },
     /// `--if-version` was given with several ids.
     #[error("--if-version applies to one object; delete the others separately")]
     VersionWithMultipleIds,
@@ -154,10 +123,7 @@ pub(super) enum CliError {
         "the node has not left {group} within {}; it is still leaving: nomad status shows the progress, --within waits longer",
         humantime::format_duration(*.within)
     )]
-    StillLeaving {
-        group: String,
-        within: Duration,
-    },
+    StillLeaving { group: String, within: Duration },
     /// The snapshot is malformed or truncated.
     #[error("the snapshot cannot be read at line {line}: {reason}")]
     BadSnapshot {
@@ -170,30 +136,19 @@ pub(super) enum CliError {
         "the repair has not finished within {}; it continues: nomad status shows the progress, --within waits longer",
         humantime::format_duration(*.within)
     )]
-    StillRepairing {
-        within: Duration,
-    },
+    StillRepairing { within: Duration },
     /// `nomad dev` was asked for zero nodes.
     #[error("--peers 0 and --super-peers 0 make a network of no nodes")]
     NoNodes,
     /// `nomad dev` was asked for too many nodes.
     #[error("a network of {count} nodes is more than the {max} that run in one process")]
-    TooManyNodes {
-        count: u32,
-        max: u32,
-    },
+    TooManyNodes { count: u32, max: u32 },
     /// A node of `nomad dev` failed to start.
     #[error("node {index} of the network does not start: {reason}")]
-    DevNodeStart {
-        index: usize,
-        reason: String,
-    },
+    DevNodeStart { index: usize, reason: String },
     /// A directory cannot be created.
     #[error("cannot make the directory {}: {source}", .dir.display())]
-    Directory {
-        dir: PathBuf,
-        source: io::Error,
-    },
+    Directory { dir: PathBuf, source: io::Error },
     /// Process setup failed.
     #[error("cannot {what}: {reason}")]
     Setup {

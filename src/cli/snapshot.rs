@@ -39,10 +39,16 @@ const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 #[serde(rename_all = "lowercase")]
 enum SnapshotLine {
     /// The header.
-    Snapshot { format: u32, group: Option<String>, at: u64 },
+    Snapshot {
+        format: u32,
+        group: Option<String>,
+        at: u64,
+    },
     Object(SavedObject),
     /// The trailer.
-    End { objects: u64 },
+    End {
+        objects: u64,
+    },
 }
 
 /// An object with all client-settable attributes.
@@ -88,7 +94,6 @@ enum RestoreOutcome {
     AlreadyExists,
     Expired,
 }
-
 
 /// Writes all objects to standard output, each as of some moment during the call.
 pub(super) async fn save(client: &ApiClient) -> Result<(), CliError> {
@@ -178,7 +183,6 @@ impl SavedObject {
         }
     }
 }
-
 
 /// Restores the objects on standard input. Existing objects are left unchanged.
 pub(super) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {

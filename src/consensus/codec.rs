@@ -55,11 +55,7 @@ mod tests {
         let persisted = (7u64, std::collections::BTreeSet::<u64>::new());
         let persisted_bytes = encode(DISK, &persisted).unwrap();
         assert_eq!(decode_persisted(&persisted_bytes), Ok(persisted.clone()));
-        assert_eq!(
-            decode_persisted(&persisted_bytes[..2]),
-            Ok(persisted),
-            "one field missing"
-        );
+        assert_eq!(decode_persisted(&persisted_bytes[..2]), Ok(persisted), "one field missing");
         let bytes = encode(DISK, &(7u64, 0u8, false)).unwrap();
         assert_eq!(decode_persisted(&bytes[..2]), Ok((7u64, 0u8, false)), "two missing");
         let bytes = encode(DISK, &(7u64, 0u8, false, None::<u8>)).unwrap();

@@ -147,7 +147,11 @@ impl RaftContext {
                 Some(Some(voter)) => granted.push(voter),
                 Some(None) => {}
                 None => {
-                    debug!(group = self.group(), agreed = granted.len(), "pre-vote found no majority");
+                    debug!(
+                        group = self.group(),
+                        agreed = granted.len(),
+                        "pre-vote found no majority"
+                    );
                     return false;
                 }
             }

@@ -56,8 +56,7 @@ fn nodes<'a>(
 /// Builds the state to publish for a held-back log. Fails if the snapshot is corrupt.
 pub fn held_back_state(handle: StoreHandle) -> Result<LogState, String> {
     let term = handle.read(|persisted| persisted.vote.map_or(0, |vote| vote.leader_id.term));
-    let state =
-        TableStateMachine::new(handle, watch::Sender::default())?.replay_committed();
+    let state = TableStateMachine::new(handle, watch::Sender::default())?.replay_committed();
     let membership = state.membership.membership();
     let voters = membership.get_joint_config();
     Ok(LogState {

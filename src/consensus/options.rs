@@ -121,36 +121,22 @@ pub enum LogOpenError {
          it",
         dir.display()
     )]
-    Format {
-        dir: PathBuf,
-        found: u8,
-        expected: u8,
-    },
+    Format { dir: PathBuf, found: u8, expected: u8 },
     /// The log belongs to another node.
     #[error(
         "the group's log in {} belongs to {owner}, but this node is {node}; restore that node's \
          key, or move the log away to discover a group again",
         dir.display()
     )]
-    WrongOwner {
-        dir: PathBuf,
-        owner: NodeId,
-        node: NodeId,
-    },
+    WrongOwner { dir: PathBuf, owner: NodeId, node: NodeId },
     /// The stored data is corrupt.
     #[error(
         "the group's log in {} is damaged: {what}. Move it away and the node discovers a group \
          again; do not restore an older copy, which would undo votes that other members rely on",
         dir.display()
     )]
-    Damaged {
-        dir: PathBuf,
-        what: String,
-    },
+    Damaged { dir: PathBuf, what: String },
     /// The data is readable, but openraft cannot resume from it.
     #[error("the group's log in {} cannot be resumed: {reason}", dir.display())]
-    Unusable {
-        dir: PathBuf,
-        reason: String,
-    },
+    Unusable { dir: PathBuf, reason: String },
 }

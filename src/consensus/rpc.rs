@@ -48,10 +48,15 @@ pub enum Rpc {
     /// Log entries from the leader; a heartbeat if there are none.
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<u64>),
-    PreVote { last_log_id: Option<RaftLogId> },
+    PreVote {
+        last_log_id: Option<RaftLogId>,
+    },
     Snapshot(SnapshotChunk),
     /// The leader is pausing its heartbeats so that `target` is elected.
-    TransferLeader { vote: RaftVote, target: u64 },
+    TransferLeader {
+        vote: RaftVote,
+        target: u64,
+    },
 }
 
 /// One chunk of a snapshot. Chunks are sent in order; the last one ends at `total`.

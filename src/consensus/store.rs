@@ -479,7 +479,9 @@ impl Loader {
                 .map_err(|why| format!("entry {index} of the log is corrupt: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
-                return Err(LoadError::Damaged(format!("entry {index} of the log has index {found}")));
+                return Err(LoadError::Damaged(format!(
+                    "entry {index} of the log has index {found}"
+                )));
             }
             persisted.log.insert(index, (entry, value.len()));
         }

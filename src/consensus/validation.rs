@@ -23,10 +23,7 @@ impl RaftContext {
     pub fn accepts_sender(&self, reading: &RaftReading, from: Participant) -> bool {
         let number = from.raft_id();
         let is_member = |table: &GroupTable| {
-            table
-                .entries
-                .get(&from.node)
-                .is_some_and(|entry| entry.incarnation == from.incarnation)
+            table.entries.get(&from.node).is_some_and(|entry| entry.incarnation == from.incarnation)
         };
         let is_followed = reading.vote.committed && reading.vote.leader_id.node_id == number;
         is_followed
@@ -70,7 +67,10 @@ impl RaftContext {
             ours.chain.iter().any(|ours| ours.epoch == theirs.epoch && ours != *theirs)
         });
         match differs {
-            Some(other) => Err(format!("the snapshot's configuration {} differs from this group's", other.epoch)),
+            Some(other) => Err(format!(
+                "the snapshot's configuration {} differs from this group's",
+                other.epoch
+            )),
             None if theirs.epoch() < ours.epoch() => Err(format!(
                 "the snapshot ends at epoch {}, but {} is committed",
                 theirs.epoch(),

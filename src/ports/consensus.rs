@@ -27,9 +27,7 @@ pub enum ConsensusError {
     },
     /// A proposed voter or learner is not in the group table. Nothing was written.
     #[error("{node} is not a member of the group; it can vote once it has joined")]
-    NotAMember {
-        node: NodeId,
-    },
+    NotAMember { node: NodeId },
     /// This node has no log.
     #[error("this node belongs to no group")]
     NoGroup,
@@ -38,9 +36,7 @@ pub enum ConsensusError {
     Unknown,
     /// The log's store failed. This node takes no part in the log until it is restarted or resumed.
     #[error("the group's log cannot be persisted: {reason}")]
-    Failed {
-        reason: String,
-    },
+    Failed { reason: String },
 }
 
 /// The group's replicated log.

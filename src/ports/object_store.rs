@@ -213,9 +213,7 @@ pub enum StoreHealth {
         reason: String,
     },
     /// The writer has terminated because of a bug. Only a new process can write again.
-    Failed {
-        reason: String,
-    },
+    Failed { reason: String },
 }
 
 impl StoreHealth {
@@ -281,23 +279,16 @@ pub enum StoreError {
     },
     /// The store failed while the write was in progress: it may or may not be durable.
     #[error("the store failed during the write, so the outcome is unknown: {reason}")]
-    OutcomeUnknown {
-        reason: String,
-    },
+    OutcomeUnknown { reason: String },
     /// The write queue is full; nothing was changed.
     #[error("the store has {waiting} writes waiting and accepts no more for now")]
-    Full {
-        waiting: u64,
-    },
+    Full { waiting: u64 },
     /// The store is being reopened after a failure; nothing was changed. Retry shortly.
     #[error("the store is being reopened after a failure")]
     Reopening,
     /// A record is corrupt.
     #[error("the record of object {id:?} is damaged: {reason}")]
-    Damaged {
-        id: String,
-        reason: String,
-    },
+    Damaged { id: String, reason: String },
     /// The storage engine failed to read.
     #[error("the storage engine failed: {0}")]
     Engine(String),
@@ -309,9 +300,7 @@ pub enum StoreError {
         "object {id:?} is replicated: a write that bypasses its replicas would be lost or undone; \
          write it through a running node"
     )]
-    Replicated {
-        id: String,
-    },
+    Replicated { id: String },
     /// The caller stopped waiting before the write began; nothing was changed.
     #[error("the write was dropped before it began, because its caller had gone")]
     Abandoned,

@@ -73,21 +73,13 @@ pub enum LinkError {
     },
     /// The link broke before the response arrived: the outcome is unknown.
     #[error("the link to {to} broke before the response arrived")]
-    Broken {
-        to: String,
-    },
+    Broken { to: String },
     /// No response within the timeout: the outcome is unknown.
     #[error("{to} did not answer within {limit:?}")]
-    TimedOut {
-        to: String,
-        limit: Duration,
-    },
+    TimedOut { to: String, limit: Duration },
     /// The other node refused the request, or does not serve it.
     #[error("{to} refused: {reason}")]
-    Refused {
-        to: String,
-        reason: String,
-    },
+    Refused { to: String, reason: String },
     /// The other node belongs to another network, uses another protocol version or has an
     /// unexpected identity.
     #[error("{to} is not one of ours: {reason}")]
@@ -253,10 +245,7 @@ pub enum LinkEvent {
     /// A link came up.
     Up(NodeId),
     /// A link went down, or a maintained one could not be established. Reported once per change.
-    Down {
-        node: NodeId,
-        reason: String,
-    },
+    Down { node: NodeId, reason: String },
     /// The status of this node's clock relative to its peers has changed.
     Clock,
 }

@@ -40,21 +40,20 @@ impl StoreShared {
         self.space_checked_at_us.store(self.options.clock.monotonic().0, Relaxed);
         let (min_free, needed) = (self.options.min_free_bytes, self.needed_bytes());
         let space = match self.free_bytes() {
-            Some(free) if free < needed => {
-                DiskSpace::None(self.shortage_message(
-                    free,
-                    &format!("the store needs {needed} to go on; free some disk space"),
-                ))
-            }
+            Some(free) if free < needed => DiskSpace::None(self.shortage_message(
+                free,
+                &format!("the store needs {needed} to go on; free some disk space"),
+            )),
             Some(free) if free < min_free.max(needed).saturating_add(wanted_bytes) => {
                 let why = if min_free > needed {
                     format!("node.storage.minFreeBytes keeps {min_free} free")
                 } else {
                     format!("the store needs {needed} to go on, and {wanted_bytes} for this")
                 };
-                DiskSpace::ForDeletions(
-                    self.shortage_message(free, &format!("{why}; free some disk space, or delete objects")),
-                )
+                DiskSpace::ForDeletions(self.shortage_message(
+                    free,
+                    &format!("{why}; free some disk space, or delete objects"),
+                ))
             }
             _ => DiskSpace::Enough,
         };

@@ -169,8 +169,7 @@ pub fn decode_object(id: &ObjectId, record: Bytes) -> Result<Object, StoreError>
     if object.is_intact() {
         return Ok(object);
     }
-    let reason =
-        format!("version {} is corrupt: its checksum differs", object.version);
+    let reason = format!("version {} is corrupt: its checksum differs", object.version);
     Err(StoreError::Damaged { id: id.to_string(), reason })
 }
 

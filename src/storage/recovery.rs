@@ -207,7 +207,9 @@ pub fn probe(options: &StoreOptions, needed: u64) -> Result<(), String> {
     let free = rustix::fs::statvfs(&options.dir).map_err(|error| error.to_string())?;
     let free = free.f_bavail.saturating_mul(free.f_frsize);
     if free < needed {
-        return Err(format!("{free} bytes are free, and recovery needs {needed}; free some disk space"));
+        return Err(format!(
+            "{free} bytes are free, and recovery needs {needed}; free some disk space"
+        ));
     }
     Ok(())
 }

@@ -554,7 +554,8 @@ mod tests {
         assert_eq!(events.recv().await, Some(LinkEvent::Up(id(2))));
         assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));
         let trace = TraceContext::default();
-        let unreachable = one.ask_address("three:3".into(), Service::Log, trace, body, SECOND).await;
+        let unreachable =
+            one.ask_address("three:3".into(), Service::Log, trace, body, SECOND).await;
         assert!(matches!(unreachable, Err(LinkError::Unreachable { .. })));
     }
 }

@@ -100,7 +100,6 @@ pub fn start(
     tasks
 }
 
-
 /// Picks a safe client's next operation and API.
 fn plan(rng: &mut SmallRng, value: Value, known: Option<&(Value, String)>) -> (Operation, Edge) {
     let any = *Edge::ALL.choose(rng).unwrap();
@@ -230,7 +229,6 @@ fn is_written(outcome: WriteOutcome) -> bool {
     matches!(outcome, WriteOutcome::Created | WriteOutcome::Replaced)
 }
 
-
 /// Sends sequential fast writes and deletes, each to a random member, on objects that only this
 /// client writes.
 async fn fast_client(workload: Arc<Workload>, mut rng: SmallRng, number: usize) {
@@ -300,7 +298,6 @@ fn record_fast_write(
         }
     }
 }
-
 
 /// Whether a version comes from a clock that runs ahead. Its first twelve hex digits are wall-clock
 /// milliseconds.

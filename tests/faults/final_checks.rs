@@ -176,7 +176,9 @@ async fn assert_replicas(
     let wanted = factor.min(members.len());
     for number in cluster.running() {
         let http = cluster.node(number).http();
-        let what = format!("NOMAD_SEED={seed}: {wanted} replicas of every object in the ledger of node {number}");
+        let what = format!(
+            "NOMAD_SEED={seed}: {wanted} replicas of every object in the ledger of node {number}"
+        );
         cluster
             .eventually(&what, CONVERGENCE_TIMEOUT, async || {
                 let held = ledger_replicas(&http, found.keys()).await;

@@ -206,10 +206,7 @@ impl Histories {
         let guard = self.safe();
         let sent_at = guard.records.get(id).and_then(|record| record.sent_values.get(&value));
         let was_sent = sent_at.is_some_and(|at| *at <= now);
-        assert!(
-            was_sent,
-            "{id} holds {value} at {member_name}, which no client has written"
-        );
+        assert!(was_sent, "{id} holds {value} at {member_name}, which no client has written");
     }
 
     /// Checks a safe read: some client must have sent exactly these bytes, and they must have the
@@ -221,10 +218,7 @@ impl Histories {
         let mut guard = self.safe();
         let record = guard.records.entry(id.to_owned()).or_default();
         let was_sent = record.sent_values.get(&value).is_some_and(|at| *at <= now);
-        assert!(
-            was_sent,
-            "{id} holds {value} at {member_name}, which no client has written"
-        );
+        assert!(was_sent, "{id} holds {value} at {member_name}, which no client has written");
         let version = record.versions.entry(value).or_insert_with(|| held.version.clone());
         let first_seen = record.first_seen.entry(value).or_insert_with(|| member_name.to_owned());
         assert_eq!(

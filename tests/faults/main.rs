@@ -59,7 +59,8 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 /// How long faults are injected: `seconds` in the normal suite.
 fn run_time(seconds: u64) -> Duration {
     let configured = std::env::var("NOMAD_FIRE_SECONDS").ok();
-    let configured = configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is not a number"));
+    let configured =
+        configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is not a number"));
     Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
 }
 
@@ -353,7 +354,10 @@ async fn fast_operations_continue_with_two_nodes_killed() {
         let timings = workload.histories.timings();
         let failed = timings.iter().filter(|timing| timing.at > back && timing.failed);
         let failed: Vec<_> = failed.collect();
-        assert!(failed.is_empty(), "NOMAD_SEED={seed}: requests fail after the recovery: {failed:#?}");
+        assert!(
+            failed.is_empty(),
+            "NOMAD_SEED={seed}: requests fail after the recovery: {failed:#?}"
+        );
     }
     heal_and_check(injector, &workload, seed).await;
 }

@@ -309,8 +309,10 @@ async fn health_check_watch_reports_drain() {
     let mut client = group(&node).await;
     let mut watch = client.health_check_watch(()).await.unwrap().into_inner();
     let limit = Duration::from_secs(10);
-    let first =
-        crate::support::within("the initial status", limit, watch.message()).await.unwrap().unwrap();
+    let first = crate::support::within("the initial status", limit, watch.message())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
     node.signal(rustix::process::Signal::TERM);
     let second =

@@ -53,7 +53,8 @@ async fn health_is_serving_on_both_listeners() {
             assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
             let mut watch = client.watch(health_request(service)).await.unwrap().into_inner();
             let first =
-                within("the initial status", crate::support::RESPONSE_TIMEOUT, watch.message()).await;
+                within("the initial status", crate::support::RESPONSE_TIMEOUT, watch.message())
+                    .await;
             assert_eq!(first.unwrap().unwrap().status(), ServingStatus::Serving, "{service:?}");
         }
         let unknown = client.check(health_request("no.such.Service")).await.unwrap_err();

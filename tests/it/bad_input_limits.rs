@@ -293,7 +293,7 @@ async fn oversized_headers_are_431() {
     let mut wire = RawHttp::open(&node.rest).await;
     wire.write("no request\r\n\r\n".to_owned()).await;
     let response = wire.read_response().await.expect(400);
-    assert!(response.text().contains("no HTTP/1.1 request"), "{response:?}");
+    assert!(response.text().contains("not valid HTTP/1.1"), "{response:?}");
     node.assert_serves().await;
 }
 

@@ -79,8 +79,10 @@ impl Members {
     /// Sets a clock offset, and waits until the node is ready (offset 0) or unready.
     async fn set_skew(&self, n: usize, ahead_ms: i64) {
         self.ahead_ms[n].store(ahead_ms, SeqCst);
-        self.wait_until(n, "readiness reflects the clock", |node| node.status().ready == (ahead_ms == 0))
-            .await;
+        self.wait_until(n, "readiness reflects the clock", |node| {
+            node.status().ready == (ahead_ms == 0)
+        })
+        .await;
     }
 
     async fn wait_until(&self, n: usize, what: &str, condition: impl Fn(&Node) -> bool) {
@@ -128,7 +130,11 @@ async fn member_with_clock_ahead_expires_nothing_early() {
         }
     };
     within("a fast write", RESPONSE_TIMEOUT, early).await;
-    members.wait_until(2, "the skew is detected", |node| node.status().clock_ahead_ms > HOUR_MS - 60_000).await;
+    members
+        .wait_until(2, "the skew is detected", |node| {
+            node.status().clock_ahead_ms > HOUR_MS - 60_000
+        })
+        .await;
 
     // The expiry sweep is running: an object that is really due does expire.
     members.node(1).put("short", "x", ttl(WriteOptions::safe(), 2)).await.unwrap();
@@ -153,7 +159,11 @@ async fn member_with_clock_ahead_expires_nothing_early() {
     assert!(ahead_ms < 60_000, "its version is {ahead_ms} ms ahead");
     let newer = members.node(1).put("early", "y", WriteOptions::fast().when(nomad::Condition::Any));
     newer.await.unwrap();
-    members.wait_until(1, "the newer write leaves the outbox", |node| node.status().outbox.entries == 0).await;
+    members
+        .wait_until(1, "the newer write leaves the outbox", |node| {
+            node.status().outbox.entries == 0
+        })
+        .await;
     let now = members.node(0).get("early", ReadOptions::safe()).await.unwrap().unwrap();
     assert_eq!(&now.value[..], b"y", "the later write wins");
     members.stop().await;
@@ -193,7 +203,10 @@ async fn member_with_clock_behind_acknowledges_no_expired_write() {
         }
     };
     within("the skew is detected", RESPONSE_TIMEOUT, early).await;
-    assert!(!put("late", "safe").await && !put("late", "fast").await, "writes with a TTL are refused");
+    assert!(
+        !put("late", "safe").await && !put("late", "fast").await,
+        "writes with a TTL are refused"
+    );
     skewed.put("plain", "y", WriteOptions::fast().when(nomad::Condition::Any)).await.unwrap();
     members
         .wait_until(2, "the fast writes leave the outbox", |node| node.status().outbox.entries == 0)

@@ -74,7 +74,9 @@ async fn systemd_receives_ready_watchdog_and_stopping() {
     let manager = UnixDatagram::bind(&path).unwrap();
     let receive = async || {
         let mut bytes = [0; 64];
-        let count = within("a notification from the node", TIMEOUT, manager.recv(&mut bytes)).await.unwrap();
+        let count = within("a notification from the node", TIMEOUT, manager.recv(&mut bytes))
+            .await
+            .unwrap();
         String::from_utf8_lossy(&bytes[..count]).trim().to_owned()
     };
     let builder = Node::builder().env("NOTIFY_SOCKET", path.display());

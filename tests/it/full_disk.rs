@@ -102,7 +102,7 @@ async fn writes_fail_definitely_when_all_disks_are_full() {
             let gone =
                 client.delete(Edge::Resource, Mode::Safe, "before", &Precondition::Always).await;
             assert!(
-                matches!(&gone, Err(RequestError::NotApplied(why)) if why.contains("make room")),
+                matches!(&gone, Err(RequestError::NotApplied(why)) if why.contains("free some disk space")),
                 "{gone:?}"
             );
             let held = client.read(Edge::Resource, Mode::Fast, "before").await.unwrap();

@@ -185,18 +185,22 @@ async fn bad_arguments_are_refused_and_change_nothing() {
             peer_server_hostname: UNUSED_ADDRESS.to_owned(),
             group_storage_server_hostname: UNUSED_ADDRESS.to_owned(),
         };
-        assert_refused("the leave of an unknown peer", control.handle_leave(leave).await, |response| {
-            response.success
-        });
+        assert_refused(
+            "the leave of an unknown peer",
+            control.handle_leave(leave).await,
+            |response| response.success,
+        );
         assert_refused(
             "adding an unreachable node",
             peers.add_peer(AddPeerRequest { host: UNUSED_ADDRESS.to_owned() }).await,
             |a| a.response,
         );
         let remove = RemovePeerRequest { host: UNUSED_ADDRESS.to_owned() };
-        assert_refused("the removal of an unknown peer", peers.remove_peer(remove).await, |response| {
-            response.response
-        });
+        assert_refused(
+            "the removal of an unknown peer",
+            peers.remove_peer(remove).await,
+            |response| response.response,
+        );
     }
     let after = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     assert_eq!((after.epoch, after.group), (before.epoch, before.group));
@@ -405,7 +409,7 @@ async fn migrate_to_full_group_is_refused() {
         let mut control = super_peer(cluster.node(number)).await;
         let output =
             assert_refused("a full group", control.migrate(migrate.clone()).await, |a| a.succeed);
-        assert!(output.contains("no free place") && output.contains(&there.id), "{output}");
+        assert!(output.contains("no free slot") && output.contains(&there.id), "{output}");
     }
     let after = cluster.wait_for_group([0, 2], CONVERGE_TIMEOUT).await;
     assert_eq!((&after.group, after.epoch), (&before.group, before.epoch));
@@ -422,7 +426,10 @@ async fn any_member_forwards_migrate() {
         new_super_peer_id: to.to_owned(),
     };
     let me = cluster.id(peer);
-    assert!(control.migrate(of(me, &here.id)).await.unwrap().into_inner().succeed, "already in that group");
+    assert!(
+        control.migrate(of(me, &here.id)).await.unwrap().into_inner().succeed,
+        "already in that group"
+    );
     let leader = control.migrate(of(&here.id, &there.id)).await;
     assert_refused("a super-peer with members", leader, |response| response.succeed);
     assert!(control.migrate(of(me, &there.id)).await.unwrap().into_inner().succeed);

@@ -84,7 +84,9 @@ async fn separately_founded_groups_merge_on_discovery() {
     cluster.add_all([both]).await;
     let view = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     report(&format!("one group {:?} after they could discover each other", start.elapsed()));
-    let gone = (0..2).find(|number| cluster.group_history(*number).len() > 1).expect("one node switched groups");
+    let gone = (0..2)
+        .find(|number| cluster.group_history(*number).len() > 1)
+        .expect("one node switched groups");
     wait_for_log(cluster.node(gone), "of the two groups", |line| {
         line["other"] == view.group
             && line["msg"].as_str().is_some_and(|m| m.contains("two groups"))

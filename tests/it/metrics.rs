@@ -100,7 +100,10 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ),
         (
             "connections_short",
-            TestedBy("src/api/server/connection_limit.rs", "longest_idle_connection_is_evicted_first"),
+            TestedBy(
+                "src/api/server/connection_limit.rs",
+                "longest_idle_connection_is_evicted_first",
+            ),
         ),
         ("resident_bytes", AtLeast(1e6)),
         ("node_info", Exactly(1.0)),
@@ -118,11 +121,17 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ),
         (
             "store_damaged",
-            TestedBy("tests/it/replicas_lifecycle.rs", "corrupt_copy_is_never_served_and_is_repaired"),
+            TestedBy(
+                "tests/it/replicas_lifecycle.rs",
+                "corrupt_copy_is_never_served_and_is_repaired",
+            ),
         ),
         (
             "store_damaged_left",
-            TestedBy("tests/it/replicas_lifecycle.rs", "corrupt_copy_is_never_served_and_is_repaired"),
+            TestedBy(
+                "tests/it/replicas_lifecycle.rs",
+                "corrupt_copy_is_never_served_and_is_repaired",
+            ),
         ),
         ("actor_handled", AtLeast(safe + fast)),
         ("actor_failed", TestedBy(ACTORS, "failures_escalate_to_root")),

@@ -35,17 +35,13 @@ async fn start_network(groups: usize, members: usize) -> Cluster {
         cluster.wait_for_groups(CONVERGE_TIMEOUT).await;
     }
     cluster
-        .eventually(
-            "every node is in a federated group",
-            CONVERGE_TIMEOUT,
-            async || {
-                let views = cluster.views(cluster.running()).await;
-                let is_federated = |view: &Option<View>| {
-                    view.as_ref().is_some_and(|view| view.document["open"] == true)
-                };
-                views.iter().all(is_federated).then_some(())
-            },
-        )
+        .eventually("every node is in a federated group", CONVERGE_TIMEOUT, async || {
+            let views = cluster.views(cluster.running()).await;
+            let is_federated = |view: &Option<View>| {
+                view.as_ref().is_some_and(|view| view.document["open"] == true)
+            };
+            views.iter().all(is_federated).then_some(())
+        })
         .await;
     cluster
 }

@@ -537,17 +537,18 @@ async fn ledgers_show_all_replicas_at_every_member() {
         assert!(held.values().all(|holders| holders.is_subset(&members)), "{held:?}");
         let by_object = seen.get_or_insert_with(|| held.clone());
         assert_eq!(*by_object, held, "node {number} lists other replicas than the previous node");
-        let by_peer = eventually("the peer ledger matches the object ledger", CONVERGE_TIMEOUT, async || {
-            let by_peer = ledger(&http, "peer-ledger", 10_000).await;
-            let mut turned: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-            for (peer, objects) in &by_peer {
-                for object in objects.iter().filter(|object| object.starts_with(&prefix)) {
-                    turned.entry(object.clone()).or_default().insert(peer.clone());
+        let by_peer =
+            eventually("the peer ledger matches the object ledger", CONVERGE_TIMEOUT, async || {
+                let by_peer = ledger(&http, "peer-ledger", 10_000).await;
+                let mut turned: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+                for (peer, objects) in &by_peer {
+                    for object in objects.iter().filter(|object| object.starts_with(&prefix)) {
+                        turned.entry(object.clone()).or_default().insert(peer.clone());
+                    }
                 }
-            }
-            (turned == *by_object).then_some(by_peer)
-        })
-        .await;
+                (turned == *by_object).then_some(by_peer)
+            })
+            .await;
         assert!(by_peer.keys().all(|peer| members.contains(peer)), "{:?}", by_peer.keys());
     }
     // The replicas are spread: no member holds them all.

@@ -306,7 +306,7 @@ async fn corrupt_copy_is_never_served_and_is_repaired() {
         })
         .await;
     wait_for_log(cluster.node(1), "of the corruption", |line| {
-        line["msg"].as_str().is_some_and(|reported| reported.contains("does not read back"))
+        line["msg"].as_str().is_some_and(|reported| reported.contains("is corrupt"))
     })
     .await;
 }

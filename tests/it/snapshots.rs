@@ -51,7 +51,10 @@ async fn snapshot_under_load_contains_all_acknowledged_writes() {
     assert_mentions(&output, &format!("{} objects restored", OBJECTS + 1));
     for number in 0..OBJECTS {
         let held: u64 = to.http().get(&path(number)).await.page(200).text().parse().unwrap();
-        assert!(held >= before, "item:{number} was written in round {before}, but has round {held}");
+        assert!(
+            held >= before,
+            "item:{number} was written in round {before}, but has round {held}"
+        );
     }
     let typed = to.http().get("/nomad/v1/objects/typed%2F1").await.page(200);
     assert_eq!((&*typed.text(), typed.header("content-type")), ("a map", "text/x-map"));

@@ -87,7 +87,9 @@ async fn nodes_migrate_to_group_of_their_cell() {
         let view = cluster.view(3).await?;
         (view.document["away"] == away && view.group == left.group).then_some(())
     };
-    cluster.eventually("the node reports that its cell's group is full", CONVERGE_TIMEOUT, is_away).await;
+    cluster
+        .eventually("the node reports that its cell's group is full", CONVERGE_TIMEOUT, is_away)
+        .await;
     // Any node shows the node positions of both groups.
     let shown = async || {
         let here = cell(&cluster, 4, &left.group).await;

@@ -171,7 +171,11 @@ async fn partitioned_group_has_one_history() {
         let apart = cluster.views([0, 1]).await;
         for view in apart.into_iter().flatten() {
             let same = view.group == before.group;
-            assert!(!same || view.epoch <= before.epoch, "the minority changed the table: {}", view.summary());
+            assert!(
+                !same || view.epoch <= before.epoch,
+                "the minority changed the table: {}",
+                view.summary()
+            );
             assert!(!(same && view.leads()), "the minority still leads: {}", view.summary());
         }
         trunk.heal();

@@ -294,7 +294,10 @@ async fn low_disk_refuses_puts_and_accepts_deletes() {
     let store =
         Store::open(StoreOptions { min_free_bytes, ..StoreOptions::new(dir.path()) }).unwrap();
     let refused = store.put("b", "x", None).await.unwrap_err().to_string();
-    assert!(refused.contains("minFreeBytes") && refused.contains("make room"), "{refused}");
+    assert!(
+        refused.contains("minFreeBytes") && refused.contains("free some disk space"),
+        "{refused}"
+    );
     let health = store.health();
     assert!(health.refusal().is_some_and(|why| why.contains("minFreeBytes")), "{health:?}");
     store.delete("a").await.unwrap();

@@ -160,7 +160,7 @@ fn low_disk_accepts_tombstones_and_removals() {
     });
     let refused = test_store.outbox(put(&b, 2)).unwrap_err();
     assert!(
-        matches!(&refused, StoreError::ReadOnly { reason } if reason.contains("make room")),
+        matches!(&refused, StoreError::ReadOnly { reason } if reason.contains("free some disk space")),
         "{refused}"
     );
     let gone = Value::Tombstone(Tombstone { version: version(3) });

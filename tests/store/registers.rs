@@ -206,7 +206,11 @@ fn unregistered_objects_get_lowest_ballot() {
         }
         test_store.write(Tier::Group, &ids[4], content("y", None)).unwrap().unwrap();
         test_store.clock.advance_ms(9_000);
-        assert_eq!(test_store.sweep(9).removed, 1, "only ids[7] is swept; ids[1] now has a register");
+        assert_eq!(
+            test_store.sweep(9).removed,
+            1,
+            "only ids[7] is swept; ids[1] now has a register"
+        );
         let expired = test_store.store.expired(test_store.now(), None, 9).unwrap();
         assert_eq!(
             expired.into_iter().map(|expired| expired.id).collect::<Vec<_>>(),
@@ -375,7 +379,6 @@ fn one_job_deletes_or_wipes_many_registers() {
     test_store.restart();
     is_empty(&test_store);
 }
-
 
 /// The expected contents of both stores.
 #[derive(Default)]

@@ -437,7 +437,7 @@ impl Cluster {
         }
         let id = id.replace('/', "%2F");
         for number in self.running() {
-            let path = format!("/nomad/v1/traces?object={id}&limit=40");
+            let path = format!("/nomad/debug/trace?object={id}&limit=40");
             let response = self.node(number).http().call("GET", &path).try_send().await;
             let trace = response.map(|response| response.text()).unwrap_or_default();
             text.push_str(&format!("last steps at node {number}: {trace}\n"));

@@ -151,8 +151,9 @@ impl HttpResponse {
     /// The body as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body)
-            .unwrap_or_else(|error| panic!("{error} in a {} response: {}", self.status, self.text()))
+        serde_json::from_slice(&self.body).unwrap_or_else(|error| {
+            panic!("{error} in a {} response: {}", self.status, self.text())
+        })
     }
 
     /// Returns a required header.
@@ -216,7 +217,10 @@ impl HttpResponse {
         for name in ["type", "title", "detail"] {
             let text = problem[name].as_str().unwrap_or_else(|| panic!("no {name} in {problem}"));
             assert!(!text.is_empty(), "{name} is empty in {problem}");
-            assert!(!text.contains("panicked at") && !text.contains(".rs:"), "a backtrace in: {problem}");
+            assert!(
+                !text.contains("panicked at") && !text.contains(".rs:"),
+                "a backtrace in: {problem}"
+            );
         }
         problem["detail"].as_str().unwrap().to_owned()
     }

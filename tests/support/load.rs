@@ -280,7 +280,10 @@ impl Writer {
             (_, None) => self.client.delete(&id).await?,
         };
         let seed = self.seed;
-        assert!(done, "NOMAD_SEED={seed}: {id} was {before:?}, but the change to {after:?} was refused");
+        assert!(
+            done,
+            "NOMAD_SEED={seed}: {id} was {before:?}, but the change to {after:?} was refused"
+        );
         self.keys.insert(id, BTreeSet::from([after]));
         Ok(())
     }

@@ -41,10 +41,10 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::Liveness { node, liveness: Liveness::Dead } => {
             warn!(member = %node, state = "dead", "a member does not answer");
         }
-        MembershipReport::PairFault { from, to, live_only: true } => {
+        MembershipReport::PairFault { from, to, is_active: true } => {
             warn!(%from, %to, "one member cannot reach another, which the super-peer reaches");
         }
-        MembershipReport::PairFault { from, to, live_only: false } => {
+        MembershipReport::PairFault { from, to, is_active: false } => {
             info!(%from, %to, "one member reaches another again");
         }
         MembershipReport::Dissolved { group, into } => {

@@ -65,8 +65,7 @@ pub(super) async fn pages(
 impl Listing {
     async fn next(&self) -> Result<ListObjectsResponse, ApiError> {
         if *self.backend.phase.borrow() == NodePhase::Draining {
-            let detail =
-                "the node is shutting down; continue at another member, with the last `next` as `after`";
+            let detail = "the node is shutting down; continue at another member, with the last `next` as `after`";
             return Err(ApiError::new(ErrorCode::Unavailable, detail));
         }
         let mut call =

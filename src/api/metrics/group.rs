@@ -44,7 +44,11 @@ impl Collector for BootCollector {
         let is_superseded = self.0.superseded().borrow().is_some();
         let waits = !is_superseded && self.0.ineligibility_reason().is_some();
         let gauges = [
-            ("superseded", "1 once this node is fenced: others continued from its state", is_superseded),
+            (
+                "superseded",
+                "1 once this node is fenced: others continued from its state",
+                is_superseded,
+            ),
             ("waits_for_notes", "1 while the node waits for its boot to be acknowledged", waits),
         ];
         for (name, help, value) in gauges {
@@ -109,16 +113,8 @@ impl Collector for GroupCollector {
         let counters = [
             ("group_joins", "Members that joined the group", counts.joins),
             ("group_removals", "Members that left or were removed", counts.removals),
-            (
-                "group_leader_changes",
-                "Changes of the group's super-peer",
-                counts.leader_changes,
-            ),
-            (
-                "migrations",
-                "Migrations of this node to the group of its cell",
-                counts.migrations,
-            ),
+            ("group_leader_changes", "Changes of the group's super-peer", counts.leader_changes),
+            ("migrations", "Migrations of this node to the group of its cell", counts.migrations),
             (
                 "links_changed",
                 "Link messages dropped for a checksum failure",

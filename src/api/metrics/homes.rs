@@ -65,7 +65,11 @@ impl Collector for HomesCollector {
             ("homes_asked", "Requests received from other groups", homes.requests_received),
             ("homes_holders_asked", "Requests sent to DHT holders", homes.holder_requests),
             ("homes_groups_asked", "Requests sent to other groups", homes.group_requests),
-            ("homes_groups_silent", "Unanswered requests to other groups", homes.group_requests_failed),
+            (
+                "homes_groups_silent",
+                "Unanswered requests to other groups",
+                homes.group_requests_failed,
+            ),
             ("adoptions", "Objects that this group took over from lost groups", homes.adoptions),
             (
                 "adoptions_without_copy",

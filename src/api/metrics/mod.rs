@@ -187,19 +187,11 @@ impl Collector for NodeCollector {
         let read_only = u64::from(health.refusal().is_some());
         let gauges = [
             ("store_waiting", "Writes waiting for the store", counts.waiting),
-            (
-                "store_damaged_left",
-                "Corrupt objects not yet repaired",
-                counts.damaged_left,
-            ),
+            ("store_damaged_left", "Corrupt objects not yet repaired", counts.damaged_left),
             ("store_disk_bytes", "Bytes on disk", counts.disk_bytes),
             ("store_live_bytes", "Bytes of live object data", counts.live_bytes),
             ("store_read_only", "1 while the store refuses writes", read_only),
-            (
-                "requests_in_hand",
-                "Requests in flight",
-                self.admission.in_flight(),
-            ),
+            ("requests_in_hand", "Requests in flight", self.admission.in_flight()),
             ("resident_bytes", "Resident memory of the process", resident_bytes()),
         ];
         for (name, help, value) in gauges {

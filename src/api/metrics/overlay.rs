@@ -36,12 +36,12 @@ impl Collector for OverlayCollector {
         let lag = published.oldest.map_or(0.0, |oldest| now.since(oldest) as f64 / 1e6);
         let nodes = self.holders.known_peers().borrow().count();
         let gauges = [
+            ("overlay_nodes", "Known nodes of the network, including this one", nodes as f64),
             (
-                "overlay_nodes",
-                "Known nodes of the network, including this one",
-                nodes as f64,
+                "overlay_held_objects",
+                "Objects for which this node is a DHT holder",
+                held.records as f64,
             ),
-            ("overlay_held_objects", "Objects for which this node is a DHT holder", held.records as f64),
             ("overlay_held_bytes", "Bytes stored as a DHT holder", held.bytes as f64),
             (
                 "overlay_waiting_objects",
@@ -58,11 +58,7 @@ impl Collector for OverlayCollector {
                 "Publications accepted by too few holders; they are retried",
                 published.failed,
             ),
-            (
-                "overlay_handed_over",
-                "Objects handed off to new holders",
-                published.handoffs,
-            ),
+            ("overlay_handed_over", "Objects handed off to new holders", published.handoffs),
             ("overlay_published_bytes", "Bytes sent for publication and handoff", published.bytes),
             ("overlay_asked", "Requests sent to DHT holders", traffic.requests_sent),
             ("overlay_served", "Requests served as a DHT holder", traffic.served),
@@ -76,7 +72,11 @@ impl Collector for OverlayCollector {
                 "Bytes of holder requests and responses received",
                 traffic.bytes_in,
             ),
-            ("overlay_sent_bytes", "Bytes of holder requests and responses sent", traffic.bytes_out),
+            (
+                "overlay_sent_bytes",
+                "Bytes of holder requests and responses sent",
+                traffic.bytes_out,
+            ),
         ];
         put_counters(&mut encoder, counters)?;
         put_statement_errors(&mut encoder, &traffic)

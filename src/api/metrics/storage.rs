@@ -66,11 +66,7 @@ impl Collector for StorageCollector {
                 ledger.totals.map_or(0, |registry| registry.under_replicated) as f64,
             ),
             ("repair_left", "Objects queued for repair or being repaired", repair.left as f64),
-            (
-                "repair_oldest_seconds",
-                "Age of the oldest pending repair",
-                seconds(repair.oldest),
-            ),
+            ("repair_oldest_seconds", "Age of the oldest pending repair", seconds(repair.oldest)),
             (
                 "repair_kept_tombstones",
                 "Tombstones that wait for a watermark before they can be purged",
@@ -114,11 +110,7 @@ impl Collector for StorageCollector {
                 "Round messages dropped for a checksum failure of their value",
                 rounds.checksum_failures,
             ),
-            (
-                "rounds_damaged",
-                "Corrupt local registers encountered by rounds",
-                rounds.damaged,
-            ),
+            ("rounds_damaged", "Corrupt local registers encountered by rounds", rounds.damaged),
             (
                 "rounds_ahead",
                 "Values refused because their versions are from the future",
@@ -145,7 +137,11 @@ impl Collector for StorageCollector {
                 "Objects changed concurrently in two groups that merged",
                 conflicts.found(),
             ),
-            ("conflicts_dropped", "Conflicts whose losing value was not retained", conflicts.dropped()),
+            (
+                "conflicts_dropped",
+                "Conflicts whose losing value was not retained",
+                conflicts.dropped(),
+            ),
             ("repair_failed", "Repair rounds abandoned", repair.failed),
         ];
         put_counters(&mut encoder, counters)?;

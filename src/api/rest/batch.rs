@@ -34,7 +34,6 @@ use nomad_service::{BATCH_MAX, BatchOperation};
 
 pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
 
-
 /// The JSON form of a batch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -128,7 +127,6 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError>
     }
     Ok(found)
 }
-
 
 /// The results, in the order of the operations.
 #[derive(Debug, Serialize, ToSchema)]

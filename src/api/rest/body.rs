@@ -120,9 +120,9 @@ where
 
 fn to_api_error(error: &warp::Error) -> ApiError {
     let reason = std::error::Error::source(error).and_then(|source| source.downcast_ref());
-    reason.cloned().unwrap_or_else(|| {
-        ApiError::invalid("body", format!("the body is incomplete: {error}"))
-    })
+    reason
+        .cloned()
+        .unwrap_or_else(|| ApiError::invalid("body", format!("the body is incomplete: {error}")))
 }
 
 /// Checks content coding and type. The form type is accepted as JSON because `curl -d` sends it by

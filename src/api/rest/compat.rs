@@ -25,7 +25,6 @@ use nomad_core::{
     },
 };
 
-
 pub static GET: RestRoute = RestRoute::get(&["GET /nomad/storage/get/{id}"]).except_values(&[
     "health",
     "peer-ledger",
@@ -39,7 +38,6 @@ pub static UPDATE: RestRoute = RestRoute::new(
 );
 pub static DELETE: RestRoute =
     RestRoute::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
-
 
 /// Whether a write took effect.
 #[derive(Debug, Serialize, ToSchema)]
@@ -106,7 +104,6 @@ pub async fn delete(request: RestRequest) -> Response {
     request.respond(remove).await
 }
 
-
 /// Defines the route, handler and OpenAPI operation of each read whose path fixes the tier and
 /// mode.
 macro_rules! reads {
@@ -166,7 +163,6 @@ creates! {
     OVERLAY_PUT, overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
         => Tier::Overlay, None;
 }
-
 
 async fn read(request: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
     request

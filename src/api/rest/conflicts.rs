@@ -192,7 +192,6 @@ fn missing(key: &ConflictKey) -> ApiError {
     ApiError::new(ErrorCode::NotFound, detail)
 }
 
-
 /// Lists conflicts, such as objects changed concurrently in two groups that merged.
 ///
 /// An alias of `/nomad/v1/lost`. The newer version wins; the loser is retained for seven days.

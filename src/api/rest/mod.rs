@@ -235,7 +235,6 @@ impl RestEdge {
     }
 }
 
-
 fn routes(shared: &RestContext) -> Routes {
     let recovering = shared.clone();
     // Each enclosing `or` adds a future to poll and a move of the response. The most frequent route

@@ -79,7 +79,6 @@ pub async fn object(request: RestRequest) -> Response {
         .await
 }
 
-
 /// Reads an object's value.
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}", operation_id = "getObject", tag = "objects",
@@ -307,7 +306,6 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
         headers.insert(name, value);
     }
 }
-
 
 /// Creates or replaces an object. Preconditions restrict it to one of the two.
 #[utoipa::path(

@@ -146,7 +146,11 @@ mod tests {
                 let text = check(Method::GET, &headers, listen).unwrap_err();
                 assert!(text.contains(&format!("{host:?}")), "{text}");
             }
-            assert_eq!(check(Method::GET, &headers, ANY), Ok(()), "any name is allowed off loopback");
+            assert_eq!(
+                check(Method::GET, &headers, ANY),
+                Ok(()),
+                "any name is allowed off loopback"
+            );
         }
         assert_eq!(check(Method::GET, &[], LOOPBACK), Ok(()), "HTTP/1.0 names no host");
     }

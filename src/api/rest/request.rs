@@ -134,7 +134,6 @@ impl RestRequest {
         self.body.clone()
     }
 
-
     /// Percent-decodes the path parameter and parses it as an object id.
     pub fn id(&self) -> Result<ObjectId, ApiError> {
         let raw = self.matched_path.parameter();
@@ -202,10 +201,7 @@ impl RestRequest {
             return Err(ApiError::invalid(name, detail));
         }
         let text = value.to_str().map_err(|_| {
-            ApiError::invalid(
-                name,
-                format!("the header {name} is {value:?}, which is not ASCII"),
-            )
+            ApiError::invalid(name, format!("the header {name} is {value:?}, which is not ASCII"))
         })?;
         Ok(Some(text.trim()))
     }
@@ -226,7 +222,6 @@ impl RestRequest {
         }
         Ok(self.header("nomad-mode")?.map(str::parse).transpose()?)
     }
-
 
     /// Begins the call, or takes the one begun by [`read`](Self::read).
     fn begin(&mut self) -> Call {

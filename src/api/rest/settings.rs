@@ -179,7 +179,6 @@ async fn set(
         .await
 }
 
-
 fn mode_text(request: &RestRequest, parameter: &'static str) -> Result<String, ApiError> {
     let in_body =
         |members: &Members<'_>, name| members.text(name).map(|text| text.map(str::to_owned));

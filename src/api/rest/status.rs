@@ -189,9 +189,8 @@ fn find_group(request: &RestRequest) -> RestResult {
     known.groups.retain(|group| group.name == *name);
     if known.groups.is_empty() {
         let name = super::json::shorten(&name);
-        let detail = format!(
-            "this node knows no group {name:?}; GET /nomad/v1/groups lists the known ones"
-        );
+        let detail =
+            format!("this node knows no group {name:?}; GET /nomad/v1/groups lists the known ones");
         return Err(ApiError::new(ErrorCode::NotFound, detail));
     }
     Ok(response::ok(&known))

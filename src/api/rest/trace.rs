@@ -173,7 +173,6 @@ impl Step {
     }
 }
 
-
 /// Dispatches by method.
 pub async fn trace(request: RestRequest) -> Response {
     match request.method().as_str() {
@@ -241,7 +240,6 @@ pub async fn capture(request: RestRequest) -> Response {
     );
     request.respond_untraced(result)
 }
-
 
 async fn steps(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;

@@ -166,7 +166,8 @@ impl ClientShare {
         }
         self.check_bytes(0, bytes)?;
         if admission.closed.load(SeqCst) {
-            let reason = admission.reason.get().map_or("the node accepts no requests", |why| &**why);
+            let reason =
+                admission.reason.get().map_or("the node accepts no requests", |why| &**why);
             return Err(ApiError::new(ErrorCode::Unavailable, reason));
         }
         Ok(permit)

@@ -24,16 +24,10 @@ pub enum PlanError {
     #[error(
         "mix has delete={delete} and put={put}: a delete removes what this run has put, so give put at least that weight"
     )]
-    MixDeletesTooMuch {
-        delete: u32,
-        put: u32,
-    },
+    MixDeletesTooMuch { delete: u32, put: u32 },
     /// Values above the limit.
     #[error("value size {size_bytes} is above {size_bytes_max} bytes")]
-    ValueTooLarge {
-        size_bytes: usize,
-        size_bytes_max: usize,
-    },
+    ValueTooLarge { size_bytes: usize, size_bytes_max: usize },
     /// The REST base is not a usable URL.
     #[error("{url:?} is not a REST base such as http://127.0.0.1:8080: {reason}")]
     Url {
@@ -69,10 +63,7 @@ pub enum PlanError {
     #[error(
         "connections is {connections} and concurrency {concurrency}: HTTP/1.1 carries one request at a time, so for rest leave connections out or give both the same value"
     )]
-    RestConnections {
-        connections: usize,
-        concurrency: usize,
-    },
+    RestConnections { connections: usize, concurrency: usize },
     /// The prefix cannot be part of an object id.
     #[error("key prefix {0:?} must be 1 to 512 bytes with no control characters")]
     KeyPrefix(String),

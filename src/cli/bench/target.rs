@@ -88,14 +88,9 @@ impl fmt::Display for StorageAddress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BenchTarget {
     /// A REST listener.
-    Rest {
-        base: RestBase,
-        api: BenchApi,
-    },
+    Rest { base: RestBase, api: BenchApi },
     /// A gRPC storage listener (`GroupStorageService`).
-    Grpc {
-        storage: StorageAddress,
-    },
+    Grpc { storage: StorageAddress },
 }
 
 #[cfg(test)]

@@ -31,10 +31,7 @@ fn restart_succeeds_recorded_boot() {
     let known = other.record(node(1));
     assert_eq!(verify(&other, &own.introduce(at(61))), BootVerdict::Later(known));
     let mut other = other;
-    assert!(
-        other.acknowledge(node(1), &own.introduce(at(61))),
-        "it replaces the recorded boot"
-    );
+    assert!(other.acknowledge(node(1), &own.introduce(at(61))), "it replaces the recorded boot");
     assert_eq!(verify(&other, &own.introduce(at(61))), BootVerdict::Same);
     assert!(other.observe(node(1), 1, 8, at(70)) && !other.observe(node(1), 1, 1, at(99)));
     assert_eq!(other.record(node(1)).unwrap().durable_seq, at(70));

@@ -82,27 +82,17 @@ impl Announcement {
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum AdvertError {
     #[error("the group name {given:?} is not 1 to {GROUP_NAME_MAX} of a-z A-Z 0-9 . _ -")]
-    Name {
-        given: String,
-    },
+    Name { given: String },
     #[error("the address {given:?} is not host:port")]
-    Address {
-        given: String,
-    },
+    Address { given: String },
     #[error("the position ({x}, {y}) is outside every valid world")]
-    Site {
-        x: f64,
-        y: f64,
-    },
+    Site { x: f64, y: f64 },
     #[error("the world size {0} is invalid")]
     World(World),
     #[error(
         "invalid group size {members} or capacity {capacity}: the range is 1 to {CAPACITY_MAX}"
     )]
-    Size {
-        members: u32,
-        capacity: u32,
-    },
+    Size { members: u32, capacity: u32 },
 }
 
 impl AsRef<GroupAdvert> for GroupAdvert {

@@ -149,9 +149,7 @@ pub enum PeerError {
         id: String,
     },
     /// The request would drop a live member from the ledger.
-    #[error(
-        "{node} is alive and holds its objects, so they stay in the ledger until it leaves"
-    )]
+    #[error("{node} is alive and holds its objects, so they stay in the ledger until it leaves")]
     Alive {
         /// The member.
         node: NodeId,

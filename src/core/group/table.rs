@@ -185,9 +185,7 @@ pub enum TableCommand {
         incarnation: u64,
     },
     /// Records a new super-peer.
-    SetSuperPeer {
-        node: NodeId,
-    },
+    SetSuperPeer { node: NodeId },
     /// Dissolves the group.
     Dissolve {
         /// The group that the members should join, if any.
@@ -203,15 +201,11 @@ pub enum TableCommand {
     },
     /// Federates the group, so that objects are created and transferred under the home rules, or
     /// raises its home floor (home rule 9).
-    Federate {
-        floor: HomeEpoch,
-    },
+    Federate { floor: HomeEpoch },
     /// Records that all the group's objects are published to their holders.
     Published,
     /// Sets the group's site.
-    SetSite {
-        site: Position,
-    },
+    SetSite { site: Position },
     /// Drains a federated group: it becomes the home of no more objects and transfers those it has
     /// (home rule 19). A standalone group is dissolved directly instead.
     Drain {
@@ -256,14 +250,10 @@ pub enum TableRefusal {
     SuperPeer,
     /// Two members would share a tag, which identifies the writer of a version.
     #[error("{node} has the same tag as another member; start it with a new data directory")]
-    SameTag {
-        node: NodeId,
-    },
+    SameTag { node: NodeId },
     /// The node is not a member in the given incarnation.
     #[error("{node} is not a member in that incarnation")]
-    NotAMember {
-        node: NodeId,
-    },
+    NotAMember { node: NodeId },
     /// The command refers to an earlier epoch.
     #[error("the epoch {given} is stale; the group is in epoch {epoch}")]
     StaleEpoch {

@@ -489,8 +489,7 @@ mod tests {
         view.state = RoleState::Joining;
         let (group, address) = ("group-x".into(), "a:91".into());
         view.waits_for = Some(JoinStatus { group, address, wait: JoinWait::Election });
-        let waits =
-            "waiting to join group-x, pending its next super-peer (last asked: a:91)";
+        let waits = "waiting to join group-x, pending its next super-peer (last asked: a:91)";
         assert_eq!(view.unready_reason().as_deref(), Some(waits));
         (view.state, view.waits_for) = (RoleState::Leaving, None);
         assert_eq!(

@@ -343,7 +343,6 @@ impl CoordinatorStep<'_> {
         }
     }
 
-
     fn start_background(&mut self, id: &ObjectId, kind: HomeOpKind) {
         match kind {
             HomeOpKind::TransferOut(transfer) => self.start_transfer(id, transfer),
@@ -378,7 +377,6 @@ impl CoordinatorStep<'_> {
         let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
         self.start(home_op, Caller::Background, HomeOp::begin);
     }
-
 
     fn on_group_request(
         &mut self,

@@ -128,25 +128,13 @@ pub enum HomeEffect {
     /// Find an object's holders: the [`HOLDERS`](super::holder_message::HOLDERS) closest nodes, or
     /// all nodes of a smaller network, possibly including this one. Completes with
     /// [`HomeEvent::HoldersFound`].
-    FindHolders {
-        ticket: Ticket,
-        id: ObjectId,
-    },
+    FindHolders { ticket: Ticket, id: ObjectId },
     /// Send a request to a holder, which may be this node. Completes with
     /// [`HomeEvent::HolderResponded`].
-    AskHolder {
-        ticket: Ticket,
-        node: NodeId,
-        request: HolderRequest,
-    },
+    AskHolder { ticket: Ticket, node: NodeId, request: HolderRequest },
     /// Send a request to any member of another group, trying the next member if it is not
     /// delivered. Completes with [`HomeEvent::GroupResponded`].
-    AskGroup {
-        ticket: Ticket,
-        group: GroupName,
-        request: Box<GroupRequest>,
-        deadline: MonotonicUs,
-    },
+    AskGroup { ticket: Ticket, group: GroupName, request: Box<GroupRequest>, deadline: MonotonicUs },
     /// Run an operation on the object's register in this group. Completes with
     /// [`HomeEvent::Executed`].
     Execute {
@@ -174,20 +162,11 @@ pub enum HomeEffect {
         home: GroupName,
     },
     /// Report that this group has adopted an object from a lost group.
-    Adopted {
-        id: ObjectId,
-        adopted: Adopted,
-    },
+    Adopted { id: ObjectId, adopted: Adopted },
     /// Complete a local request.
-    Complete {
-        op: OpId,
-        outcome: HomeOutcome,
-    },
+    Complete { op: OpId, outcome: HomeOutcome },
     /// Respond to another group.
-    Respond {
-        op: OpId,
-        response: GroupResponse,
-    },
+    Respond { op: OpId, response: GroupResponse },
 }
 
 /// Result of a request to the home coordinator.

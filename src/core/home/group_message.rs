@@ -38,9 +38,7 @@ pub enum ObjectOp {
     /// the conflict (home rule 14).
     Salvage(Box<SalvagedValue>),
     /// Make another group the object's home.
-    Transfer {
-        to: GroupName,
-    },
+    Transfer { to: GroupName },
 }
 
 /// A request from one group to another.
@@ -48,19 +46,11 @@ pub enum ObjectOp {
 pub enum GroupRequest {
     /// Execute the operation if the receiver is the object's home. Response:
     /// [`GroupResponse::Executed`].
-    Execute {
-        id: ObjectId,
-        operation: ObjectOp,
-        idempotency_key: Option<IdempotencyKey>,
-    },
+    Execute { id: ObjectId, operation: ObjectOp, idempotency_key: Option<IdempotencyKey> },
     /// Execute the operation wherever the object lives, and create the object in the receiving
     /// group if it does not exist. Sent when the sender is draining (home rule 19) or the object
     /// lies in the receiver's cell. Response: [`GroupResponse::Executed`].
-    ExecuteOrCreate {
-        id: ObjectId,
-        operation: ObjectOp,
-        idempotency_key: Option<IdempotencyKey>,
-    },
+    ExecuteOrCreate { id: ObjectId, operation: ObjectOp, idempotency_key: Option<IdempotencyKey> },
     /// Report the register's ownership. A receiver that is not the home also promises never to
     /// become it at the epoch `refuse` (home rule 6). Response: [`GroupResponse::Ownership`].
     QueryOwnership {
@@ -73,10 +63,7 @@ pub enum GroupRequest {
     Install(Box<TransferPayload>),
     /// Acknowledge a transfer, so that the receiver can drop its receipt (home rule 8). Response:
     /// [`GroupResponse::Ownership`].
-    Release {
-        id: ObjectId,
-        receipt: TransferReceipt,
-    },
+    Release { id: ObjectId, receipt: TransferReceipt },
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -129,18 +116,13 @@ pub enum HomeError {
          they are back, or, if they are gone for good, let other groups adopt its objects with \
          `nomad adopt {group}`"
     )]
-    GroupUnreachable {
-        group: GroupName,
-    },
+    GroupUnreachable { group: GroupName },
     /// Too few holders responded.
     #[error(
         "only {responded} of the nodes that know where the object lives answer, and {needed} are \
          needed; try again in a moment, or, if much of the network is down, in five minutes"
     )]
-    NoHolderQuorum {
-        responded: u32,
-        needed: u32,
-    },
+    NoHolderQuorum { responded: u32, needed: u32 },
     /// The deadline passed, for example because the object was in transfer.
     #[error("the object's home was not found in time; try again in a moment")]
     TimedOut,
@@ -149,9 +131,7 @@ pub enum HomeError {
     TooManyClaims,
     /// The target group refused the transfer.
     #[error("the group {group} does not accept the object now; try again in a moment")]
-    TransferRefused {
-        group: GroupName,
-    },
+    TransferRefused { group: GroupName },
     /// A fast write is too old to tell whether the object was deleted after it (home rule 17).
     #[error("the write is more than a day old, and the object has no home")]
     Outdated,
@@ -162,14 +142,10 @@ pub enum HomeError {
     #[error("this node is not a member of its group yet; try again in a moment")]
     NotReady,
     #[error("the request is malformed: {reason}")]
-    Malformed {
-        reason: String,
-    },
+    Malformed { reason: String },
     /// The target group is unknown.
     #[error("no group {group} is known; `nomad world` lists those that there are")]
-    NoSuchGroup {
-        group: GroupName,
-    },
+    NoSuchGroup { group: GroupName },
     /// A quorum of the holders was just replaced, and the handoff to the new ones may not be
     /// complete.
     #[error(

@@ -131,9 +131,7 @@ pub enum PublishedValue {
     /// The complete object.
     Whole(Object),
     /// The object exists, but only the home has its value.
-    Pointer {
-        len_bytes: u64,
-    },
+    Pointer { len_bytes: u64 },
     /// The object was deleted.
     Tombstone,
 }

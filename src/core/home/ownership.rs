@@ -102,9 +102,7 @@ pub enum OwnershipChange {
     },
     /// Promise never to become the home at this epoch (home rule 6). With [`HomeEpoch::NONE`] it is
     /// a read-only query.
-    Refuse {
-        epoch: HomeEpoch,
-    },
+    Refuse { epoch: HomeEpoch },
     /// Replace a sealed object by a forwarding pointer: it has arrived at the target, or another
     /// group has adopted it.
     Leave {
@@ -132,9 +130,7 @@ pub enum OwnershipChange {
         epoch: HomeEpoch,
     },
     /// Drop the receipt of a transfer that its source group has acknowledged (home rule 8).
-    Release {
-        receipt: TransferReceipt,
-    },
+    Release { receipt: TransferReceipt },
     /// Adopt an object from a lost group under a granted claim (home rules 12 and 13).
     Adopt {
         epoch: HomeEpoch,

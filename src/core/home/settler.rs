@@ -111,15 +111,9 @@ pub enum SettlerEffect {
     /// Compute the extent of this node's objects. Completes with [`SettlerEvent::Measured`].
     Measure,
     /// Report the recent extent of this group's objects, for other groups to learn.
-    ReportExtent {
-        group: GroupName,
-        extent: Extent,
-    },
+    ReportExtent { group: GroupName, extent: Extent },
     /// Transfer an object to another group. Completes with [`SettlerEvent::Transferred`].
-    Transfer {
-        id: ObjectId,
-        to: GroupName,
-    },
+    Transfer { id: ObjectId, to: GroupName },
 }
 
 /// State outside the settler that a step may read.

@@ -57,22 +57,15 @@ pub enum LedgerNotification {
         changes: Vec<LedgerChange>,
     },
     /// From the super-peer: drop the entries of an unreachable member.
-    Forget {
-        group: String,
-        member: NodeId,
-    },
+    Forget { group: String, member: NodeId },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 pub enum LedgerRequest {
     /// Requests the root sum of the member's digest.
-    Root {
-        group: String,
-    },
+    Root { group: String },
     /// Requests the bucket sums of the member's digest.
-    Buckets {
-        group: String,
-    },
+    Buckets { group: String },
     /// Requests the member's objects in these buckets.
     Inventory {
         group: String,
@@ -81,10 +74,7 @@ pub enum LedgerRequest {
         after: Option<ObjectId>,
     },
     /// Asks whether the member holds an object.
-    Holds {
-        group: String,
-        id: ObjectId,
-    },
+    Holds { group: String, id: ObjectId },
     /// Requests a page of the full ledger from a super-peer.
     Pages {
         group: String,
@@ -94,16 +84,9 @@ pub enum LedgerRequest {
         limit: u32,
     },
     /// Asks a super-peer to record that a member holds an object.
-    Refer {
-        group: String,
-        id: ObjectId,
-        member: NodeId,
-    },
+    Refer { group: String, id: ObjectId, member: NodeId },
     /// Asks the super-peer to drop all entries of a member.
-    Forget {
-        group: String,
-        member: NodeId,
-    },
+    Forget { group: String, member: NodeId },
 }
 
 impl LedgerRequest {
@@ -127,11 +110,7 @@ impl LedgerRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerResponse {
     /// The root sum as of notification `seq` of `generation`.
-    Root {
-        generation: u64,
-        seq: u64,
-        root: Sum,
-    },
+    Root { generation: u64, seq: u64, root: Sum },
     /// The bucket sums as of notification `seq` of `generation`.
     Buckets {
         generation: u64,

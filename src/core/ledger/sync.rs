@@ -127,16 +127,9 @@ impl Traceable for LedgerEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LedgerEffect {
     /// Send a notification.
-    Tell {
-        to: NodeId,
-        notification: LedgerNotification,
-    },
+    Tell { to: NodeId, notification: LedgerNotification },
     /// Send a request. Completes with [`LedgerEvent::Response`].
-    Ask {
-        ticket: Ticket,
-        to: NodeId,
-        request: LedgerRequest,
-    },
+    Ask { ticket: Ticket, to: NodeId, request: LedgerRequest },
     /// Read a page of the store on a blocking thread. Completes with [`LedgerEvent::Scanned`].
     Scan {
         ticket: Ticket,
@@ -446,7 +439,6 @@ impl LedgerSync {
         }
         there_was
     }
-
 
     fn on_tick(&mut self, now: Now) {
         if self.flush_due.is_some_and(|due| now.monotonic >= due) {

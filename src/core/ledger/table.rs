@@ -145,7 +145,6 @@ fn find(entries: &[LedgerObject], id: &str) -> Result<usize, usize> {
 }
 
 impl Ledger {
-
     /// Tracks exactly these members. Entries of others are hidden at once, and freed by
     /// [`purge`](Self::purge).
     pub fn set_members(&mut self, members: &BTreeSet<NodeId>) {
@@ -219,7 +218,6 @@ impl Ledger {
         }
         self.slots.iter().any(|member| member.purged_to.is_some())
     }
-
 
     /// Applies any node's report about a member. Only a new object or a newer version has an
     /// effect.
@@ -345,7 +343,6 @@ impl Ledger {
         }
         swept.iter().filter(|(node, id)| self.remove(*node, id.as_str())).count()
     }
-
 
     /// Returns a member's copy of an object, even if expired.
     pub fn held(&self, node: NodeId, id: &ObjectId) -> Option<HeldObject> {

@@ -97,10 +97,11 @@ impl Membership {
 
     /// Fast path for the common case that the links are unchanged.
     fn links_unchanged(&self) -> bool {
-        let (MembershipStage::Member(member_state), Some(table)) = (&self.stage, self.table()) else {
+        let (MembershipStage::Member(member_state), Some(table)) = (&self.stage, self.table())
+        else {
             return self.announced.links.is_empty();
         };
-        member_state.has_located_nobody()
+        member_state.has_no_address_overrides()
             && table.entries.len() == self.announced.links.len() + 1
             && self.announced.links.iter().all(|(node, address)| {
                 table.entries.get(node).is_some_and(|entry| entry.member.peer == *address)

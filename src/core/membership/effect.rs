@@ -27,10 +27,7 @@ use crate::{
 pub enum MembershipEffect {
     /// Persist the state, then send `Persisted`. Effects that depend on it are emitted only after
     /// that event.
-    Persist {
-        ticket: Ticket,
-        hard_state: MembershipHardState,
-    },
+    Persist { ticket: Ticket, hard_state: MembershipHardState },
     /// Search for groups, then send `Found`.
     Find {
         ticket: Ticket,
@@ -49,37 +46,17 @@ pub enum MembershipEffect {
         request: MembershipRequest,
     },
     /// Send a request over a maintained link, then send `Response`.
-    AskNode {
-        ticket: Ticket,
-        node: NodeId,
-        request: MembershipRequest,
-    },
+    AskNode { ticket: Ticket, node: NodeId, request: MembershipRequest },
     /// Respond to another node's request.
-    Reply {
-        request_id: RequestId,
-        response: MembershipResponse,
-    },
+    Reply { request_id: RequestId, response: MembershipResponse },
     /// Complete a client's admin command.
-    Done {
-        request_id: RequestId,
-        result: Result<(), AdminError>,
-    },
+    Done { request_id: RequestId, result: Result<(), AdminError> },
     /// Propose a command to the Raft log, then send `Proposed`.
-    Propose {
-        ticket: Ticket,
-        command: TableCommand,
-    },
+    Propose { ticket: Ticket, command: TableCommand },
     /// Change the Raft membership, then send `MembershipChanged`.
-    ChangeMembership {
-        ticket: Ticket,
-        voters: BTreeSet<NodeId>,
-        learners: BTreeSet<NodeId>,
-    },
+    ChangeMembership { ticket: Ticket, voters: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
     /// Create the log of a new group, then send `LogReady`.
-    FoundLog {
-        ticket: Ticket,
-        table: Box<GroupTable>,
-    },
+    FoundLog { ticket: Ticket, table: Box<GroupTable> },
     /// Open a log that follows the group's leader, then send `LogReady`.
     ///
     /// The log accepts only messages addressed to this incarnation; see [`membership`](super) on
@@ -93,9 +70,7 @@ pub enum MembershipEffect {
         credentials: Option<Box<GroupCredentials>>,
     },
     /// Stop and delete the log, then send `LogReady`. Succeeds if there is no log.
-    LeaveLog {
-        ticket: Ticket,
-    },
+    LeaveLog { ticket: Ticket },
     /// Start an election.
     Campaign,
     /// Pause the leader's heartbeats in favor of this member, or resume them.
@@ -183,16 +158,13 @@ impl SearchGoal {
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembershipReport {
     /// A member's liveness changed.
-    Liveness {
-        node: NodeId,
-        liveness: Liveness,
-    },
+    Liveness { node: NodeId, liveness: Liveness },
     /// Member `from` cannot reach member `to`, although this super-peer can.
     PairFault {
         from: NodeId,
         to: NodeId,
         /// `true` when the fault begins, `false` when it ends.
-        live_only: bool,
+        is_active: bool,
     },
     /// The group was dissolved.
     Dissolved {
@@ -207,13 +179,9 @@ pub enum MembershipReport {
         incarnation: u64,
     },
     /// This node left because no majority returned within the grace period.
-    GaveUp {
-        group: String,
-    },
+    GaveUp { group: String },
     /// This node left because an operator declared the group lost; other groups adopt its objects.
-    DeclaredLost {
-        group: String,
-    },
+    DeclaredLost { group: String },
     /// A configuration change is waiting. Reported early, again once it stalls, and then
     /// periodically.
     ChangeBlocked {
@@ -233,15 +201,9 @@ pub enum MembershipReport {
         loses_majorities: bool,
     },
     /// This group found a better one with slots for all its members, and is reserving them.
-    MergeCandidate {
-        group: String,
-        other: String,
-    },
+    MergeCandidate { group: String, other: String },
     /// The group's world size differs from this node's configuration. The group's applies.
-    WorldMismatch {
-        group: World,
-        node: World,
-    },
+    WorldMismatch { group: World, node: World },
     /// Another group in the network has a different world size.
     NeighborWorldMismatch {
         group: String,
@@ -250,16 +212,11 @@ pub enum MembershipReport {
         own: World,
     },
     /// This node has migrated to the group of its cell.
-    Migrated {
-        group: String,
-    },
+    Migrated { group: String },
     /// This node is still searching for a group.
     Discovering,
     /// This node is still waiting to join a group.
     WaitingToJoin(JoinStatus),
     /// A group refused this node.
-    JoinRefused {
-        group: String,
-        reason: String,
-    },
+    JoinRefused { group: String, reason: String },
 }

@@ -28,18 +28,13 @@ pub struct RequestId(pub u64);
 #[derive(Debug, Clone, PartialEq, IntoStaticStr)]
 pub enum MembershipEvent {
     /// The first event: the node is running, and its log, if any, is open.
-    Started {
-        log: LogState,
-    },
+    Started { log: LogState },
     /// Time has passed.
     Tick,
     /// The log state changed, if only in the time since the last quorum response.
     LogChanged(LogState),
     /// A search finished.
-    Found {
-        ticket: Ticket,
-        found: FoundGroups,
-    },
+    Found { ticket: Ticket, found: FoundGroups },
     /// A link came up.
     LinkUp(NodeId),
     /// An open link went down, or a maintained link could not be opened.
@@ -61,20 +56,11 @@ pub enum MembershipEvent {
     /// The hard state is durable. A persistence failure is fatal to the node and has no event.
     Persisted(Ticket),
     /// A proposal was applied or failed.
-    Proposed {
-        ticket: Ticket,
-        outcome: Result<Applied, ProposeFailure>,
-    },
+    Proposed { ticket: Ticket, outcome: Result<Applied, ProposeFailure> },
     /// A Raft membership change finished. If `done` is false, its outcome is unknown.
-    MembershipChanged {
-        ticket: Ticket,
-        done: bool,
-    },
+    MembershipChanged { ticket: Ticket, done: bool },
     /// Founding, following or leaving a log succeeded (`done`) or failed.
-    LogReady {
-        ticket: Ticket,
-        done: bool,
-    },
+    LogReady { ticket: Ticket, done: bool },
     /// This node has finished its rescan for a joint epoch.
     Rescanned {
         /// The joint epoch.
@@ -85,21 +71,12 @@ pub enum MembershipEvent {
     /// The groups that an operator has declared lost, possibly including this node's.
     Lost(Arc<LostGroups>),
     /// This node has published all its objects of `group` to their holders since `epoch` began.
-    PublishedSince {
-        group: String,
-        epoch: u64,
-    },
+    PublishedSince { group: String, epoch: u64 },
     /// The area that this node's replicas for `group` occupy or recently occupied.
-    ExtentReported {
-        group: String,
-        extent: Extent,
-    },
+    ExtentReported { group: String, extent: Extent },
     /// A client's admin command, completed by
     /// [`MembershipEffect::Done`](super::MembershipEffect::Done).
-    Admin {
-        request_id: RequestId,
-        command: AdminCommand,
-    },
+    Admin { request_id: RequestId, command: AdminCommand },
     /// Enables or disables migration to the group of the node's cell.
     MigrationSet(bool),
     /// A decision of the position updater.
@@ -144,10 +121,7 @@ pub enum AdminCommand {
     /// Ask a member to confirm its incarnation.
     Probe(NodeId),
     /// Write a member's position into the table.
-    SetPosition {
-        node: NodeId,
-        position: Position,
-    },
+    SetPosition { node: NodeId, position: Position },
     /// Transfer leadership to another member.
     SuperPeerLeave,
     /// Propose a command that changes no members, such as a setting.
@@ -224,9 +198,7 @@ pub enum AdminError {
     NoGroup,
     /// Another node leads the group.
     #[error("this node does not lead the group; ask its super-peer")]
-    NotLeader {
-        leader: Option<NodeId>,
-    },
+    NotLeader { leader: Option<NodeId> },
     #[error("{0} is not a member of the group")]
     NotAMember(NodeId),
     /// No group with this super-peer was found.

@@ -112,7 +112,7 @@ impl MemberState {
         }
     }
 
-    pub(super) fn has_located_nobody(&self) -> bool {
+    pub(super) fn has_no_address_overrides(&self) -> bool {
         self.located.is_empty()
     }
 

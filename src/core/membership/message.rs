@@ -26,15 +26,9 @@ pub enum MembershipRequest {
         world: World,
     },
     /// To a node: confirm that this incarnation is still bound to this group.
-    Confirm {
-        group: String,
-        incarnation: u64,
-    },
+    Confirm { group: String, incarnation: u64 },
     /// To the super-peer: remove the sender from the table.
-    Leave {
-        group: String,
-        incarnation: u64,
-    },
+    Leave { group: String, incarnation: u64 },
     /// To any node: join this super-peer's group.
     Invite {
         super_peer: NodeId,
@@ -52,11 +46,7 @@ pub enum MembershipRequest {
         epoch: u64,
     },
     /// To the super-peer: the sender's addresses or position changed.
-    UpdateMember {
-        group: String,
-        incarnation: u64,
-        member: Member,
-    },
+    UpdateMember { group: String, incarnation: u64, member: Member },
     /// Between super-peers: reserve slots in `group` for the sender's whole group. By accepting,
     /// the receiver promises not to merge away meanwhile.
     ReserveCapacity {
@@ -87,16 +77,9 @@ pub enum MembershipRequest {
         stays_idle: bool,
     },
     /// Between super-peers: temporarily reserve a slot in `group` for one of the sender's members.
-    ReserveSlot {
-        group: String,
-        node: NodeId,
-    },
+    ReserveSlot { group: String, node: NodeId },
     /// From a member to its super-peer: a forwarded admin command. Never forwarded again.
-    Admin {
-        group: String,
-        incarnation: u64,
-        command: AdminCommand,
-    },
+    Admin { group: String, incarnation: u64, command: AdminCommand },
 }
 
 /// A member's periodic report.
@@ -121,9 +104,7 @@ pub enum MembershipResponse {
     /// `UpdateMember` and `Rescanned`: recorded.
     Done,
     /// To `Join`: no free slot. Suggests another group, if one is known.
-    Full {
-        next: Option<GroupAdvert>,
-    },
+    Full { next: Option<GroupAdvert> },
     /// The responder does not lead that group. As a response to `Health`, it implies that the
     /// requester is a member.
     NotLeader {
@@ -131,9 +112,7 @@ pub enum MembershipResponse {
         leader: Option<(NodeId, String)>,
     },
     /// Temporary refusal; retry after the delay.
-    Later {
-        after_ms: u64,
-    },
+    Later { after_ms: u64 },
     /// Permanent refusal; try another node.
     Refused(MembershipRefusal),
     /// To `Confirm`: the incarnation is bound to that group.
@@ -202,10 +181,7 @@ pub enum MembershipRefusal {
     #[error(
         "its world is {group}, this node's is {node}: give both the same `node.world`, or another `network.name`"
     )]
-    OtherWorld {
-        group: World,
-        node: World,
-    },
+    OtherWorld { group: World, node: World },
 }
 
 /// Reason that a request got no response.

@@ -212,8 +212,8 @@ impl Membership {
         let others = table.entries.keys().filter(|node| **node != this && **node != from);
         let others = others.copied().collect();
         let now = self.clock.now();
-        for (to, live_only) in self.detector.report(from, reached, &others, now) {
-            self.report(MembershipReport::PairFault { from, to, live_only });
+        for (to, is_active) in self.detector.report(from, reached, &others, now) {
+            self.report(MembershipReport::PairFault { from, to, is_active });
         }
         let others = table.entries.keys().filter(|node| **node != this && **node != from);
         let suspects = others.filter(|node| !self.detector.is_linked(**node)).copied().collect();

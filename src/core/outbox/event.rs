@@ -130,11 +130,7 @@ pub enum OutboxRefusal {
          quorums back, or write in safe mode",
         limits.entries, limits.bytes
     )]
-    Full {
-        entries: u64,
-        bytes: u64,
-        limits: OutboxLimits,
-    },
+    Full { entries: u64, bytes: u64, limits: OutboxLimits },
     /// Recovery has not finished.
     #[error("this node has not loaded its outbox yet; try again in a moment")]
     NotLoaded,
@@ -165,16 +161,10 @@ pub enum OutboxEffect {
     },
     /// Durably remove these entries, if they still have these versions. Completes with
     /// [`OutboxEvent::Stored`].
-    Remove {
-        ticket: Ticket,
-        entries: Vec<(ObjectId, Version)>,
-    },
+    Remove { ticket: Ticket, entries: Vec<(ObjectId, Version)> },
     /// Durably record that no version up to `watermark` will be issued again. Completes with
     /// [`OutboxEvent::Stored`].
-    RaiseWatermark {
-        ticket: Ticket,
-        watermark: Version,
-    },
+    RaiseWatermark { ticket: Ticket, watermark: Version },
     /// Read the next page of entries. Completes with [`OutboxEvent::Loaded`] or
     /// [`OutboxEvent::LoadFailed`].
     Load {
@@ -190,19 +180,11 @@ pub enum OutboxEffect {
         trace: Option<TraceContext>,
     },
     /// Respond with a refusal.
-    Refuse {
-        op: OpId,
-        refused: OutboxRefusal,
-    },
+    Refuse { op: OpId, refused: OutboxRefusal },
     /// Respond with a watermark: every entry and every future version is above it.
-    Promised {
-        op: OpId,
-        watermark: Version,
-    },
+    Promised { op: OpId, watermark: Version },
     /// Respond that the discard is complete.
-    Discarded {
-        op: OpId,
-    },
+    Discarded { op: OpId },
 }
 
 /// Outbox size and counters.

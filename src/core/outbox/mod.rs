@@ -254,7 +254,6 @@ impl Outbox {
         }
     }
 
-
     fn put(
         &mut self,
         now: Now,
@@ -394,7 +393,6 @@ impl Outbox {
         }
         self.schedule_if_idle(id, self.earliest_merge_at(id, now.monotonic));
     }
-
 
     fn begin_merges(&mut self, now: Now, env: &dyn OutboxEnv) {
         if !matches!(self.phase, LoadPhase::Ready) {
@@ -546,7 +544,6 @@ impl Outbox {
         }
     }
 
-
     fn begin_removal(&mut self) {
         if self.is_removing || self.done.is_empty() {
             return;
@@ -573,7 +570,6 @@ impl Outbox {
             self.schedule_if_idle(&id, at);
         }
     }
-
 
     fn ticket(&mut self, task: OutboxTask) -> Ticket {
         let ticket = self.last_ticket.issue();

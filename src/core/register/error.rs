@@ -32,10 +32,7 @@ pub enum ReplicationError {
         "{responded} of the object's replicas answered, and {needed} are needed: a safe operation \
          needs a majority of them. Try again once they are back, or use fast mode"
     )]
-    NoQuorum {
-        responded: u32,
-        needed: u32,
-    },
+    NoQuorum { responded: u32, needed: u32 },
     /// A quorum responded, but the deadline passed before it agreed. Nothing changed.
     #[error(
         "the object's replicas are reachable, but did not agree in time: they are slow, or messages \
@@ -50,9 +47,7 @@ pub enum ReplicationError {
          `nomad adopt {group}` against a node of another group, so that other groups take over the \
          objects. Fast mode still works"
     )]
-    NoMajority {
-        group: GroupName,
-    },
+    NoMajority { group: GroupName },
     /// This node's store, or too many replicas' stores, refused the write. Nothing changed.
     #[error("the object is not written, and nothing has changed: {reason}")]
     Declined {
@@ -73,18 +68,13 @@ pub enum ReplicationError {
     },
     /// No replica responded.
     #[error("none of the {asked} members that may have a replica answered; try again in a moment")]
-    NoReplica {
-        asked: usize,
-    },
+    NoReplica { asked: usize },
     /// Too few members responded to a listing: some object may have no replica among them.
     #[error(
         "{responded} of the group's {members} members responded, too few for a complete listing; \
          try again once more are back"
     )]
-    TooFewMembers {
-        responded: usize,
-        members: usize,
-    },
+    TooFewMembers { responded: usize, members: usize },
     /// The operation may have taken effect, or may still do so.
     #[error(
         "the outcome is unknown: too few replicas confirmed the operation in time. Read the object to check"

@@ -113,10 +113,7 @@ pub enum RegisterOp {
     ChangeOwnership(OwnershipChange),
     /// A change or merge that may create the object here. Unless this group is already the home, it
     /// becomes the home under a home epoch granted by the object's holders (home rule 5).
-    Create {
-        epoch: HomeEpoch,
-        operation: Box<RegisterOp>,
-    },
+    Create { epoch: HomeEpoch, operation: Box<RegisterOp> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,10 +149,7 @@ pub enum RegisterOutcome {
         here: Option<Version>,
     },
     /// Not applied: no quorum of the replica set responded in time.
-    NoQuorum {
-        responded: u32,
-        needed: u32,
-    },
+    NoQuorum { responded: u32, needed: u32 },
     /// Not applied: this node's store refused the write, or so many replicas' stores did that no
     /// quorum is possible.
     Declined {
@@ -189,9 +183,7 @@ pub enum RegisterEffect {
     /// delete every register for which [`is_replica`](super::is_replica) is false. Completes with
     /// [`RegisterEvent::ConfigurationInstalled`]. All earlier writes are durable by now, and no
     /// other write is issued until it completes.
-    InstallConfiguration {
-        state: ShardState,
-    },
+    InstallConfiguration { state: ShardState },
     /// Send this now: everything that it depends on is durable.
     Send {
         /// Never this node.
@@ -200,10 +192,7 @@ pub enum RegisterEffect {
         trace: TraceContext,
     },
     /// An operation has ended.
-    End {
-        op: OpId,
-        ended: RegisterOutcome,
-    },
+    End { op: OpId, ended: RegisterOutcome },
     /// The group table no longer has the configurations that follow the installed one (rule 3).
     /// This node stops taking part; it must be wiped and rejoin under a new incarnation. Emitted
     /// once.
@@ -214,9 +203,7 @@ pub enum RegisterEffect {
         oldest: u64,
     },
     /// This node has finished the rescan of a joint epoch (rule 9).
-    Rescanned {
-        epoch: u64,
-    },
+    Rescanned { epoch: u64 },
 }
 
 /// The environment of a step: stored registers and reachability.

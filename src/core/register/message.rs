@@ -51,23 +51,11 @@ pub enum PaxosMessage {
         now: UnixMs,
     },
     /// Phase 2a: proposes a value.
-    Accept {
-        id: ObjectId,
-        ballot: Ballot,
-        value: Value,
-        history: History,
-    },
+    Accept { id: ObjectId, ballot: Ballot, value: Value, history: History },
     /// Phase 2b: the value is accepted.
-    Accepted {
-        id: ObjectId,
-        ballot: Ballot,
-    },
+    Accepted { id: ObjectId, ballot: Ballot },
     /// Rejection: the sender has promised a higher ballot.
-    Conflict {
-        id: ObjectId,
-        ballot: Ballot,
-        promised: Ballot,
-    },
+    Conflict { id: ObjectId, ballot: Ballot, promised: Ballot },
     /// Quorum read: requests the accepted value (rule 8).
     Query {
         id: ObjectId,
@@ -83,10 +71,7 @@ pub enum PaxosMessage {
         value: Value,
     },
     /// Every replica has accepted a tombstone under this ballot, so it can be dropped (rule 10).
-    Drop {
-        id: ObjectId,
-        ballot: Ballot,
-    },
+    Drop { id: ObjectId, ballot: Ballot },
     /// The sender's store refuses a write (rule 4). A member that does not know this message kind
     /// drops it.
     Declined {
@@ -114,10 +99,7 @@ pub enum PaxosMessage {
         step: PositionDelta,
     },
     /// The sender has not accepted a move's base, and needs the full value.
-    MissingBase {
-        id: ObjectId,
-        ballot: Ballot,
-    },
+    MissingBase { id: ObjectId, ballot: Ballot },
     /// A promise without the value, from a replica that has accepted the same one as the proposer
     /// (rule 24).
     PromiseSameValue {

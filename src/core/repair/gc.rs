@@ -84,7 +84,6 @@ impl TombstoneGc {
 }
 
 impl Sweeper {
-
     /// Returns when the next expiry scan is due. The previous scan's rounds finish first.
     pub(super) fn expire_due(&self) -> Option<MonotonicUs> {
         self.expiry.next_due().filter(|_| !self.scheduler.has(Reason::Expired))
@@ -138,7 +137,6 @@ impl Sweeper {
         let delay_us = if has_more { 0 } else { self.options.expiry_interval_us };
         self.expiry.due = now.monotonic.plus_us(delay_us);
     }
-
 
     /// Returns when the next tombstone scan is due. The previous scan's rounds finish first.
     pub(super) fn gc_due(&self) -> Option<MonotonicUs> {

@@ -104,10 +104,7 @@ pub enum RepairRequest {
     },
     /// Requests the member's watermark: it will never again submit a fast write at or below that
     /// version (rule 12).
-    Watermark {
-        group: String,
-        epoch: u64,
-    },
+    Watermark { group: String, epoch: u64 },
 }
 
 impl RepairRequest {

@@ -88,11 +88,7 @@ pub enum RepairEffect {
         alive: BTreeSet<NodeId>,
     },
     /// Send a request to another member.
-    Ask {
-        ticket: Ticket,
-        to: NodeId,
-        request: RepairRequest,
-    },
+    Ask { ticket: Ticket, to: NodeId, request: RepairRequest },
     /// Read a page of the registers shared with another member.
     Walk {
         ticket: Ticket,
@@ -103,10 +99,7 @@ pub enum RepairEffect {
         from: RegisterCursor,
     },
     /// Read the metadata of some local registers.
-    ReadHeads {
-        ticket: Ticket,
-        ids: Vec<ObjectId>,
-    },
+    ReadHeads { ticket: Ticket, ids: Vec<ObjectId> },
     /// List expired objects.
     ListExpired {
         ticket: Ticket,
@@ -114,22 +107,14 @@ pub enum RepairEffect {
         after: Option<Expired>,
     },
     /// List the corrupt local copies.
-    ListDamaged {
-        ticket: Ticket,
-    },
+    ListDamaged { ticket: Ticket },
     /// Get the local outbox's watermark.
-    Watermark {
-        ticket: Ticket,
-    },
+    Watermark { ticket: Ticket },
     /// Resume the unfinished cross-group operations on these objects. The node that ran them may be
     /// gone.
     ResumeTransfers(Vec<ObjectId>),
     /// Run a round.
-    Run {
-        ticket: Ticket,
-        id: ObjectId,
-        operation: RegisterOp,
-    },
+    Run { ticket: Ticket, id: ObjectId, operation: RegisterOp },
 }
 
 /// The comparison schedule for one member.

@@ -857,7 +857,11 @@ impl Run {
             }
         }
         for (_, watermark) in std::mem::take(&mut self.node.promised) {
-            assert!(watermark >= self.watermark, "NOMAD_SEED={}: the watermark went backwards", self.seed);
+            assert!(
+                watermark >= self.watermark,
+                "NOMAD_SEED={}: the watermark went backwards",
+                self.seed
+            );
             self.watermark = watermark;
         }
         // Writes in flight when the watermark was issued are above it too.

@@ -62,8 +62,7 @@ impl LinksInner {
                 return Err(self.refuse(known, BootRejection::OriginalRunning));
             }
             BootVerdict::Overtaken => {
-                let reason =
-                    "other members know a later boot of it, and must refuse it themselves";
+                let reason = "other members know a later boot of it, and must refuse it themselves";
                 return Err(HandshakeError::Refused(reason.into()));
             }
             BootVerdict::Later(_) | BootVerdict::Same => {}

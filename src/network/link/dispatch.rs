@@ -130,7 +130,9 @@ impl Dispatcher {
         let permit = Work::take(&link.inbound, &self.total_load, frame.body.len(), &link.options);
         let (Some(permit), false) = (permit, is_blocked) else {
             link.counters.shed.fetch_add(1, Relaxed);
-            return Some(request.reply(Kind::Busy, "the node has too many requests in flight".into()));
+            return Some(
+                request.reply(Kind::Busy, "the node has too many requests in flight".into()),
+            );
         };
         request.permit = Some(permit);
         let handler = match self.handler(&frame) {
@@ -218,15 +220,15 @@ impl InboundRequest {
         let (max, options) = (self.link.options.body_bytes_max, &self.link.options);
         match response {
             Ok(body) if body.len() > max => {
-                let text = format!("its response of {} bytes is over the limit of {max}", body.len());
+                let text =
+                    format!("its response of {} bytes is over the limit of {max}", body.len());
                 self.reply(Kind::Refused, text.into())
             }
             Ok(body)
                 if self.link.send_queue().response_bytes() + body.len()
                     > 2 * options.queue_bytes_max =>
             {
-                let text =
-                    "it was executed, but too many responses are unread; send fewer requests at once";
+                let text = "it was executed, but too many responses are unread; send fewer requests at once";
                 self.reply(Kind::Refused, text.into())
             }
             Ok(body) => self.reply(Kind::Answer, body),

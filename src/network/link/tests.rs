@@ -134,7 +134,10 @@ impl Peer {
         let (sink, events) = mpsc::channel(4_096);
         let sink: LinkSink = Arc::new(move |event| {
             let sent = sink.try_send(event);
-            assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "the event channel is full");
+            assert!(
+                !matches!(sent, Err(mpsc::error::TrySendError::Full(_))),
+                "the event channel is full"
+            );
         });
         let clock = GroupClock::new(Arc::new(SystemClock::new()), Skew::default());
         let links = Links::new(key, options, clock, Arc::new(OsEntropy), sink).unwrap();

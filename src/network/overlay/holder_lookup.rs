@@ -181,7 +181,6 @@ impl SwarmLoop {
         }
     }
 
-
     /// Marks a peer as unreachable.
     pub(super) fn mark_absent(&mut self, peer: PeerId) {
         // In a network large enough for connection pruning, a closed connection means nothing.

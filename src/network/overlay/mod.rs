@@ -112,15 +112,10 @@ pub enum OverlayError {
     #[error(
         "the overlay listener cannot be bound to {address}: {source}; choose another node.ports.overlay or node.listen"
     )]
-    Bind {
-        address: SocketAddr,
-        source: std::io::Error,
-    },
+    Bind { address: SocketAddr, source: std::io::Error },
     /// libp2p failed to build the swarm.
     #[error("cannot create the overlay: {reason}")]
-    Make {
-        reason: String,
-    },
+    Make { reason: String },
 }
 
 /// The overlay of one node.

@@ -80,7 +80,11 @@ async fn malformed_batch_is_rejected_without_changes() {
         (false, json!({ "operations": [] }).to_string(), "0 operations"),
         (false, json!({ "operations": many }).to_string(), "1000 operations"),
         (false, json!({ "operations": [put, { "putt": {} }] }).to_string(), "putt"),
-        (false, json!({ "operations": [put, { "put": {}, "get": {} }] }).to_string(), "not a valid batch"),
+        (
+            false,
+            json!({ "operations": [put, { "put": {}, "get": {} }] }).to_string(),
+            "not a valid batch",
+        ),
         (false, json!({ "operations": [put], "atomic": true }).to_string(), "atomic"),
         (true, String::new(), "0 operations"),
         (true, lines(&many), "1001 operations"),

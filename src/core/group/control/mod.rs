@@ -39,18 +39,12 @@ pub enum ControlRequest {
     Leave,
     /// Makes a member leave, like [`ControlRequest::Leave`]. `true` once the table shows it,
     /// `false` if no member has that name.
-    PeerLeaves {
-        name: String,
-    },
+    PeerLeaves { name: String },
     /// Removes a member. `true` once the table shows it, `false` if no member has that name. The
     /// member searches for another group at once, and does not rejoin uninvited for ten minutes.
-    RemovePeer {
-        name: String,
-    },
+    RemovePeer { name: String },
     /// Invites the node at this peer address. `true` once it is a member, even if it already was.
-    AddPeer {
-        address: String,
-    },
+    AddPeer { address: String },
     /// Migrates a member to another super-peer's group. `true` once a slot is reserved there, the
     /// member has agreed and it is removed here; `false` if no member has that name.
     Migrate {
@@ -93,9 +87,7 @@ pub enum ControlError {
     },
     /// The group currently has no super-peer.
     #[error("the group {group} has no super-peer at the moment: an election is under way")]
-    Election {
-        group: String,
-    },
+    Election { group: String },
     /// The super-peer is unreachable from this node.
     #[error(
         "the super-peer of the group {group}, at {super_peer}, must execute this request but does not respond"
@@ -128,53 +120,34 @@ pub enum ControlError {
     #[error(
         "{node} is the only member of {group}; stop the node or let it leave (`nomad leave`) instead"
     )]
-    OnlyMember {
-        node: String,
-        group: String,
-    },
+    OnlyMember { node: String, group: String },
     /// No known group is led by this super-peer.
     #[error(
         "no group of the super-peer {given:?} is known here; GET /nomad/v1/groups lists those that are"
     )]
-    UnknownSuperPeer {
-        given: String,
-    },
+    UnknownSuperPeer { given: String },
     /// The target group has no free slot.
     #[error(
         "the group of the super-peer {super_peer} has no free slot; GET /nomad/v1/groups shows which groups have one"
     )]
-    NoFreeSlot {
-        super_peer: NodeId,
-    },
+    NoFreeSlot { super_peer: NodeId },
     /// The other node is unreachable or belongs to another network.
     #[error("the node at {address} cannot be reached: {reason}")]
-    Unreachable {
-        address: String,
-        reason: String,
-    },
+    Unreachable { address: String, reason: String },
     /// The other node declined.
     #[error("the node at {address} refuses: {reason}")]
-    Declined {
-        address: String,
-        reason: String,
-    },
+    Declined { address: String, reason: String },
     /// No majority responded in time, so the outcome is unknown.
     #[error(
         "no majority of the group {group} responded in time, so the outcome is unknown; check the members and retry"
     )]
-    Unknown {
-        group: String,
-    },
+    Unknown { group: String },
     /// Another operation must finish first.
     #[error("{what} is under way; retry in a moment")]
-    Busy {
-        what: String,
-    },
+    Busy { what: String },
     /// The group table rejected the change.
     #[error("the group rejected the change: {reason}")]
-    Refused {
-        reason: String,
-    },
+    Refused { reason: String },
     #[error(transparent)]
     ReplicationFactor(#[from] ReplicationFactorError),
     /// The position is outside the world.

@@ -409,7 +409,6 @@ impl HomeOp {
         None
     }
 
-
     /// Enters a new state, discarding pending requests and the timer.
     fn transition(&mut self, state: HomeOpState) {
         self.pending.clear();

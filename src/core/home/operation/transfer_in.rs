@@ -82,7 +82,6 @@ impl HomeOp {
         if is_fork { self.refuse_arrival(cx) } else { self.claim_epoch(cx, next) }
     }
 
-
     /// Queries the ownership state at the source group of the next receipt (home rule 8). If the
     /// object is still sealed there, the query makes that group resume the transfer.
     pub(super) fn query_source(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {

@@ -224,9 +224,7 @@ pub enum PublisherEffect {
     /// Send a location record to new holders. Completes with [`PublisherEvent::HandoffDone`].
     Handoff(HandoffRecord),
     /// Report that this node has published all its objects since this epoch began.
-    AllPublished {
-        epoch: u64,
-    },
+    AllPublished { epoch: u64 },
     /// Report that publishing is falling behind.
     Lagging {
         /// Age of the oldest pending change.
@@ -436,7 +434,6 @@ impl Publisher {
         }
     }
 
-
     fn on_changed(&mut self, now: MonotonicUs, id: ObjectId) {
         if self.group.is_some() && !self.queue.mark_changed(now, id) {
             self.sweep_at = Some(now);
@@ -487,7 +484,6 @@ impl Publisher {
         }
     }
 
-
     /// Returns when the next holder scan is due, assuming none is running.
     fn scan_at(&self) -> Option<MonotonicUs> {
         let (nodes, since) = self.nodes.as_ref()?;
@@ -536,7 +532,6 @@ impl Publisher {
             self.cleanup_at = now.plus_us(CLEANUP_INTERVAL_US);
         }
     }
-
 
     fn in_flight(&self) -> usize {
         self.queue.in_flight() + self.handoffs_in_flight

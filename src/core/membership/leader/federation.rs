@@ -173,7 +173,6 @@ impl Membership {
         !configuration.is_joint() && configuration.members.iter().all(all_published)
     }
 
-
     /// Ends the group and sends its members to `into`. A standalone group dissolves at once and its
     /// members salvage the objects; a federated one drains first.
     pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {

@@ -13,7 +13,6 @@ use crate::{
     world::Position,
 };
 
-
 #[test]
 fn follower_forwards_command_and_returns_result() {
     for result in [Ok(()), Err(AdminError::Busy)] {
@@ -183,7 +182,6 @@ fn probe_command_asks_member_to_confirm() {
     assert_eq!(done(&unknown_peer), Some(&Err(AdminError::NotAMember(node(9)))));
 }
 
-
 /// Returns the super-peer of four members during an unacknowledged change that removes node 4.
 fn in_a_change() -> (Harness, AdminError) {
     let mut harness = Harness::new(1, &[1, 2, 3, 4]);
@@ -237,7 +235,8 @@ fn change_is_forced_immediately_for_void_incarnations() {
             } if *to == node(gone) => Some(*ticket),
             _ => None,
         });
-        let (ticket, response) = (confirms.expect("no probe was sent"), Ok(MembershipResponse::Void));
+        let (ticket, response) =
+            (confirms.expect("no probe was sent"), Ok(MembershipResponse::Void));
         let by = Some(node(gone));
         let effects = harness.step(MembershipEvent::Response { ticket, by, response });
         assert!(proposed.is_none(), "one of three may be lost");
@@ -266,7 +265,6 @@ fn forced_change_is_reported_with_lost_members() {
     let report = MembershipReport::Forced { epoch: epoch + 1, lost, loses_majorities: false };
     assert_eq!(sent, [MembershipEffect::Report(report)]);
 }
-
 
 #[test]
 fn unreachable_member_is_still_removed() {
@@ -427,7 +425,6 @@ fn only_member_cannot_be_removed() {
     );
 }
 
-
 #[test]
 fn add_peer_completes_once_invitee_is_member() {
     let mut harness = Harness::new(1, &[1, 2]);
@@ -469,7 +466,6 @@ fn member_accepts_invitations_from_own_leader_only() {
     assert_eq!(reply(&harness.receive(1, invite(20, OTHER))), Some(&MembershipResponse::Done));
     assert_eq!(harness.membership.state(), RoleState::Leaving);
 }
-
 
 fn migrate() -> AdminCommand {
     AdminCommand::Migrate { node: node(3), to: node(20) }

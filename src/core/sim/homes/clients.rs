@@ -175,7 +175,6 @@ impl World {
         Action::Write { token, condition }
     }
 
-
     pub fn write_fast(&mut self, group: usize, id: &ObjectId) {
         let (wall, token) = (self.wall(group), self.oracle.token());
         let mut clock = HybridClock::for_outbox(5_000 + self.outbox.len() as u64, None);
@@ -207,7 +206,6 @@ impl World {
             self.drain(n);
         }
     }
-
 
     pub fn transfer_object(&mut self) {
         let (Some(group), Some(to)) = (self.draw_group(), self.draw_group()) else { return };

@@ -228,7 +228,6 @@ impl World {
         UnixMs(super::START_MS + self.now / super::MS)
     }
 
-
     /// Replaces a holder. Unless forks are allowed, at most two of the five await their handoff at
     /// a time.
     fn replace_holder(&mut self) {
@@ -339,7 +338,6 @@ impl World {
         }
     }
 
-
     pub fn publish_soon(&mut self, group: usize, id: &ObjectId) {
         let at = self.now + self.rng.random_range(S / 100..5 * S);
         let id = id.clone();
@@ -398,7 +396,6 @@ impl World {
             self.schedule(at, SimEvent::Holder { n, request: request.clone(), by: None });
         }
     }
-
 
     fn begin_drain(&mut self) {
         let n = self.rng.random_range(0..self.groups.len());

@@ -468,11 +468,7 @@ impl World {
     /// Checks that every transfer and drain finishes, even without client requests.
     fn check_transfers_finished(&self) {
         for group in self.groups.iter().filter(|group| !group.is_gone) {
-            assert!(
-                group.successor.is_none(),
-                "the drain of {} never finishes",
-                group.name
-            );
+            assert!(group.successor.is_none(), "the drain of {} never finishes", group.name);
             for (id, register) in &group.registers {
                 let is_finished = register.has_no_transfer();
                 assert!(is_finished, "{id}: its transfer from or to {} never finishes", group.name);

@@ -75,7 +75,11 @@ impl Sim {
             return Some("a change is under way".into());
         }
         if table.configuration().members != nodes || table.entries.len() != nodes.len() {
-            return Some(format!("{} entries, {} running members", table.entries.len(), nodes.len()));
+            return Some(format!(
+                "{} entries, {} running members",
+                table.entries.len(),
+                nodes.len()
+            ));
         }
         if table.super_peer != self.nodes[*leader].id {
             return Some("the table names another super-peer".into());
@@ -83,7 +87,11 @@ impl Sim {
         let wanted = voter_count(table.count(), self.config.voters);
         let all: BTreeSet<_> = leader_log.voters.union(&leader_log.learners).copied().collect();
         if leader_log.voters.len() as u32 != wanted || all != nodes {
-            return Some(format!("{} voters among {} members", leader_log.voters.len(), nodes.len()));
+            return Some(format!(
+                "{} voters among {} members",
+                leader_log.voters.len(),
+                nodes.len()
+            ));
         }
         let has_dedicated = table.entries.values().any(|entry| entry.permanent);
         if has_dedicated && !self.nodes[*leader].permanent {

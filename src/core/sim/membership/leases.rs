@@ -113,7 +113,11 @@ fn change_is_forced_despite_frequent_leader_changes() {
             sim.partition(&away);
             sim.run_for(9 * S);
             let leader = sim.leader();
-            assert_ne!(leaders.last(), Some(&leader), "NOMAD_SEED={seed}: the leader did not change");
+            assert_ne!(
+                leaders.last(),
+                Some(&leader),
+                "NOMAD_SEED={seed}: the leader did not change"
+            );
             leaders.push(leader);
             sim.cut.extend((0..5).filter(|n| *n != leader).map(|n| pair(n, leader)));
             sim.network_changed();

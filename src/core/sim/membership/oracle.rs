@@ -127,7 +127,10 @@ impl Oracle {
 
     fn check_table(&mut self, before: &GroupTable, after: &GroupTable) {
         assert!(after.epoch() >= before.epoch(), "the epoch of {} regressed", after.name);
-        assert!(after.configuration().members.contains(&after.super_peer), "the super-peer is not a member");
+        assert!(
+            after.configuration().members.contains(&after.super_peer),
+            "the super-peer is not a member"
+        );
         assert!(after.count() <= after.capacity, "{} has too many members", after.name);
         for (node, entry) in &before.entries {
             if after.entries.get(node).is_none_or(|now| now.incarnation != entry.incarnation) {
@@ -137,10 +140,7 @@ impl Oracle {
         for (node, entry) in &after.entries {
             let key = (after.name.clone(), *node, entry.incarnation);
             if !before.entries.contains_key(node) && self.gone.contains(&key) {
-                assert!(
-                    !self.was_member.contains(&key),
-                    "{node} rejoined with a void incarnation"
-                );
+                assert!(!self.was_member.contains(&key), "{node} rejoined with a void incarnation");
             }
         }
         let chain: Vec<_> = after.chain.iter().collect();
@@ -212,7 +212,11 @@ impl Oracle {
             TableCommand::Dissolve { into: Some(into) } => {
                 let other = self.tables.get(into).and_then(|table| table.dissolved.as_ref());
                 let back = other.and_then(|end| end.into.as_ref());
-                assert!(back != Some(&after.name), "{into} and {} merge into each other", after.name);
+                assert!(
+                    back != Some(&after.name),
+                    "{into} and {} merge into each other",
+                    after.name
+                );
             }
             TableCommand::Force { lost, .. } if after.epoch() > before.epoch() => {
                 self.forced += after.forced - before.forced;

@@ -369,7 +369,8 @@ impl Raft {
                 Entry::Found(table) => self.table = Some(Arc::new(table.clone())),
                 Entry::Blank => {}
                 Entry::Command(command) => {
-                    let table = Arc::make_mut(self.table.as_mut().expect("the log starts with a table"));
+                    let table =
+                        Arc::make_mut(self.table.as_mut().expect("the log starts with a table"));
                     outcome = Some(table.apply(command));
                 }
                 Entry::Config { sets, learners } => {

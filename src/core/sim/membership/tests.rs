@@ -71,7 +71,8 @@ pub(super) fn outcome_of(run: impl FnOnce() -> Sim) -> Result<Sim, String> {
 fn seeds(part: u64, parts: u64) -> Vec<u64> {
     let number = |name: &str| {
         std::env::var(name).ok().map(|text| {
-            text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is not an unsigned integer"))
+            text.parse::<u64>()
+                .unwrap_or_else(|_| panic!("{name}={text} is not an unsigned integer"))
         })
     };
     if let Some(seed) = number("NOMAD_SEED") {

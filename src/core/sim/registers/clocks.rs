@@ -155,7 +155,10 @@ fn future_version_is_ignored() {
         scenario.send(1, 2, 1, PaxosMessage::Accept { id, ballot, value, history });
         assert!(scenario.net.is_empty(), "no response");
         assert!(matches!(scenario.held(2), Some(Value::Live(_))));
-        assert!(scenario.actors[2].registers.last_version() < version, "the clock must not advance");
+        assert!(
+            scenario.actors[2].registers.last_version() < version,
+            "the clock must not advance"
+        );
     }
     assert_eq!(scenario.actors[2].registers.status().counts.future_versions, 2);
     // Once the clocks reach it, the version is valid like any other.

@@ -320,7 +320,10 @@ impl World {
             }
             RegisterEffect::InstallConfiguration { state } => {
                 self.print_trace(n, || format!("installs {}", state.configuration.epoch));
-                assert!(self.machines[n].jobs.is_empty(), "all writes are durable before an install");
+                assert!(
+                    self.machines[n].jobs.is_empty(),
+                    "all writes are durable before an install"
+                );
                 self.enqueue_job(n, Job::InstallConfiguration(state));
             }
             RegisterEffect::Send { to, message, .. } => {

@@ -530,7 +530,9 @@ impl Scenario {
     /// and lets the node retry.
     pub fn inject_high_conflict(&mut self, n: usize, other: usize) {
         let mut message = self.lose(n, other, Kind::Prepare);
-        let PaxosMessage::Prepare { id, ballot, .. } = message.body else { panic!("not a prepare") };
+        let PaxosMessage::Prepare { id, ballot, .. } = message.body else {
+            panic!("not a prepare")
+        };
         let promised = Ballot { counter: 1 << 40, ..ballot };
         message.body = PaxosMessage::Conflict { id, ballot, promised };
         self.lose_all();

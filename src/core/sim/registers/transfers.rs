@@ -312,7 +312,10 @@ impl World {
         }
         for (id, transfer) in &self.transfers.as_ref().unwrap().objects {
             let is_at_rest = matches!(transfer.location, Location::Here) && transfer.step.is_none();
-            assert!(is_at_rest || self.oracle.broken.contains(id), "{id} does not return to this group");
+            assert!(
+                is_at_rest || self.oracle.broken.contains(id),
+                "{id} does not return to this group"
+            );
         }
         let floor = self.next_home_epoch();
         assert!(self.propose(&TableCommand::Federate { floor }));

@@ -201,7 +201,9 @@ async fn link_closes_when_peer_never_reads() {
         peer.frames(ids.map(|id| request(id, b"wait", 60_000)).collect()).await;
     }
     match with_timeout("the end", events.recv()).await.unwrap() {
-        LinkEvent::Down { reason, .. } => assert!(reason.contains("reads no responses"), "{reason}"),
+        LinkEvent::Down { reason, .. } => {
+            assert!(reason.contains("reads no responses"), "{reason}")
+        }
         event => panic!("{event:?}"),
     }
     assert!(links.link_stats().is_empty());

@@ -10,7 +10,10 @@ pub(super) fn unbound_links(
     let (sink, events) = mpsc::channel(4_096);
     let sink: LinkSink = Arc::new(move |event| {
         let sent = sink.try_send(event);
-        assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "the event channel is full");
+        assert!(
+            !matches!(sent, Err(mpsc::error::TrySendError::Full(_))),
+            "the event channel is full"
+        );
     });
     let clock = GroupClock::new(Arc::new(PausedClock::new()), Skew::default());
     let key = Keypair::generate_ed25519();

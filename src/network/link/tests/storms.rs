@@ -170,7 +170,11 @@ async fn storm(seed: u64) {
                 LinkEvent::Down { node, .. } => (node, false),
                 LinkEvent::Clock => continue,
             };
-            assert_ne!(reported.insert(node, is_up), Some(is_up), "NOMAD_SEED={seed}: reported twice");
+            assert_ne!(
+                reported.insert(node, is_up),
+                Some(is_up),
+                "NOMAD_SEED={seed}: reported twice"
+            );
         }
         assert!(reported.values().all(|is_up| *is_up), "NOMAD_SEED={seed}: {reported:?}");
     }
