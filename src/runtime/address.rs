@@ -23,10 +23,10 @@ const ASK_TIMEOUT_US: u64 = 30_000_000;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AskError {
     /// The actor is down, or was restarted before it responded.
-    #[error("the actor {actor} was restarted before it took the request; ask again")]
+    #[error("the actor {actor} was restarted before it took the request; try again")]
     Gone { actor: Arc<str> },
     /// No response arrived in time. The outcome is unknown.
-    #[error("the actor {actor} did not answer within the deadline")]
+    #[error("the actor {actor} did not respond within the deadline")]
     DeadlinePassed { actor: Arc<str> },
 }
 

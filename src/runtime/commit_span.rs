@@ -1,11 +1,11 @@
-//! The record of work that the store's writer does for an actor: a step of its request like any other.
+//! The trace record of a store commit, which appears as a step of the request that caused it.
 
 use std::sync::Arc;
 
 use super::{ActorContext, ActorMessage, ActorSystem, Outcome, trace_recorder::TraceRecord};
 use nomad_core::model::{object::ObjectId, time::MonotonicUs, trace::TraceContext};
 
-/// Work that was handed to the writer.
+/// A commit that was submitted to the store's writer thread.
 pub struct CommitSpan {
     system: ActorSystem,
     trace: TraceContext,
@@ -15,20 +15,20 @@ pub struct CommitSpan {
 }
 
 impl CommitSpan {
-    /// Begins with work that belongs to the request of `cx`.
+    /// Starts timing a commit that belongs to the request of `cx`.
     pub fn begin<M: ActorMessage>(cx: &ActorContext<'_, M>, object: Option<ObjectId>) -> Self {
         let (system, from) = (cx.system.clone(), Arc::clone(cx.me.name()));
         let started_at = system.clock.monotonic();
         Self { system, trace: cx.request.trace, from, object, started_at }
     }
 
-    /// Records what became of it, in a batch of so many.
+    /// Records the commit's outcome and the size of its batch.
     pub fn end(self, batch_len: u32, outcome: Outcome) {
         let run_us = self.system.clock.monotonic().since(self.started_at);
         self.end_with_timing(0, run_us, batch_len, outcome);
     }
 
-    /// The same where the writer says how long the work has waited and taken.
+    /// Like [`end`](Self::end), with the queue and run times that the writer reported.
     pub fn end_with_timing(self, wait_us: u64, run_us: u64, batch_len: u32, outcome: Outcome) {
         let now = self.system.clock.monotonic();
         self.system.recorder.add(TraceRecord {

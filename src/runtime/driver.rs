@@ -1,6 +1,7 @@
-//! Makes an actor of a core: the life that makes late answers stale, the one timer, the watches, and what is owed to it.
+//! Drives a state machine inside an actor: one timer, watches, and completion guards, with a
+//! generation number that filters out stale completions.
 //!
-//! An actor's own file is left with its translation of messages into events, and with carrying effects out.
+//! The actor itself only translates messages into events and executes effects.
 
 use std::{fmt, time::Duration};
 
@@ -15,19 +16,18 @@ use nomad_core::{
 };
 use nomad_ports::clock::ClockReading;
 
-/// What an actor with a driver learns in its mailbox from its own work.
+/// A message that a driver sends to its own actor.
 #[derive(Debug)]
 pub enum DriverMessage<N> {
-    /// What became of an effect. Later lives leave it unread.
+    /// The result of an effect. Later generations drop it.
     Completed {
-        /// The life of the actor that it is owed to.
+        /// The generation that started the effect.
         generation: u64,
-        /// What.
         completion: N,
     },
     /// The node's view of its group has changed.
     ViewChanged,
-    /// The time that the core wanted to be woken at has come.
+    /// The timer has fired.
     Tick,
 }
 
@@ -65,43 +65,44 @@ impl Traceable for NoCompletion {
     }
 }
 
-/// A message of an actor that has a driver.
+/// The message enum of an actor that has a driver.
 pub trait DrivenMessage: ActorMessage {
-    /// What its effects bring.
+    /// The result type of its effects.
     type Completion: Traceable + fmt::Debug + Send + 'static;
 
-    /// Makes the message of what the driver tells.
+    /// Wraps a driver message.
     fn from_driver(driver_message: DriverMessage<Self::Completion>) -> Self;
 }
 
-/// What belongs to this life and is to be looked at now.
+/// A driver message that is current and must be handled.
 #[derive(Debug)]
 pub enum DriverEvent<N> {
-    /// What became of an effect.
+    /// The result of an effect.
     Completed(N),
     /// The view has changed.
     ViewChanged,
-    /// A time has come that was waited for.
+    /// A requested wake-up time has been reached.
     Due,
 }
 
-/// A core in its actor. It ends with it.
+/// A state machine with its timer and generation. It ends with its actor.
 pub struct Driver<C: StateMachine> {
     machine: C,
     generation: u64,
-    /// When the actor itself wants to be woken, beside its core.
+    /// A wake-up time that the actor requested, independent of the state machine's.
     wake_at: Option<MonotonicUs>,
     timer: Option<(MonotonicUs, AbortOnDropHandle<()>)>,
 }
 
 impl<C: StateMachine> Driver<C> {
-    /// Begins a life.
+    /// Starts a new generation.
     pub fn new<M: DrivenMessage>(cx: &ActorContext<'_, M>, machine: C) -> Self {
         let generation = cx.system.entropy.next_u64();
         Self { machine, generation, wake_at: None, timer: None }
     }
 
-    /// Begins another life with another core: nothing reaches it any more of what is under way.
+    /// Starts a new generation with another state machine. Completions still in flight will be
+    /// dropped.
     pub fn reset<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>, machine: C) {
         self.machine = machine;
         self.generation = cx.system.entropy.next_u64();
@@ -109,7 +110,7 @@ impl<C: StateMachine> Driver<C> {
         self.timer = None;
     }
 
-    /// Tells the actor of each new view.
+    /// Sends the actor `ViewChanged` whenever the view changes.
     pub fn watch_view<M: DrivenMessage>(
         &mut self,
         cx: &ActorContext<'_, M>,
@@ -118,7 +119,7 @@ impl<C: StateMachine> Driver<C> {
         self.watch(cx, changes, |()| M::from_driver(DriverMessage::ViewChanged));
     }
 
-    /// Tells the actor of each change of something.
+    /// Sends the actor a message whenever the watched value changes.
     pub fn watch<M: DrivenMessage, T: Clone + Send + Sync + 'static>(
         &mut self,
         cx: &ActorContext<'_, M>,
@@ -135,12 +136,12 @@ impl<C: StateMachine> Driver<C> {
         cx.tasks.spawn(watch);
     }
 
-    /// Returns the core, to look at.
     pub fn machine(&self) -> &C {
         &self.machine
     }
 
-    /// Takes in what was told, or says why there is nothing to be done about it.
+    /// Converts a driver message into an event. For a stale completion or an early tick, returns
+    /// the outcome to record instead.
     pub fn accept<M: DrivenMessage>(
         &mut self,
         cx: &ActorContext<'_, M>,
@@ -148,7 +149,7 @@ impl<C: StateMachine> Driver<C> {
     ) -> Result<DriverEvent<M::Completion>, Outcome> {
         match driver_message {
             DriverMessage::Completed { generation, .. } if generation != self.generation => {
-                Err(Outcome::Dropped("it was owed to an earlier life"))
+                Err(Outcome::Dropped("it belongs to an earlier generation"))
             }
             DriverMessage::Completed { completion, .. } => Ok(DriverEvent::Completed(completion)),
             DriverMessage::ViewChanged => Ok(DriverEvent::ViewChanged),
@@ -165,7 +166,7 @@ impl<C: StateMachine> Driver<C> {
         }
     }
 
-    /// Advances the core by an event. The effects are to be carried out in order.
+    /// Applies an event to the state machine. The effects must be executed in order.
     pub fn step<M: DrivenMessage>(
         &mut self,
         cx: &ActorContext<'_, M>,
@@ -175,7 +176,7 @@ impl<C: StateMachine> Driver<C> {
         self.with_machine(cx, |machine, now| machine.step(now, event, env))
     }
 
-    /// Lets the core do something that is no event.
+    /// Calls the state machine directly, without an event, and then re-arms the timer.
     pub fn with_machine<M: DrivenMessage, T>(
         &mut self,
         cx: &ActorContext<'_, M>,
@@ -194,16 +195,15 @@ impl<C: StateMachine> Driver<C> {
         changed
     }
 
-    /// Has the actor woken after a pause, whatever its core says.
+    /// Wakes the actor after `delay_us` at the latest, regardless of the state machine's timer.
     pub fn wake_after<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>, delay_us: u64) {
         let until = cx.system.clock.monotonic().plus_us(delay_us);
         self.wake_at = Some(self.wake_at.map_or(until, |set| set.min(until)));
         self.arm_timer(cx);
     }
 
-    // ---- what is owed ----
 
-    /// Owes this life news: they come once, as `failure` if nobody pays.
+    /// Returns a guard that delivers one completion to this generation; `failure` if it is dropped.
     pub fn completion_guard<M: DrivenMessage>(
         &self,
         cx: &ActorContext<'_, M>,
@@ -214,9 +214,10 @@ impl<C: StateMachine> Driver<C> {
         guard
     }
 
-    /// The same for news that need not come.
+    /// Returns a guard that delivers nothing if it is dropped.
     pub fn optional_guard<M: DrivenMessage>(&self, cx: &ActorContext<'_, M>) -> CompletionGuard<M> {
-        // Whoever caused the step may have gone by the time it is paid; the step itself still wants the answer.
+        // No deadline: the state machine needs the completion even if the original request has
+        // expired.
         let context = RequestContext { deadline: None, ..cx.request };
         CompletionGuard {
             to: cx.me.clone(),
@@ -226,7 +227,8 @@ impl<C: StateMachine> Driver<C> {
         }
     }
 
-    /// Tells this life something at once, as a message: its core is in the middle of a step.
+    /// Delivers a completion at once, through the mailbox, because the current step is still being
+    /// executed.
     pub fn complete_now<M: DrivenMessage>(
         &self,
         cx: &ActorContext<'_, M>,
@@ -235,7 +237,7 @@ impl<C: StateMachine> Driver<C> {
         self.optional_guard(cx).complete(completion);
     }
 
-    /// Waits for an answer on a task of its own; `news` says what it means.
+    /// Awaits `result` in a task, and delivers it as a completion.
     pub fn spawn<M: DrivenMessage, T>(
         &self,
         cx: &ActorContext<'_, M>,
@@ -247,7 +249,7 @@ impl<C: StateMachine> Driver<C> {
             .spawn_to_completion(result.map(move |result| guard.complete(to_completion(result))));
     }
 
-    /// Reads something on a thread that may wait; `news` says what it means.
+    /// Runs `read` on a blocking thread, and delivers its result as a completion.
     pub fn spawn_blocking<M: DrivenMessage, T>(
         &self,
         cx: &ActorContext<'_, M>,
@@ -258,13 +260,13 @@ impl<C: StateMachine> Driver<C> {
         cx.tasks.spawn_blocking(move || guard.complete(to_completion(read())));
     }
 
-    // ---- the timer ----
 
     fn next_due(&self) -> Option<MonotonicUs> {
         self.machine.next_due().into_iter().chain(self.wake_at).min()
     }
 
-    /// Has the timer ring when something is due, or before: then it is set again. It would cost more to set it at each step.
+    /// Arms the timer for the next due time, unless it already fires sooner; an early tick re-arms
+    /// it. That is cheaper than resetting it at every step.
     fn arm_timer<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>) {
         let Some(due) = self.next_due() else { return };
         if self.timer.as_ref().is_some_and(|(at, _)| *at <= due) {
@@ -276,7 +278,9 @@ impl<C: StateMachine> Driver<C> {
     }
 }
 
-/// News that are owed to one life of an actor. Dropped unpaid, also by an actor that is killed, they tell of a failure.
+/// Delivers at most one completion to one generation of an actor. If it is dropped before
+/// [`complete`](Self::complete), even by an actor that is killed, it delivers its failure value, if
+/// any.
 pub struct CompletionGuard<M: DrivenMessage> {
     to: Address<M>,
     cx: RequestContext,
@@ -286,12 +290,12 @@ pub struct CompletionGuard<M: DrivenMessage> {
 
 impl<M: DrivenMessage> fmt::Debug for CompletionGuard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Owed({:?})", self.completion)
+        write!(f, "CompletionGuard({:?})", self.completion)
     }
 }
 
 impl<M: DrivenMessage> CompletionGuard<M> {
-    /// Pays.
+    /// Delivers `completion` instead of the failure value.
     pub fn complete(mut self, completion: M::Completion) {
         self.completion = Some(completion);
     }
@@ -299,7 +303,8 @@ impl<M: DrivenMessage> CompletionGuard<M> {
 
 impl<M: DrivenMessage> Drop for CompletionGuard<M> {
     fn drop(&mut self) {
-        // An actor that is down starts a new life, which is owed nothing.
+        // A failed send is harmless: a restarted actor is a new generation and expects no
+        // completion.
         if let Some(completion) = self.completion.take() {
             let message = M::from_driver(DriverMessage::Completed {
                 generation: self.generation,
@@ -310,7 +315,6 @@ impl<M: DrivenMessage> Drop for CompletionGuard<M> {
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -327,7 +331,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Wants to be woken at one time, and counts its steps.
+    /// A state machine that has one due time and counts its steps.
     #[derive(Default)]
     struct TimerMachine {
         due: Option<MonotonicUs>,
@@ -361,11 +365,11 @@ mod tests {
 
     #[derive(Debug)]
     enum TimerMsg {
-        /// Wakes it after so many microseconds.
+        /// Sets the due time this many microseconds ahead.
         Set(u64),
-        /// Pays after a second, or panics then.
+        /// Completes after a second, or panics then if the label is "panic".
         Work(&'static str),
-        /// Owes something, and forgets it.
+        /// Creates a completion guard and drops it.
         DropGuard,
         Reset,
         GetState(Reply<(Vec<Label>, u32)>),
@@ -447,7 +451,7 @@ mod tests {
     impl Harness {
         async fn start() -> Self {
             let system = test_system();
-            let (actor, spec) = worker::<TimerActor>(&system, "ringer", "storage", ());
+            let (actor, spec) = worker::<TimerActor>(&system, "timer", "storage", ());
             let storage = nested(&system, "storage", "node", vec![spec]);
             let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
             Self { system, actor, root, from: "test".into() }
@@ -488,7 +492,7 @@ mod tests {
         harness.tell(TimerMsg::Reset);
         tokio::time::sleep(2 * SECOND).await;
         assert_eq!(harness.state().await.0, []);
-        assert_eq!(harness.outcomes("late"), [Outcome::Dropped("it was owed to an earlier life")]);
+        assert_eq!(harness.outcomes("late"), [Outcome::Dropped("it belongs to an earlier generation")]);
         harness.root.stop().await;
     }
 
@@ -496,14 +500,14 @@ mod tests {
     async fn timer_fires_when_due_and_not_before() {
         let harness = Harness::start().await;
         harness.tell(TimerMsg::Set(1_000_000));
-        // The timer stays where it is set, and is set again when it has rung.
+        // The timer is not postponed; it is re-armed when it fires.
         harness.tell(TimerMsg::Set(3_000_000));
         tokio::time::sleep(2 * SECOND).await;
         assert_eq!(harness.state().await.1, 2);
         tokio::time::sleep(2 * SECOND).await;
         assert_eq!(harness.state().await.1, 3);
         assert_eq!(harness.outcomes("Tick").len(), 2);
-        // One that is wanted sooner than the timer rings sets it at once.
+        // An earlier due time re-arms the timer at once.
         harness.tell(TimerMsg::Set(9_000_000));
         harness.tell(TimerMsg::Set(1_000_000));
         tokio::time::sleep(2 * SECOND).await;

@@ -1,16 +1,16 @@
-//! Decides whether a failed child is started again: at most so often in a window, with a growing pause, then no more.
-//! After Erlang/OTP's restart intensity (supervisor behaviour, "Maximum Restart Intensity").
+//! The restart policy: a limited number of restarts per window, with exponential backoff.
+//!
+//! Modelled on Erlang/OTP's supervisor behaviour ("Maximum Restart Intensity").
 
 use std::collections::VecDeque;
 
 use nomad_core::model::{backoff, time::MonotonicUs};
 
-/// How often a supervisor starts a child again before it gives up.
+/// The restart rate above which a supervisor gives up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestartIntensity {
-    /// The most restarts within the window.
+    /// The maximum number of restarts within the window.
     pub restarts_max: usize,
-    /// The window, in microseconds.
     pub window_us: u64,
 }
 
@@ -21,15 +21,15 @@ impl Default for RestartIntensity {
     }
 }
 
-/// What to do about a child that has ended.
+/// A supervisor's reaction to a child's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartDecision {
-    /// Start it again after this pause, in milliseconds.
+    /// Restart the child after a backoff.
     RestartAfter {
         /// 0 for the first failure in the window, then doubling up to [`RestartTracker::BACKOFF_MS_MAX`].
         backoff_ms: u64,
     },
-    /// It failed too often: the supervisor itself fails.
+    /// The child failed too often: the supervisor itself fails.
     Escalate,
 }
 
@@ -41,15 +41,14 @@ pub struct RestartTracker {
 }
 
 impl RestartTracker {
-    /// The longest pause before a restart.
+    /// The maximum backoff before a restart.
     pub const BACKOFF_MS_MAX: u64 = 2_000;
 
-    /// Starts with no failures.
     pub fn new(intensity: RestartIntensity) -> Self {
         Self { intensity, recent: VecDeque::new() }
     }
 
-    /// Takes note of one failure at `now` and decides.
+    /// Records a failure at `now` and decides whether to restart.
     pub fn on_failure(&mut self, now: MonotonicUs) -> RestartDecision {
         while self.recent.front().is_some_and(|&at| now.since(at) >= self.intensity.window_us) {
             self.recent.pop_front();

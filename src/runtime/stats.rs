@@ -1,6 +1,7 @@
-//! What can be seen of a running actor: its state, its mailbox, its times, its restarts.
+//! Actor stats (state, mailbox length, latencies, restarts) and the registry of a node's actors.
 //!
-//! ractor cannot tell how long a mailbox is, so the shell counts. The actor's own task writes the figures, anyone reads.
+//! ractor does not expose mailbox lengths, so the runtime counts messages. The actor's own task
+//! writes the stats, and any thread may read them.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -17,10 +18,10 @@ use strum::IntoStaticStr;
 
 use nomad_core::model::time::UnixMs;
 
-/// The most restart causes kept per actor.
+/// The maximum number of restart causes retained per actor.
 const CAUSES_MAX: usize = 16;
 
-/// What an actor is doing.
+/// The lifecycle state of an actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum ActorState {
@@ -28,32 +29,29 @@ pub enum ActorState {
     Starting,
     /// Handling messages.
     Running,
-    /// Failed, and about to be started again.
+    /// Failed, and about to be restarted.
     Restarting,
-    /// Ended for good.
+    /// Stopped permanently.
     Stopped,
 }
 
 impl ActorState {
-    /// Returns the state's word.
+    /// Returns the state's lowercase name.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// Why an actor was started again, and when.
+/// The time and cause of an actor's failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActorFailure {
-    /// When it failed.
     pub at: UnixMs,
-    /// What it failed of.
     pub text: String,
 }
 
-/// Counters and histograms of one actor. They outlive its restarts.
+/// Counters and histograms of one actor. They survive its restarts.
 #[derive(Debug)]
 pub struct ActorStats {
-    /// The actor's name.
     pub name: Arc<str>,
     /// The name of its supervisor, `None` for the root.
     pub parent: Option<Arc<str>>,
@@ -80,30 +78,26 @@ struct Lifecycle {
     cell: Option<ActorCell>,
 }
 
-/// A reading of one actor's vitals.
+/// A snapshot of one actor's stats.
 #[derive(Debug, Clone)]
 pub struct ActorSnapshot {
-    /// The actor's name.
     pub name: Arc<str>,
     /// The name of its supervisor.
     pub parent: Option<Arc<str>>,
-    /// What it is doing.
     pub state: ActorState,
-    /// Messages waiting for it.
+    /// Messages in the mailbox.
     pub mailbox: u64,
-    /// Messages handled.
     pub handled: u64,
-    /// Messages whose handling ended in a failure of the actor.
+    /// Messages whose handler failed.
     pub failed: u64,
-    /// Messages dropped unread: late, or their caller had gone.
+    /// Messages dropped unhandled, because they were late or abandoned.
     pub dropped: u64,
-    /// Times that it was started again.
     pub restarts: u64,
-    /// The last causes of restarts, oldest first.
+    /// The most recent restart causes, oldest first.
     pub causes: Vec<ActorFailure>,
-    /// Median and 99th percentile of the microseconds in the mailbox.
+    /// Median and 99th percentile of the time in the mailbox.
     pub wait_us: (u64, u64),
-    /// Median and 99th percentile of the microseconds in the handler.
+    /// Median and 99th percentile of the time in the handler.
     pub run_us: (u64, u64),
 }
 
@@ -127,8 +121,8 @@ impl ActorStats {
         }
     }
 
-    /// Takes note of one message: how long it waited and ran. A reading that another thread is writing at the moment is
-    /// left out rather than waited for: the percentiles do not miss it.
+    /// Records one message's mailbox and handler times. Skips the sample if another thread holds
+    /// the lock, which hardly affects the percentiles.
     pub fn record_times(&self, wait_us: u64, run_us: u64) {
         let Some(mut times) = self.times.try_lock() else { return };
         times.wait_us.saturating_record(wait_us);
@@ -158,7 +152,6 @@ impl ActorStats {
         lifecycle.cell = None;
     }
 
-    /// Reads everything.
     pub fn read(&self) -> ActorSnapshot {
         let taken = self.taken.load(Relaxed);
         let mailbox = self.sent.load(Relaxed).saturating_sub(taken);
@@ -192,7 +185,7 @@ pub struct ActorRegistry {
 }
 
 impl ActorRegistry {
-    /// Enters an actor, or returns the vitals of the one that is entered under that name.
+    /// Registers an actor, or returns the stats already registered under that name.
     pub fn register(&self, name: &str, parent: Option<&str>) -> Arc<ActorStats> {
         let mut actors = self.actors.lock();
         if let Some(stats) = actors.get(name) {
@@ -203,17 +196,17 @@ impl ActorRegistry {
         stats
     }
 
-    /// Strikes an actor that has ended for good.
+    /// Unregisters an actor that has stopped permanently.
     pub fn remove(&self, name: &str) {
         self.actors.lock().remove(name);
     }
 
-    /// Reads all actors, sorted by name.
+    /// Returns snapshots of all actors, sorted by name.
     pub fn read(&self) -> Vec<ActorSnapshot> {
         self.actors.lock().values().map(|stats| stats.read()).collect()
     }
 
-    /// Kills an actor as a fault would. Returns whether it was running.
+    /// Kills an actor, for fault injection. Returns whether it was running.
     pub fn kill(&self, name: &str) -> bool {
         let stats = self.actors.lock().get(name).cloned();
         let cell = stats.and_then(|stats| stats.lifecycle.lock().cell.clone());
@@ -221,7 +214,7 @@ impl ActorRegistry {
     }
 }
 
-/// Up to a minute, two significant digits: a few kilobytes.
+/// Returns a histogram of up to a minute with two significant digits, which takes a few kilobytes.
 fn histogram() -> Histogram<u32> {
     #[expect(clippy::expect_used, reason = "the bounds are constants that the crate accepts")]
     Histogram::new_with_bounds(1, 60_000_000, 2).expect("bounds are valid")

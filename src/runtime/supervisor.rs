@@ -1,7 +1,8 @@
-//! Supervisors: start their children in order, start a failed one again, give up when it fails too often.
+//! One-for-one supervisors: start their children in order, restart a failed child, and escalate if
+//! it fails too often.
 //!
-//! The decision is `core::restart`'s. ractor's default supervisor would stop with its first failed child; and a child
-//! that fails to start is no supervision event, so that case is handled where it is started.
+//! The policy is in `restart.rs`. ractor's default supervisor would stop at the first failure of a
+//! child. A failed start raises no supervision event, so it is handled where the child is spawned.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +26,7 @@ use crate::restart::{RestartDecision, RestartIntensity, RestartTracker};
 
 type Spawned = Pin<Box<dyn Future<Output = Result<ActorCell, String>> + Send>>;
 
-/// How a child is started and how often it may fail.
+/// A child's start function and restart intensity.
 #[derive(Clone)]
 pub struct ChildSpec {
     stats: Arc<ActorStats>,
@@ -34,7 +35,6 @@ pub struct ChildSpec {
 }
 
 impl ChildSpec {
-    /// Describes a child.
     pub fn new<F>(
         stats: Arc<ActorStats>,
         intensity: RestartIntensity,
@@ -46,14 +46,14 @@ impl ChildSpec {
         Self { stats, intensity, spawn: Arc::new(move |supervisor| Box::pin(spawn(supervisor))) }
     }
 
-    /// Tells whether both describe the same child, and not only one of the same name.
+    /// Returns whether both specs describe the same child, not just the same name.
     fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.spawn, &other.spawn)
     }
 }
 
-/// The children of a supervisor that come and go. What is wanted stands here, so a supervisor that is started again
-/// finds it; the supervisor makes it so.
+/// A handle that adds and removes a supervisor's children at run time. It holds the desired set,
+/// which survives a restart of the supervisor; the supervisor reconciles its children with it.
 #[derive(Clone)]
 pub struct DynamicChildren {
     registry: Arc<ActorRegistry>,
@@ -73,13 +73,13 @@ impl DesiredChildren {
 }
 
 impl DynamicChildren {
-    /// Starts a child; one of the same name is stopped for it.
+    /// Starts a child, replacing any of the same name.
     pub fn start(&self, spec: ChildSpec) {
         self.desired.specs().insert(Arc::clone(&spec.stats.name), spec);
         self.reconcile();
     }
 
-    /// Stops a child, which is then seen no more. One that is not there is no error.
+    /// Stops and unregisters a child, if it exists.
     pub fn stop(&self, name: &str) {
         if self.desired.specs().remove(name).is_some() {
             self.registry.remove(name);
@@ -88,41 +88,37 @@ impl DynamicChildren {
     }
 
     fn reconcile(&self) {
-        // A supervisor that is down reads what is wanted when it is started again.
+        // A supervisor that is down reconciles when it restarts.
         if let Some(supervisor) = &*self.desired.supervisor.load() {
             let _ = supervisor.send_message(SupervisorMsg::Reconcile);
         }
     }
 }
 
-// ---- messages ----
 
-/// What a supervisor is told, by itself and by its [`DynamicChildren`].
+/// The messages of a supervisor.
 #[derive(Debug)]
 pub enum SupervisorMsg {
-    /// Start this child again, after its pause.
+    /// Restart this child: its backoff has elapsed.
     Restart(Arc<str>),
-    /// Other children are wanted.
+    /// The desired set of children has changed.
     Reconcile,
-    /// Stop this child for good.
+    /// Stop this child permanently.
     Stop(&'static str),
 }
 
-// ---- arguments ----
 
-/// What a supervisor is started with.
 #[derive(Clone)]
 pub struct SupervisorArgs {
     system: ActorSystem,
     name: Arc<str>,
     children: Vec<ChildSpec>,
-    /// Those that come and go.
+    /// The desired set of dynamic children.
     desired: Option<Arc<DesiredChildren>>,
-    /// Takes the reason when the whole tree gives up; the root's only.
+    /// Receives the reason when the whole tree fails. Only the root has it.
     fatal: Option<Arc<OnceLock<String>>>,
 }
 
-// ---- state ----
 
 struct Child {
     spec: ChildSpec,
@@ -136,7 +132,6 @@ impl Child {
     }
 }
 
-/// A supervisor's children.
 pub struct SupervisorState {
     args: SupervisorArgs,
     children: Vec<Child>,
@@ -147,7 +142,7 @@ impl SupervisorState {
         self.children.iter_mut().find(|child| &*child.spec.stats.name == name)
     }
 
-    /// Starts a child, unless it runs.
+    /// Starts a child, unless it is running.
     async fn spawn(&mut self, name: &str, me: &ActorRef<SupervisorMsg>) -> Result<(), String> {
         let Some(child) = self.child(name).filter(|child| child.cell.is_none()) else {
             return Ok(());
@@ -162,7 +157,7 @@ impl SupervisorState {
         }
     }
 
-    /// Stops the children that are not wanted any more, and starts those that now are.
+    /// Stops the children that are no longer desired, and starts the new ones.
     async fn reconcile(&mut self, me: &ActorRef<SupervisorMsg>) -> Result<(), String> {
         let Some(desired) = self.args.desired.clone() else { return Ok(()) };
         let specs = desired.specs().clone();
@@ -186,7 +181,7 @@ impl SupervisorState {
         Ok(())
     }
 
-    /// Stops a child that is not to be started again.
+    /// Stops a child permanently.
     async fn stop(&mut self, name: &str) {
         let Some(at) = self.children.iter().position(|child| &*child.spec.stats.name == name)
         else {
@@ -195,12 +190,12 @@ impl SupervisorState {
         let child = self.children.remove(at);
         child.spec.stats.on_stopped();
         if let Some(cell) = child.cell {
-            // Its own children end with it. That it has gone already is as good.
+            // Its own children stop with it. An error means that it has already stopped.
             let _ = cell.stop_and_wait(None, None).await;
         }
     }
 
-    /// Decides about a failed child; an error means that this supervisor gives up too.
+    /// Schedules the restart of a failed child. An error escalates: this supervisor fails too.
     fn on_failure(
         &mut self,
         name: &str,
@@ -214,12 +209,12 @@ impl SupervisorState {
         child.spec.stats.on_failed(ActorFailure { at, text: cause.clone() });
         match child.restarts.on_failure(now) {
             RestartDecision::RestartAfter { backoff_ms } => {
-                warn!(actor = %name, %cause, pause_ms = backoff_ms, "an actor failed and is started again");
+                warn!(actor = %name, %cause, pause_ms = backoff_ms, "an actor failed and will be restarted");
                 me.send_after(Duration::from_millis(backoff_ms), || SupervisorMsg::Restart(name));
                 Ok(())
             }
             RestartDecision::Escalate => {
-                let reason = format!("the actor {name} failed too often, last because {cause}");
+                let reason = format!("the actor {name} failed too often; last cause: {cause}");
                 error!(supervisor = %self.args.name, %reason, "a supervisor gives up");
                 if let Some(fatal) = &self.args.fatal {
                     let _ = fatal.set(reason.clone());
@@ -236,9 +231,8 @@ impl SupervisorState {
     }
 }
 
-// ---- handler ----
 
-/// Supervises children as [`SupervisorArgs`] describe them.
+/// The supervisor actor, configured by [`SupervisorArgs`].
 #[derive(Debug)]
 pub struct Supervisor;
 
@@ -309,7 +303,7 @@ impl Actor for Supervisor {
     }
 }
 
-/// Describes a supervisor as a child of another.
+/// Returns the spec of a supervisor that is the child of another.
 pub fn nested(
     system: &ActorSystem,
     name: &str,
@@ -319,7 +313,7 @@ pub fn nested(
     nested_with(system, name, parent, children, None)
 }
 
-/// Describes a supervisor whose children come and go.
+/// Returns the handle and the spec of a supervisor with dynamic children.
 pub fn dynamic(system: &ActorSystem, name: &str, parent: &str) -> (DynamicChildren, ChildSpec) {
     let desired = Arc::new(DesiredChildren::default());
     let children =
@@ -342,7 +336,7 @@ fn nested_with(
         desired,
         fatal: None,
     };
-    // A supervisor that gave up once has a failing part below it: fewer tries than a worker.
+    // Fewer restarts than for a worker: a supervisor fails only after a child has used up its own.
     let intensity = RestartIntensity { restarts_max: 3, ..RestartIntensity::default() };
     ChildSpec::new(stats, intensity, move |supervisor| {
         let args = args.clone();
@@ -355,10 +349,10 @@ fn nested_with(
     })
 }
 
-/// Stops another child of a worker's supervisor for good, with all actors below it.
+/// Permanently stops a sibling of a worker, with all actors below it.
 pub fn stop_sibling(of: &TaskScope, name: &'static str) {
     if let Some(supervisor) = of.actor.try_get_supervisor() {
-        // A supervisor that has ended has no children left.
+        // A supervisor that has stopped has no children left.
         let _ = supervisor.send_message(SupervisorMsg::Stop(name));
     }
 }
@@ -373,10 +367,7 @@ pub struct RootSupervisor {
 }
 
 impl RootSupervisor {
-    /// Starts the tree.
-    ///
-    /// # Errors
-    /// When a child does not start within its intensity.
+    /// Starts the tree. Fails if a child exceeds its restart intensity while starting.
     pub async fn start(
         system: &ActorSystem,
         name: &str,
@@ -397,7 +388,7 @@ impl RootSupervisor {
         Ok(Self { actor, ended, fatal, stats })
     }
 
-    /// Waits until the tree has ended without being told to, and says why.
+    /// Waits until the tree has ended, and returns the reason for its failure.
     pub async fn ended(&mut self) -> String {
         if !self.ended.is_finished() {
             let _ = (&mut self.ended).await;
@@ -414,7 +405,6 @@ impl RootSupervisor {
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -426,7 +416,7 @@ mod tests {
         worker,
     };
 
-    /// Fails as it starts, every time.
+    /// Fails at every start.
     struct FailsOnStart;
 
     struct Poke;
@@ -452,7 +442,7 @@ mod tests {
         }
     }
 
-    /// Panics at its first message, every time.
+    /// Panics on its first message, in every generation.
     struct PanicsOnMessage;
 
     impl Worker for PanicsOnMessage {
@@ -472,10 +462,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn child_that_never_starts_stops_tree_with_cause() {
         let system = test_system();
-        let child = worker::<FailsOnStart>(&system, "stillborn", "node", ()).1;
+        let child = worker::<FailsOnStart>(&system, "unstartable", "node", ()).1;
         let mut root = RootSupervisor::start(&system, "node", vec![child]).await.unwrap();
         let cause = root.ended().await;
-        assert!(cause.contains("stillborn") && cause.contains("it never starts"), "{cause}");
+        assert!(cause.contains("unstartable") && cause.contains("it never starts"), "{cause}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -492,7 +482,7 @@ mod tests {
         assert!(fragile.failed > 10, "{fragile:?}");
     }
 
-    /// Does nothing, until it is stopped or killed.
+    /// Does nothing until it is stopped or killed.
     struct Idle;
 
     impl Worker for Idle {
@@ -508,7 +498,7 @@ mod tests {
         }
     }
 
-    /// A root over a supervisor of children that come and go, waited for by what the census shows.
+    /// A root above one supervisor with dynamic children. Waits by polling the actor registry.
     struct Harness {
         system: crate::ActorSystem,
         children: DynamicChildren,
@@ -537,7 +527,7 @@ mod tests {
                     tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("in time");
+            tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("timed out");
         }
 
         async fn until_running(&self, name: &str, restarts: u64) {
@@ -558,7 +548,7 @@ mod tests {
         assert!(harness.system.registry.kill("a"));
         harness.until_running("a", 1).await;
         harness.children.stop("a");
-        assert!(harness.read("a").is_none(), "a stopped child is seen no more");
+        assert!(harness.read("a").is_none(), "a stopped child is unregistered");
         assert!(!harness.system.registry.kill("a"));
         assert_eq!(harness.read("links").unwrap().restarts, 0);
         harness.until_running("b", 0).await;

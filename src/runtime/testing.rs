@@ -39,7 +39,7 @@ pub fn test_system() -> ActorSystem {
     ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
 }
 
-/// Waits until a killed actor has been started again.
+/// Waits until an actor is running after at least `times` restarts.
 pub async fn until_restarted(system: &ActorSystem, name: &str, times: u64) {
     let restarted = async {
         loop {

@@ -1,7 +1,7 @@
-//! The trace ring: a record of every message handled, always on, bounded, the oldest overwritten first.
+//! The trace recorder: an always-on, bounded ring buffer with a record of every handled message.
 //!
-//! It can be turned up for a while: a *capture* keeps the next `limit` matching records, with what the messages said,
-//! out of the ring's turnover.
+//! A *capture* additionally retains the next `limit` matching records outside the ring, with the
+//! contents of their messages.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -21,26 +21,26 @@ use nomad_core::model::{
 };
 use nomad_ports::{Clock, Entropy};
 
-/// The most records that a capture keeps.
+/// The maximum number of records in a capture.
 pub const CAPTURE_MAX: usize = 10_000;
 
-/// How a step ended.
+/// The outcome of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// As it should; with a word for what came out of it.
+    /// Success, with a short description.
     Done(&'static str),
-    /// The edge answered with this HTTP status or gRPC code.
+    /// The edge responded with this HTTP status or gRPC code.
     Responded(u16),
-    /// With a business refusal.
+    /// Refused by the application logic, such as a failed precondition.
     Refused(&'static str),
-    /// Dropped unread.
+    /// Dropped unhandled.
     Dropped(&'static str),
-    /// With a failure.
+    /// Failed, with the error text.
     Failed(Box<str>),
 }
 
 impl Outcome {
-    /// Returns `done` for what went as it should.
+    /// Returns `Done(done)` for a success, and `Failed` for an error.
     pub fn from_result<T, E: fmt::Display>(result: &Result<T, E>, done: &'static str) -> Self {
         match result {
             Ok(_) => Self::Done(done),
@@ -61,53 +61,53 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// One step of a request: a message that an actor handled, a request that an edge answered, a batch that was written.
+/// One step of a request: a message handled by an actor, a request served by an edge, or a store
+/// commit.
 #[derive(Debug, Clone)]
 pub struct TraceRecord {
-    /// Its place in the order of recording; steps are recorded when they end.
+    /// The sequence number, in recording order. Steps are recorded when they end.
     pub seq: u64,
-    /// The request it belongs to.
+    /// The id of the request.
     pub trace: TraceId,
-    /// Whether a client has asked for that; else the node did it of itself.
+    /// Whether the step belongs to a client request rather than to background work.
     pub from_client: bool,
-    /// The step itself.
+    /// The id of the step.
     pub span: SpanId,
-    /// The step that caused it; 0 for a first one.
+    /// The step that caused it; 0 for a root.
     pub parent: SpanId,
-    /// Who sent it.
+    /// The sender's name.
     pub from: Arc<str>,
-    /// Who handled it.
+    /// The receiver's name.
     pub to: Arc<str>,
-    /// What it was.
+    /// The kind of message or request.
     pub kind: &'static str,
-    /// The object it was about.
+    /// The object concerned.
     pub object: Option<ObjectId>,
-    /// When its handling began.
+    /// The time at which handling began.
     pub at: MonotonicUs,
-    /// Microseconds that it waited before.
+    /// The time spent in a mailbox or queue.
     pub wait_us: u64,
-    /// Microseconds that it ran.
+    /// The time spent in the handler.
     pub run_us: u64,
-    /// How many jobs shared its batch; 0 where there is no batch.
+    /// The number of jobs in its batch; 0 if it was not batched.
     pub batch_len: u32,
-    /// How it ended.
     pub outcome: Outcome,
-    /// What the message said, in a capture only.
+    /// The message's contents. Set only in a capture.
     pub detail: Option<Box<str>>,
 }
 
-/// Which records are wanted. An empty filter wants all.
+/// A filter for trace records. The default matches all.
 #[derive(Debug, Clone, Default)]
 pub struct TraceFilter {
-    /// Of this object, and all else of the requests that touched it.
+    /// Only requests that touched this object, with all their steps.
     pub object: Option<String>,
-    /// Of this request.
+    /// Only this request.
     pub trace: Option<TraceId>,
-    /// From or to this actor.
+    /// Only steps from or to this actor.
     pub actor: Option<String>,
-    /// Recorded after this one.
+    /// Only records with a higher sequence number.
     pub after: Option<u64>,
-    /// Whether a client has asked for it.
+    /// Only client requests.
     pub from_client: bool,
 }
 
@@ -122,12 +122,12 @@ impl TraceFilter {
     }
 }
 
-/// Where a capture stands.
+/// The progress of a capture.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CaptureState {
-    /// How many records it was asked to keep.
+    /// The number of records requested.
     pub limit: usize,
-    /// How many it has kept.
+    /// The number of records captured so far.
     pub captured: usize,
 }
 
@@ -150,12 +150,12 @@ pub struct TraceRecorder {
     entropy: Arc<dyn Entropy>,
     next_span: AtomicU64,
     next_seq: AtomicU64,
-    /// One ring per thread that records, as far as they go round: a lock that two threads share would cost more than the
-    /// record, most of all when its holder is taken off the processor.
+    /// Sharded by thread: a contended lock would cost more than the record, especially if its
+    /// holder is preempted.
     rings: Vec<Mutex<Ring>>,
     capturing: AtomicBool,
     capture: Mutex<Option<Capture>>,
-    /// Wakes those who follow, if there are any.
+    /// Wakes the followers of the trace, if there are any.
     record_added: tokio::sync::Notify,
     has_followers: AtomicBool,
 }
@@ -165,12 +165,12 @@ struct Ring {
     records_max: usize,
 }
 
-/// The most rings, and the least records that are worth a ring of their own.
+/// The maximum number of rings, and the minimum number of records per ring.
 const RINGS_MAX: usize = 8;
 const RING_RECORDS_MIN: usize = 1_024;
 
 thread_local! {
-    /// Which ring this thread records in, modulo their number.
+    /// This thread's ring index, modulo the number of rings.
     static RING: usize = {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         NEXT.fetch_add(1, Relaxed)
@@ -179,12 +179,12 @@ thread_local! {
 
 impl fmt::Debug for TraceRecorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Recorder")
+        f.write_str("TraceRecorder")
     }
 }
 
 impl TraceRecorder {
-    /// Makes a ring of at most `records_max` records.
+    /// Creates a recorder that retains at most `records_max` records.
     pub fn new(records_max: usize, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
         let first = entropy.next_u64();
         let rings = (records_max / RING_RECORDS_MIN).clamp(1, RINGS_MAX);
@@ -205,25 +205,26 @@ impl TraceRecorder {
         }
     }
 
-    /// Names a new request.
+    /// Returns a new trace with a random id.
     pub fn new_trace(&self) -> TraceContext {
         let (high, low) = (self.entropy.next_u64(), self.entropy.next_u64());
         let id = (u128::from(high) << 64 | u128::from(low)).max(1);
         TraceContext { trace: TraceId(id), ..TraceContext::default() }
     }
 
-    /// Names a new step. Steps are numbered from a random start, so that two nodes' steps do not meet.
+    /// Returns a new span id. The sequence starts at a random value, so that the ids of different
+    /// nodes do not collide.
     pub fn new_span(&self) -> SpanId {
         // An odd increment visits every number once before it repeats.
         SpanId(self.next_span.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed).max(1))
     }
 
-    /// Tells whether steps should bring what their messages say.
+    /// Returns whether steps should include their message's contents.
     pub fn wants_detail(&self) -> bool {
         self.capturing.load(Relaxed)
     }
 
-    /// Adds a step; its `seq` is given here.
+    /// Records a step and assigns its `seq`.
     pub fn add(&self, mut record: TraceRecord) {
         record.seq = self.next_seq.fetch_add(1, Relaxed);
         let captured = self.wants_detail().then(|| record.clone());
@@ -259,10 +260,10 @@ impl TraceRecorder {
         }
     }
 
-    /// Keeps the next `limit` matching records with their details, in place of an earlier capture that is complete.
+    /// Starts a capture of the next `limit` matching records, replacing a completed one.
     ///
     /// # Errors
-    /// Says where one stands that is not.
+    /// Returns the progress of a capture that is still running.
     pub fn start_capture(&self, filter: TraceFilter, limit: usize) -> Result<(), CaptureState> {
         let mut capture = self.capture.lock();
         if let Some(running) = capture.as_ref().map(Capture::state).filter(|s| s.captured < s.limit)
@@ -275,20 +276,21 @@ impl TraceRecorder {
         Ok(())
     }
 
-    /// Ends the capture and forgets what it kept.
+    /// Stops the capture and discards its records.
     pub fn stop_capture(&self) {
         self.capturing.store(false, Relaxed);
         *self.capture.lock() = None;
     }
 
-    /// Returns where the capture stands, and what it kept.
+    /// Returns the capture's progress and records.
     pub fn captured(&self) -> Option<(CaptureState, Vec<Arc<TraceRecord>>)> {
         let capture = self.capture.lock();
         let capture = capture.as_ref()?;
         Some((capture.state(), capture.records.clone()))
     }
 
-    /// Returns the newest `limit` wanted records, oldest first. With an object, the whole requests that touched it.
+    /// Returns the newest `limit` matching records, oldest first. An object filter selects all
+    /// steps of the requests that touched the object.
     pub fn find(&self, filter: &TraceFilter, limit: usize) -> Vec<TraceRecord> {
         let Some(object) = &filter.object else { return self.newest(limit, |r| filter.matches(r)) };
         let hits = self.newest(limit, |record| filter.matches(record));
@@ -318,7 +320,7 @@ impl TraceRecorder {
         grown
     }
 
-    /// Turns a reading of the monotonic clock into wall time, by what both say now.
+    /// Converts a monotonic time to wall time, using the clocks' current offset.
     pub fn to_wall_time(&self, at: MonotonicUs) -> UnixMs {
         let age_ms = self.clock.monotonic().since(at) / 1000;
         UnixMs(self.clock.wall().0.saturating_sub(age_ms))
@@ -351,7 +353,7 @@ mod tests {
             run_us: 0,
             batch_len: 0,
             outcome: Outcome::Done("ok"),
-            detail: Some("said".into()),
+            detail: Some("contents".into()),
         }
     }
 
@@ -402,6 +404,6 @@ mod tests {
         assert_eq!(records.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 3]);
         assert!(records.iter().all(|record| record.detail.is_some()));
         assert!(!recorder.wants_detail());
-        assert_eq!(recorder.start_capture(TraceFilter::default(), 1), Ok(()), "it is complete");
+        assert_eq!(recorder.start_capture(TraceFilter::default(), 1), Ok(()), "a completed capture is replaced");
     }
 }
