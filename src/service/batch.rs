@@ -1,5 +1,7 @@
-//! Many operations in one request. It is no transaction: each one is done or refused by itself, and others see what lies between.
-//! Those on the same object are done one after the other, in their order; the rest in any order.
+//! Batches: many operations in one request.
+//!
+//! A batch is not a transaction: each operation succeeds or fails on its own, and other clients see
+//! the intermediate states. Operations on the same object run in order; all others in any order.
 
 use std::{
     collections::BTreeMap,
@@ -17,34 +19,31 @@ use nomad_core::{
     },
 };
 
-/// The most operations of a batch.
+/// The maximum number of operations in a batch.
 pub const BATCH_MAX: usize = 1_000;
 
-/// How many objects of a batch are worked on at once, so that one client does not take the node.
+/// The number of objects processed concurrently, so that one client cannot monopolise the node.
 const CONCURRENCY: usize = 128;
 
-/// One operation of a batch, on an object of the group.
+/// One operation of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BatchOperation {
-    /// Read it.
     Get,
-    /// Write or remove it.
     Change(Change),
 }
 
-/// What an operation has brought.
+/// The output of a successful operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BatchOutput {
-    /// The object; `None` = there is none.
+    /// `None` if the object does not exist.
     Read(Option<Object>),
-    /// What the write did.
     Written(Written),
 }
 
-/// How an operation has ended, and how durable what that tells is.
+/// The result of an operation, and its durability.
 pub type BatchResult = (Result<BatchOutput, ServiceError>, DurabilityGuarantee);
 
-/// The bytes of value that the answer may still carry; below 0 once something had no room.
+/// The value bytes that the response may still hold. Negative once a value did not fit.
 struct ResponseBudget {
     left: AtomicI64,
     max_bytes: u64,
@@ -64,17 +63,17 @@ impl ResponseBudget {
 }
 
 impl ServiceCall {
-    /// Does up to [`BATCH_MAX`] operations, in the node's modes unless the request names one for all. Returns their results in
-    /// their order.
+    /// Executes up to [`BATCH_MAX`] operations and returns their results in order. `mode` overrides
+    /// the node's modes for all of them.
     ///
     /// # Errors
-    /// When the request has the name of another one: then none of them was begun.
+    /// Fails if the idempotency key belongs to another request. No operation has started then.
     pub async fn batch(
         &mut self,
         operations: Vec<(ObjectId, BatchOperation)>,
         mode: Option<StorageMode>,
     ) -> Result<Vec<BatchResult>, ServiceError> {
-        // A read may have any name.
+        // A read-only batch ignores its idempotency key.
         if operations.iter().any(|(_, operation)| *operation != BatchOperation::Get) {
             self.register_idempotency_key(self.cx)?;
         }
@@ -105,7 +104,7 @@ impl ServiceCall {
         Ok(done.into_iter().map(with_guarantee).collect())
     }
 
-    /// Does the operations on one object.
+    /// Executes the operations on one object, in order.
     async fn run_queue(
         &self,
         (id, operations): (ObjectId, Vec<(usize, BatchOperation)>),
@@ -120,10 +119,11 @@ impl ServiceCall {
                     Err(error) => (Err(error), DurabilityScope::Local),
                 },
                 BatchOperation::Change(change) => {
-                    // Each has a name of its own, which is the same when the batch is tried again.
+                    // Each operation derives its own idempotency key, which is the same in a retry
+                    // of the batch.
                     let mut cx = self.cx;
                     cx.trace.idempotency_key =
-                        cx.trace.idempotency_key.map(|name| name.part(index));
+                        cx.trace.idempotency_key.map(|key| key.part(index));
                     match self.change(cx, Tier::Group, &id, change, mode).await {
                         Ok(((Ok(written), _), scope)) => (Ok(BatchOutput::Written(written)), scope),
                         Ok(((Err(refusal), _), scope)) => (Err(refusal.into()), scope),

@@ -1,4 +1,5 @@
-//! One request in hand: begun, asked of whoever can do it, ended once. The same for REST, gRPC and programs that embed a node.
+//! One request in flight: its trace, deadline and operations. REST, gRPC and embedding programs all
+//! use it.
 
 use std::{
     net::SocketAddr,
@@ -30,13 +31,14 @@ use nomad_core::{
 };
 use nomad_runtime::{Outcome, RequestContext, trace_recorder::TraceRecord};
 
-/// Behind the names of all that a group keeps for itself, and before those of objects.
+/// Sorts after the ids of all hidden objects, and before all ids that clients can use.
 const HIDDEN_END: &str = "\u{1f}";
 
-/// How long the home of an object is asked where that stands, if a published copy is at hand.
+/// The time to wait for an object's current position from its home, if a published copy is
+/// available.
 const HOME_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where a request comes in.
+/// The interface through which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frontend {
     /// The REST listener.
@@ -47,12 +49,13 @@ pub enum Frontend {
     Embedded,
 }
 
-/// The names of those who send without being actors: shared, because every request's records carry them.
+/// The trace names of senders that are not actors. Shared, because every request's records hold
+/// them.
 static NAMES: LazyLock<[Arc<str>; 4]> =
     LazyLock::new(|| ["client".into(), "rest".into(), "grpc".into(), "embedded".into()]);
 
 impl Frontend {
-    /// Returns its name, as traces and figures show it.
+    /// Returns the name used in traces and metrics.
     pub fn as_str(self) -> &'static str {
         self.name()
     }
@@ -67,7 +70,8 @@ impl Frontend {
     }
 }
 
-/// A request in hand. Recorded once: when it is [ended](Self::end), or when it is dropped because its client has gone.
+/// A request in flight. It is recorded exactly once: when it is [ended](Self::end), or when it is
+/// dropped because its client has gone.
 pub struct ServiceCall {
     pub(super) service: Arc<NodeService>,
     pub(super) from: &'static Arc<str>,
@@ -76,18 +80,18 @@ pub struct ServiceCall {
     parent: SpanId,
     start: MonotonicUs,
     object: Option<ObjectId>,
-    /// Whose disks have what its answer tells, as far as that is known.
+    /// The durability scope of the response, as far as it is known.
     pub(super) scope: DurabilityScope,
-    /// Where its answer comes from, if there are several groups.
+    /// The provenance of the response, if there are several groups.
     pub(super) provenance: Option<Provenance>,
     is_ended: bool,
-    /// What is exported of the request at its entrance; ends with it.
+    /// The exported root span of the request, which ends with the call.
     _span: tracing::Span,
 }
 
 impl ServiceCall {
-    /// Begins a request of a kind. It belongs to the trace that it brings, or to a new one; its deadline is `timeout` from now,
-    /// at most `limits.requestTimeout`.
+    /// Begins a request, in `incoming_trace` or a new trace. Its deadline is `timeout` from now,
+    /// capped at `limits.requestTimeout`.
     pub fn begin(
         service: &Arc<NodeService>,
         frontend: Frontend,
@@ -127,56 +131,53 @@ impl ServiceCall {
         }
     }
 
-    /// Says that all of the request is in: the time for the work starts here.
+    /// Restarts the deadline, once the whole request has been received.
     pub fn restart_deadline(&mut self) {
         let now = self.service.system.clock.monotonic();
         self.cx.deadline =
             Some(now.plus_us(self.service.limits.request_timeout.as_micros() as u64));
     }
 
-    /// Returns the name of the request.
+    /// Returns the request id, which is also the trace id.
     pub fn request_id(&self) -> TraceId {
         self.cx.trace.trace
     }
 
-    /// Returns the kind of the request.
     pub fn kind(&self) -> &'static str {
         self.kind
     }
 
-    /// Says how durable what the request has brought is: on a quorum's disks what a quorum has agreed on, be it a write, a value
-    /// that was read, or why nothing was written; else on this node's.
+    /// Returns the durability of the response. Its scope is a quorum if one agreed on the result (a
+    /// write, a value read, or a refusal), and otherwise this node.
     pub fn durability(&self) -> DurabilityGuarantee {
         self.service.durability(self.scope)
     }
 
-    /// Says where what the request has brought comes from. `None` = there is one group alone, or nothing was found out.
+    /// Returns the provenance of the response. `None` in a standalone group, or if it is unknown.
     pub fn provenance(&self) -> Option<&Provenance> {
         self.provenance.as_ref()
     }
 
-    /// Tells whether the client has given the request a name.
     pub fn has_idempotency_key(&self) -> bool {
         self.cx.trace.idempotency_key.is_some()
     }
 
-    /// Says what the request asks for, beside its kind: so another one under its name is found out.
+    /// Adds the request's kind and contents to its idempotency key, so that reuse of the key by a
+    /// different request is detected.
     pub fn set_fingerprint(&mut self, parts: &[&[u8]]) {
-        if let Some(name) = &mut self.cx.trace.idempotency_key {
+        if let Some(key) = &mut self.cx.trace.idempotency_key {
             let parts = [&[self.kind.as_bytes()], parts].concat();
-            *name = IdempotencyKey::new(self.cx.trace.trace, &parts);
+            *key = IdempotencyKey::new(self.cx.trace.trace, &parts);
         }
     }
 
-    /// Says which object the request is about, for its record.
+    /// Sets the object that the request's trace record names.
     pub fn set_object(&mut self, id: &ObjectId) {
         self.object = Some(id.clone());
     }
 
-    /// Reads an object, in the node's mode unless the request names one; in the overlay tier always the nearest copy.
-    ///
-    /// # Errors
-    /// When no reader answers in time or the store cannot read.
+    /// Reads an object in `mode`, or by default in the node's mode. The overlay tier always reads
+    /// the nearest copy.
     pub async fn get(
         &mut self,
         tier: Tier,
@@ -190,11 +191,8 @@ impl ServiceCall {
         Ok(object)
     }
 
-    /// Reads an object to see where it stands. What its home has published has the position of that time: so the home itself is asked, if it
-    /// answers soon.
-    ///
-    /// # Errors
-    /// As [`get`](Self::get).
+    /// Reads an object with its current position. A published copy has the position as of its
+    /// publication, so in that case the home is asked too, with a short timeout.
     pub async fn get_with_position(
         &mut self,
         id: &ObjectId,
@@ -213,7 +211,7 @@ impl ServiceCall {
         Ok(Some(self.service.reads.with_local_position(object)?))
     }
 
-    /// Reads an object, and says where it comes from and whose disks have what that tells.
+    /// Reads an object, and returns it with its provenance and durability scope.
     pub(super) async fn fetch(
         &self,
         tier: Tier,
@@ -244,11 +242,11 @@ impl ServiceCall {
         self.service.reads.get(self.from, self.cx, Tier::Group, id, mode).await
     }
 
-    /// Writes, in the node's mode unless the request names one; in the overlay tier always in mode fast. The outer error is a failure, the inner one a refusal that
-    /// left everything as it was.
+    /// Writes in `mode`, or by default in the node's mode. The overlay tier always uses mode
+    /// `fast`.
     ///
-    /// # Errors
-    /// When the change may not be made at all, or the store cannot make it.
+    /// The outer error is an invalid change or a failure. The inner one is a refusal that changed
+    /// nothing.
     pub async fn write(
         &mut self,
         tier: Tier,
@@ -263,7 +261,7 @@ impl ServiceCall {
         Ok(written)
     }
 
-    /// Writes, and says where and whose disks have what that tells.
+    /// Validates and applies a change, and returns the outcome with its durability scope.
     pub(super) async fn change(
         &self,
         cx: RequestContext,
@@ -303,16 +301,15 @@ impl ServiceCall {
         Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }
 
-    /// Notes that a write has come under the name that its client gave it.
+    /// Registers a write's idempotency key, if it has one. Refuses a key that another request has
+    /// used.
     pub(super) fn register_idempotency_key(&self, cx: RequestContext) -> Result<(), WriteRefusal> {
-        let Some(name) = cx.trace.idempotency_key else { return Ok(()) };
-        self.service.writes.idempotency.register(name, self.service.system.clock.wall())
+        let Some(key) = cx.trace.idempotency_key else { return Ok(()) };
+        self.service.writes.idempotency.register(key, self.service.system.clock.wall())
     }
 
-    /// Lists objects, at most `limit`, which the node caps at `limits.pageSize`.
-    ///
-    /// # Errors
-    /// When no reader answers in time, too few members of the group do, or the store cannot read.
+    /// Lists at most `limit` objects, capped at `limits.pageSize`. Fails if too few members
+    /// respond.
     pub async fn list(
         &mut self,
         tier: Tier,
@@ -320,12 +317,12 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
-        // What a group keeps for itself comes before all else.
+        // Skip the hidden objects, which sort first.
         let after = after.unwrap_or_default().max(HIDDEN_END);
         self.list_all(tier, prefix, Some(after), limit).await
     }
 
-    /// The same with what a group keeps for itself.
+    /// Like [`list`](Self::list), but includes hidden objects.
     pub(super) async fn list_all(
         &self,
         tier: Tier,
@@ -340,10 +337,11 @@ impl ServiceCall {
         self.service.reads.list(self.from, self.cx, tier, query).await
     }
 
-    /// Changes a setting and returns the settings with that change, which may take a moment to come back from the group.
+    /// Changes a group setting. Returns the settings with the change applied, which the local view
+    /// may not show yet.
     ///
     /// # Errors
-    /// When the value is out of range, or the group does not take it.
+    /// Fails if the value is out of range or the group rejects it.
     pub async fn set(&mut self, change: SettingChange) -> Result<Settings, ServiceError> {
         let make = |reply| MembershipMsg::Set { change, reply };
         self.service.membership.ask(self.from, self.cx, make).await??;
@@ -352,10 +350,8 @@ impl ServiceCall {
         Ok(settings)
     }
 
-    /// Asks whoever decides about members. The inner error is a refusal that left everything as it was.
-    ///
-    /// # Errors
-    /// When there is no answer in time.
+    /// Sends a control request to the `membership` actor. The inner error is a refusal that changed
+    /// nothing.
     pub async fn control(
         &mut self,
         request: ControlRequest,
@@ -364,11 +360,8 @@ impl ServiceCall {
         Ok(self.service.membership.ask(self.from, self.cx, make).await?)
     }
 
-    /// Returns who holds the objects behind an id, as the group's ledger has it: at most `limit` holders, unless a single
-    /// object has more.
-    ///
-    /// # Errors
-    /// When nobody who keeps it answers in time.
+    /// Returns a page of the ledger, starting after the id `after`. It lists at most `limit`
+    /// replicas, unless a single object has more.
     pub async fn ledger(
         &mut self,
         after: Option<&str>,
@@ -384,7 +377,7 @@ impl ServiceCall {
             left = left.saturating_sub(replicas);
             whole.items.extend(page.items);
             whole.next = page.next;
-            // A part that is short, and not empty, was cut because the next object has too many holders for it.
+            // A short, non-empty part was cut because the next object has too many replicas to fit.
             let is_cut = limit < ENTRIES_MAX && replicas > 0;
             if whole.next.is_none() || left == 0 || is_cut {
                 return Ok(whole);
@@ -392,10 +385,11 @@ impl ServiceCall {
         }
     }
 
-    /// Enters into the ledger that a member holds an object. `false` = that was known.
+    /// Records in the ledger that a member holds an object. Returns `false` if that was already
+    /// known.
     ///
     /// # Errors
-    /// When it is not so, or whoever knows does not answer in time.
+    /// Fails if the member does not hold the object, or on a timeout.
     pub async fn add_reference(&mut self, id: &ObjectId, peer: &str) -> Result<bool, ServiceError> {
         self.set_object(id);
         let (id, peer) = (id.clone(), peer.to_owned());
@@ -403,40 +397,31 @@ impl ServiceCall {
         Ok(self.service.ledger.ask(self.from, self.cx, make).await??)
     }
 
-    /// Has the ledger forget all that a peer holds. `false` = there was nothing.
+    /// Removes all of a peer's entries from the ledger. Returns `false` if it had none.
     ///
     /// # Errors
-    /// When the peer is there, or the super-peer does not answer in time.
+    /// Fails if the peer is still present, or if the super-peer does not respond in time.
     pub async fn forget(&mut self, peer: &str) -> Result<bool, ServiceError> {
         let peer = peer.to_owned();
         let make = |reply| LedgerMsg::Forget { peer, reply };
         Ok(self.service.ledger.ask(self.from, self.cx, make).await??)
     }
 
-    /// Repairs objects now. `false` = there is one that no replica knows.
-    ///
-    /// # Errors
-    /// When one of them cannot be repaired in time.
+    /// Repairs objects now. Returns `false` if one of them is unknown to all replicas.
     pub async fn repair(&mut self, ids: Vec<ObjectId>) -> Result<bool, ServiceError> {
         error::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Repair { ids, reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await??)
     }
 
-    /// Has this node compare its replicas with those of all members that answer now. Returns how many these are.
-    ///
-    /// # Errors
-    /// When there is no group, or the sweeper does not answer in time.
+    /// Starts anti-entropy with all reachable members now, and returns their number.
     pub async fn sweep(&self) -> Result<u64, ServiceError> {
         error::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Sweep { reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await?)
     }
 
-    /// Asks whether a node serves at `address`.
-    ///
-    /// # Errors
-    /// When the deadline passes first.
+    /// Returns whether a node serves at `address`. Fails if the deadline passes first.
     pub async fn probe(&self, address: SocketAddr) -> Result<bool, ServiceError> {
         let late = ServiceError::Silent(address);
         let now = self.service.system.clock.monotonic();
@@ -448,7 +433,8 @@ impl ServiceCall {
         tokio::time::timeout(Duration::from_micros(left_us), probe).await.map_err(|_| late)
     }
 
-    /// Ends the request and records how. Returns how long it took, in microseconds; `None` = it had ended before.
+    /// Ends the request and records its outcome. Returns its duration in microseconds, or `None` if
+    /// it had already ended.
     pub fn end(&mut self, outcome: Outcome) -> Option<u64> {
         if std::mem::replace(&mut self.is_ended, true) {
             return None;
@@ -477,7 +463,7 @@ impl ServiceCall {
         Some(run_us)
     }
 
-    /// How a request ends whose client has gone.
+    /// The outcome of a request whose client has gone.
     pub const ABANDONED: Outcome = Outcome::Dropped("the client went away");
 }
 

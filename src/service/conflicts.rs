@@ -1,7 +1,10 @@
-//! The lost-and-found: values that cannot stay because another one does. Two groups had both changed an object when one went over to the
-//! other; a group that was declared lost has come back; a write is so old that nobody can place it. What has lost is kept for a week first,
-//! then the winner is written. The group keeps it as objects of its own: so it has replicas, expires by itself, and comes along
-//! into the next group.
+//! The lost-and-found: retains the values that lose a conflict.
+//!
+//! A conflict arises when two groups have both changed an object before they merge, when an object
+//! has two homes, when a group that was declared lost returns, or when a write is too old to be
+//! ordered. The loser is first stored for a week, and only then is the winner written. Losers are
+//! hidden objects of the group, so they are replicated, expire by themselves, and are salvaged into
+//! the next group.
 
 use std::{
     sync::{
@@ -43,21 +46,23 @@ use nomad_core::{
 use nomad_ports::ObjectStore;
 use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
 
-/// The version of the encoding of what is told of a conflict.
+/// The format version of conflict reports.
 const VERSION: u8 = 2;
-/// How often an object that goes on changing here is tried before it waits for its next turn.
+/// The number of salvage attempts for an object that keeps changing, before it waits for the
+/// outbox's next retry.
 const TRIES_MAX: usize = 4;
-/// The most that is kept at a node, with what is told of it; what comes then is counted and logged alone.
+/// The limits of the lost-and-found on one node, including reports. Further conflicts are only
+/// counted and logged.
 const RETAINED_MAX: usize = 20_000;
 const RETAINED_BYTES_MAX: u64 = 256 << 20;
-/// How often it is looked how much that is.
+/// The interval at which that usage is measured.
 const USAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// The most conflicts that are logged one by one in that time.
+/// The maximum number of conflicts logged individually per interval.
 const LOGGED_MAX: u64 = 100;
-/// How many are read at a time.
+/// The number of reports read concurrently.
 const READ_CONCURRENCY: usize = 16;
 
-/// How many conflicts this node has found since it started.
+/// Counts of the conflicts that this node has found since it started.
 #[derive(Debug, Default)]
 pub struct ConflictCounts {
     found: AtomicU64,
@@ -65,18 +70,18 @@ pub struct ConflictCounts {
 }
 
 impl ConflictCounts {
-    /// Returns how many objects both groups had changed.
+    /// Returns the number of conflicts.
     pub fn found(&self) -> u64 {
         self.found.load(Relaxed)
     }
 
-    /// Returns of how many of them the value that has lost is not kept: there were too many.
+    /// Returns the number of losers that were discarded because the lost-and-found was full.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }
 }
 
-/// What is kept at this node, as it was looked up last, with what came since.
+/// The local size of the lost-and-found: the last measurement plus later additions.
 #[derive(Debug, Default)]
 struct Usage {
     measured_at: Option<MonotonicUs>,
@@ -85,10 +90,11 @@ struct Usage {
     logged: u64,
 }
 
-/// A group, and what it has of an object.
+/// One side of a conflict: a group and its value.
 type Side<'a> = (Arc<str>, &'a Value);
 
-/// The way of the outbox to the homes. What comes from an earlier group is looked at on the way. Cheap to clone.
+/// Merges outbox entries into their homes, and checks values from former groups for conflicts.
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct ConflictResolver {
     system: ActorSystem,
@@ -111,7 +117,7 @@ impl MergeSink for ConflictResolver {
         ended: PendingMerge,
     ) {
         let resolver = self.clone();
-        // The rare ways are boxed: each of their futures is some kilobytes.
+        // The rare paths are boxed, because each of their futures takes kilobytes.
         let merged = async move {
             match resolver.store.outbox_version_vector(&id) {
                 Ok(version_vector) if version_vector.is_empty() || id.is_hidden() => {
@@ -139,7 +145,8 @@ impl MergeSink for ConflictResolver {
 }
 
 impl ConflictResolver {
-    /// Makes the way. The outbox may be set later: it is made with this.
+    /// Creates the resolver. `outbox` is set later, because the outbox actor is created with the
+    /// resolver.
     pub fn new(
         system: ActorSystem,
         store: Arc<dyn ObjectStore>,
@@ -151,7 +158,8 @@ impl ConflictResolver {
         Self { system, store, view, homes, outbox, counts, usage, from }
     }
 
-    /// Lets the object's home take the value in. Where something is lost by that, it is kept first.
+    /// Merges a former group's value into the object's home. In a conflict, the loser is retained
+    /// first.
     async fn salvage(
         &self,
         cx: RequestContext,
@@ -167,7 +175,7 @@ impl ConflictResolver {
                     return self.record_outdated(cx, id, &salvaged.value).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%id, %error, "what an earlier group had waits for the object's home");
+                    tracing::debug!(%id, %error, "salvage postponed: the request to the object's home failed");
                     return MergeOutcome::NoQuorum;
                 }
             };
@@ -175,7 +183,7 @@ impl ConflictResolver {
             let home =
                 provenance.and_then(|provenance| provenance.home).unwrap_or_else(|| self.group());
             let (ours, theirs) = ((source_group, &salvaged.value), (home, &found));
-            // What others have made of it since their group was lost stays.
+            // A value from a lost group always loses against changes made since the loss.
             let is_newer = ours.1.version() > theirs.1.version() && !salvaged.from_lost_group;
             let (loser, winner) = if is_newer { (theirs, ours) } else { (ours, theirs) };
             let cause = if salvaged.from_lost_group {
@@ -184,7 +192,7 @@ impl ConflictResolver {
                 ConflictCause::Merged
             };
             if let Err(reason) = self.record_conflict(cx, id, (loser, winner), cause).await {
-                tracing::debug!(%id, reason, "what two groups have both changed waits");
+                tracing::debug!(%id, reason, "salvage postponed: cannot record the conflict");
                 return MergeOutcome::NoQuorum;
             }
             salvaged.recorded_conflict = found.version();
@@ -192,7 +200,8 @@ impl ConflictResolver {
         MergeOutcome::NoQuorum
     }
 
-    /// Keeps a write beside its object that nobody can place any more: it may have been deleted since (home rule 17).
+    /// Moves a write that is too old to be ordered to the lost-and-found, because the object may
+    /// have been deleted since (home rule 17).
     async fn record_outdated(
         &self,
         cx: RequestContext,
@@ -205,13 +214,13 @@ impl ConflictResolver {
         match self.record_conflict(cx, id, sides, ConflictCause::Outdated).await {
             Ok(()) => MergeOutcome::Done,
             Err(reason) => {
-                tracing::debug!(%id, reason, "a write that is too old waits");
+                tracing::debug!(%id, reason, "cannot record an outdated write; will retry");
                 MergeOutcome::NoQuorum
             }
         }
     }
 
-    /// Returns how what has to go of an object with two homes is kept (home rule 18).
+    /// Returns the callback that retains the losing value of a fork (home rule 18).
     pub(super) fn fork_loser_sink(&self) -> SaveForkLoser {
         let resolver = self.clone();
         Arc::new(move |ForkedObject { id, value, winner, home }| {
@@ -223,7 +232,7 @@ impl ConflictResolver {
                     .await;
                 recorded
                     .inspect_err(
-                        |reason| tracing::debug!(%id, reason, "a home that has to end waits"),
+                        |reason| tracing::debug!(%id, reason, "cannot record the loser of a fork"),
                     )
                     .is_ok()
             })
@@ -234,7 +243,7 @@ impl ConflictResolver {
         self.view.load().group().map_or("", |table| &*table.name).into()
     }
 
-    /// Keeps what loses of the two, and tells of it. Done twice it does what it does once.
+    /// Retains the loser and reports the conflict. Idempotent.
     async fn record_conflict(
         &self,
         cx: RequestContext,
@@ -278,9 +287,10 @@ impl ConflictResolver {
         Ok(())
     }
 
-    /// Keeps an object for a week: on this disk now, at its replicas soon.
+    /// Stores an object for a week, through the outbox: durable locally at once, and replicated
+    /// later.
     async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
-        let Some(outbox) = self.outbox.get() else { return Err("there is no outbox yet".into()) };
+        let Some(outbox) = self.outbox.get() else { return Err("the outbox is not ready yet".into()) };
         let expires_at = Some(Expiry::after(now, RETENTION_SECS));
         let (id, value) =
             (object.id.clone(), Value::Live(Object { expires_at, ..object }.with_checksum()));
@@ -297,7 +307,7 @@ impl ConflictResolver {
         }
     }
 
-    /// Tells whether more may be kept, and counts it.
+    /// Reserves capacity for a value and its report. Returns `false` if the lost-and-found is full.
     async fn try_reserve(&self, bytes: usize) -> bool {
         let now = self.system.clock.monotonic();
         let is_known =
@@ -330,7 +340,7 @@ impl ConflictResolver {
         usage.logged += 1;
         if usage.logged > LOGGED_MAX {
             if usage.logged == LOGGED_MAX + 1 {
-                warn!("more has come into the lost-and-found; GET /nomad/v1/lost lists all");
+                warn!("too many conflicts to log individually; GET /nomad/v1/lost lists them");
             }
             return;
         }
@@ -349,20 +359,17 @@ impl ConflictResolver {
     }
 }
 
-/// A part of the conflicts that the group keeps.
+/// A page of the group's conflicts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConflictPage {
-    /// The conflicts with their names, in the order of the versions that have lost.
+    /// The conflicts with their keys, ordered by the loser's version.
     pub items: Vec<(ConflictKey, Conflict)>,
-    /// Behind which one the next part begins; `None` = there are no more.
+    /// The cursor of the next page; `None` on the last one.
     pub next: Option<ConflictKey>,
 }
 
 impl ServiceCall {
-    /// Lists the objects that both of two groups had changed when they became one, at most `limit` behind `after`.
-    ///
-    /// # Errors
-    /// As a listing of objects.
+    /// Lists at most `limit` conflicts, starting after `after`.
     pub async fn conflicts(
         &mut self,
         after: Option<&ConflictKey>,
@@ -385,10 +392,7 @@ impl ServiceCall {
         Ok(ConflictPage { items: items.into_iter().flatten().collect(), next })
     }
 
-    /// Returns a conflict, and the value that has lost; no value if that was a deletion.
-    ///
-    /// # Errors
-    /// As a read.
+    /// Returns a conflict and its losing value. There is no value if the loser was a deletion.
     pub async fn conflict(
         &mut self,
         key: &ConflictKey,
@@ -397,20 +401,17 @@ impl ServiceCall {
         Ok(Some((conflict, self.peek(&key.value_id()).await?)))
     }
 
-    /// Removes a conflict, and the value that has lost. `false` = there is none.
-    ///
-    /// # Errors
-    /// As a deletion.
+    /// Removes a conflict and its losing value. Returns `false` if it does not exist.
     pub async fn forget_conflict(&mut self, key: &ConflictKey) -> Result<bool, ServiceError> {
         let delete = || Change::Delete { condition: Condition::Any };
-        // What is told of it goes last: until then it can be tried again.
+        // The report is deleted last, so that a failed removal can be retried.
         let _ = self.write(Tier::Group, &key.value_id(), delete(), None).await?;
         Ok(self.write(Tier::Group, &key.report_id(), delete(), None).await?.is_ok())
     }
 
     async fn read_conflict(&self, id: &ObjectId) -> Result<Option<Conflict>, ServiceError> {
         let metadata = self.peek(id).await?;
-        // One that a later version of this program has written is passed over.
+        // A report written by a newer release is skipped.
         Ok(metadata.and_then(|object| codec::decode(VERSION, &object.value).ok()))
     }
 

@@ -1,29 +1,29 @@
-//! How durable what an answer tells is.
+//! The durability guarantee of a response.
 
 use std::{borrow::Cow, fmt};
 
 use nomad_core::model::durability::Durability;
 
-/// Whose disks have what an answer tells.
+/// The set of nodes that have stored a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DurabilityScope {
-    /// This node's.
+    /// This node.
     Local,
-    /// Those of a quorum of the object's replicas. In a group of one that is this node's.
+    /// A quorum of the object's replicas. In a group of one, that is this node.
     Quorum,
 }
 
-/// How durable what an answer tells is.
+/// The durability of a result: where it is stored, and when it is synced to disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DurabilityGuarantee {
-    /// Whose disks have it.
+    /// The nodes that have stored it.
     pub reach: DurabilityScope,
-    /// When it reaches them.
+    /// Their fsync policy.
     pub fsync: Durability,
 }
 
 impl DurabilityGuarantee {
-    /// Says it in the words of the wire contract (`Nomad-Durability`).
+    /// Returns the value of the `Nomad-Durability` header.
     pub fn text(self) -> Cow<'static, str> {
         let reach = match self.reach {
             DurabilityScope::Local => "local",

@@ -1,4 +1,5 @@
-//! The one error of a request. It says what failed with which value, whether anything may have changed, and when to try again.
+//! The error type of all requests. It tells what failed, whether anything may have changed, and
+//! when to retry.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -22,107 +23,107 @@ use nomad_core::{
 use nomad_ports::object_store::StoreError;
 use nomad_runtime::AskError;
 
-/// How long to wait before the next try, where that helps.
+/// The suggested delay before retrying a retryable error.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a request was not done, or is not known to be.
+/// A request that failed, or whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum ServiceError {
-    /// The id is none.
+    /// The object id is invalid.
     #[error(transparent)]
     Id(#[from] ObjectIdError),
-    /// The content may not be kept, whatever is there.
+    /// The content is invalid, regardless of the stored object.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The object may not stand there.
+    /// The position is not within the world.
     #[error(transparent)]
     Position(#[from] PositionError),
-    /// What is to be its position is none.
+    /// The object's position data is invalid.
     #[error(transparent)]
     Spot(#[from] SpotError),
-    /// A write has a ttl, and this node does not know what time it is.
-    #[error("{0}. Until then this node takes no writes with a ttl; another member does")]
+    /// The write has a ttl, and this node's clock is not trusted.
+    #[error("{0}. Until then this node refuses writes with a ttl; send them to another member")]
     Clock(ClockFault),
-    /// The condition of the write does not hold.
+    /// The write was refused, for example because its precondition failed.
     #[error(transparent)]
     Refused(#[from] WriteRefusal),
-    /// The members that keep the object did not do it, or there are none.
+    /// Replication failed, or the object has no replicas.
     #[error(transparent)]
     NotDone(#[from] ReplicationError),
-    /// The object may live in another group, and that could not be told or done.
+    /// The object may live in another group, and its lookup or the operation there failed.
     #[error(transparent)]
     Home(#[from] HomeError),
-    /// These groups may have objects that were asked for by their places.
+    /// A spatial query is incomplete, because these groups did not respond.
     #[error(
-        "not everything can be found, since these groups do not answer: {0}; try again in a moment, or ask for what can be found \
-         (partial=allow)"
+        "the result is incomplete, because these groups do not respond: {0}; try again in a moment, \
+         or accept a partial result (partial=allow)"
     )]
     SilentGroups(String),
-    /// More groups may have such objects than are asked.
+    /// A spatial query would exceed the limit on the number of groups queried.
     #[error(
-        "more than {FAN_OUT_MAX} groups may have such objects, and so many are asked; ask for a smaller area in the mode fast, or for what \
-         can be found (partial=allow)"
+        "more than {FAN_OUT_MAX} groups may have matching objects, which is the limit for one query; \
+         query a smaller area in mode fast, or accept a partial result (partial=allow)"
     )]
     ManyGroups,
     /// A group cannot be declared lost.
     #[error(transparent)]
     Loss(#[from] LossRefusal),
-    /// This node's outbox did not take a fast write.
+    /// This node's outbox refused a fast write.
     #[error(transparent)]
     Outbox(OutboxRefusal),
-    /// This node's store cannot do it.
+    /// This node's store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An actor of this node did not answer.
+    /// An actor of this node did not respond.
     #[error(transparent)]
     Ask(#[from] AskError),
-    /// Whoever decides about the group does not grant it.
+    /// A control request to the group failed.
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// The group may not have such a replication factor.
+    /// The replication factor is invalid for the group.
     #[error(transparent)]
     ReplicationFactor(#[from] ReplicationFactorError),
-    /// The answer to a batch has no room for the value.
+    /// The value does not fit into the batch's response.
     #[error(
-        "the objects that this batch gets have more than {max_bytes} bytes together, which is what node.storage.maxObjectBytes \
-         allows; get this one in another request"
+        "the objects read by this batch exceed {max_bytes} bytes in total, the limit set by \
+         node.storage.maxObjectBytes; get this one in another request"
     )]
     BatchFull {
-        /// The most that there may be.
+        /// The limit on the total size of the values.
         max_bytes: u64,
     },
-    /// Another node did not answer in time.
-    #[error("{0} did not answer within the deadline")]
+    /// Another node did not respond in time.
+    #[error("{0} did not respond within the deadline")]
     Silent(SocketAddr),
 }
 
-/// What kind of failure it is. The edges give each kind its status.
+/// The category of an error. The edges map each one to an HTTP status and a gRPC code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// The request is wrong, and will be the next time.
+    /// The request is invalid. Retrying does not help.
     Invalid,
     /// The value is too large.
     TooLarge,
-    /// There is no such object.
+    /// The object does not exist.
     Missing,
-    /// The id is taken.
+    /// The object already exists.
     Exists,
-    /// A condition does not hold.
+    /// A precondition failed.
     Unmet,
-    /// Its name is that of another request.
+    /// The idempotency key was already used by a different request.
     NameTaken,
-    /// There is too much to do.
+    /// The node is overloaded. Retry later.
     Busy,
-    /// It cannot be done at the moment.
+    /// The operation is temporarily unavailable. Retry later.
     Unavailable,
-    /// It may have been done, and may still be.
+    /// The operation may have taken effect, or may still do so.
     OutcomeUnknown,
-    /// The node has a defect.
+    /// An internal error.
     Defect,
 }
 
 impl ServiceError {
-    /// Returns what kind of failure it is.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         use ErrorKind as Kind;
         match self {
@@ -198,19 +199,19 @@ impl ServiceError {
         }
     }
 
-    /// Tells whether it is known what became of the request: then nothing has changed. Else it may have been done; read the
-    /// object to see.
+    /// Returns `true` if the request is known to have changed nothing. Otherwise it may have taken
+    /// effect: read the object to find out.
     pub fn is_outcome_known(&self) -> bool {
         self.kind() != ErrorKind::OutcomeUnknown
     }
 
-    /// Says when to try the same again, where that helps.
+    /// Returns the delay after which to retry, or `None` if the error is not retryable.
     pub fn retry_after(&self) -> Option<Duration> {
         let again = matches!(self.kind(), ErrorKind::Busy | ErrorKind::Unavailable);
         again.then_some(RETRY_AFTER)
     }
 
-    /// Names the part of the request that is at fault, if one is.
+    /// Returns the request field that caused the error, if any.
     pub fn field(&self) -> Option<&'static str> {
         match self {
             Self::Id(_) => Some("id"),

@@ -1,6 +1,8 @@
-//! The writes whose clients gave them a name, as far as they came to this node: while it runs, and the last ones. Another request
-//! under a name that is taken is refused. A fast write that comes twice is done once, and the second time told what the first one
-//! did. Safe writes are known by their registers, at every member.
+//! An in-memory LRU cache of the idempotency keys of writes that this node has received.
+//!
+//! A different request with a known key is refused. A repeated fast write is executed once, and the
+//! repeat gets the first result. Safe writes are deduplicated by their registers instead, which
+//! works at every member.
 
 use std::sync::Arc;
 
@@ -12,42 +14,41 @@ use nomad_core::model::{
 };
 use parking_lot::Mutex;
 
-/// The most names that are remembered.
+/// The maximum number of cached keys.
 const CAPACITY: usize = 4_096;
 
-/// What is known of them, by the stems of their names. Cheap to clone.
+/// Recent writes, by the hash of their request id. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct IdempotencyCache(Arc<Mutex<LruCache<u64, IdempotentWrite>>>);
 
 #[derive(Debug)]
 struct IdempotentWrite {
     key: IdempotencyKey,
-    /// When it came first.
     first_seen: UnixMs,
     progress: WriteProgress,
 }
 
-/// How far a fast write is.
+/// The progress of a fast write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriteProgress {
-    /// Nobody is at it.
+    /// Not started, or failed.
     Idle,
     Running,
     Done(Written),
 }
 
-/// What a fast write with a name is.
+/// The state of a fast write that has an idempotency key.
 #[derive(Debug)]
 pub enum IdempotencyState {
-    /// It is to be done.
+    /// The caller must execute it.
     First(WriteGuard),
-    /// It runs.
+    /// An earlier attempt is still in flight.
     Running,
-    /// It is done, and did this.
+    /// An earlier attempt completed with this result.
     Done(Written),
 }
 
-/// The right to do a fast write. Dropped without a word, the write was not done, and may be tried again.
+/// The exclusive right to execute a fast write. Dropping it without a result allows a retry.
 #[derive(Debug)]
 pub struct WriteGuard {
     cache: IdempotencyCache,
@@ -61,10 +62,10 @@ impl Default for IdempotencyCache {
 }
 
 impl IdempotencyCache {
-    /// Notes that a write has come under its name.
+    /// Registers the key of a write.
     ///
     /// # Errors
-    /// [`WriteRefusal::IdempotencyKeyReused`] if another one has that name.
+    /// [`WriteRefusal::IdempotencyKeyReused`] if a different request has used the key.
     pub fn register(&self, key: IdempotencyKey, now: UnixMs) -> Result<(), WriteRefusal> {
         let mut writes = self.0.lock();
         match writes.get(&key.id_hash()) {
@@ -80,7 +81,7 @@ impl IdempotencyCache {
         Ok(())
     }
 
-    /// Begins a fast write that is noted.
+    /// Begins a fast write whose key is registered.
     pub fn begin(&self, key: IdempotencyKey) -> IdempotencyState {
         if let Some(write) = self.0.lock().peek_mut(&key.id_hash()) {
             match write.progress {
@@ -94,12 +95,12 @@ impl IdempotencyCache {
 }
 
 impl WriteGuard {
-    /// Says what the write did.
+    /// Records the write's result.
     pub fn complete(self, written: Written) {
         self.set_progress(WriteProgress::Done(written));
     }
 
-    /// Leaves the write as it is now, unless that was said before.
+    /// Sets the progress, unless the write has already ended.
     fn set_progress(&self, progress: WriteProgress) {
         if let Some(write) = self.cache.0.lock().peek_mut(&self.key.id_hash())
             && write.progress == WriteProgress::Running

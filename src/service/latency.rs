@@ -1,4 +1,4 @@
-//! Histograms of how long things took, and those of the operations on objects of the group, by mode.
+//! Latency histograms, and those of object reads and writes by mode.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -10,11 +10,12 @@ use prometheus_client::{
 
 use nomad_core::group::{RetrievalMode, StorageMode};
 
-/// How long something took: a histogram of counters. The library's own takes a lock each time.
+/// A lock-free latency histogram. The one in `prometheus_client` takes a lock for each observation.
 #[derive(Debug, Default)]
 pub struct LatencyHistogram {
     sum_us: AtomicU64,
-    /// The first is for up to [`LatencyHistogram::FIRST_US`], each next one for twice as much, the last for everything longer.
+    /// The first bucket ends at [`LatencyHistogram::FIRST_US`], and each further bound is twice the
+    /// last. The final bucket is unbounded.
     buckets: [AtomicU64; Self::BUCKETS + 1],
 }
 
@@ -22,7 +23,7 @@ impl LatencyHistogram {
     const FIRST_US: u64 = 50;
     const BUCKETS: usize = 18;
 
-    /// Takes in one more, in microseconds.
+    /// Records a duration in microseconds.
     pub fn observe(&self, us: u64) {
         self.sum_us.fetch_add(us, Relaxed);
         let bounds = (0..Self::BUCKETS).map(|exponent| Self::FIRST_US << exponent);
@@ -32,7 +33,7 @@ impl LatencyHistogram {
         }
     }
 
-    /// Takes in all of another one.
+    /// Adds all observations of another histogram.
     pub fn add(&mut self, others: &Self) {
         *self.sum_us.get_mut() += others.sum_us.load(Relaxed);
         for (own, other) in self.buckets.iter_mut().zip(&others.buckets) {
@@ -40,15 +41,12 @@ impl LatencyHistogram {
         }
     }
 
-    /// Returns how many there were.
+    /// Returns the number of observations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
     }
 
-    /// Writes them as a histogram.
-    ///
-    /// # Errors
-    /// As the encoder.
+    /// Encodes the histogram, in seconds.
     pub fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let bound = |index| match index {
             Self::BUCKETS => f64::INFINITY,
@@ -63,14 +61,13 @@ impl LatencyHistogram {
     }
 }
 
-/// What was done with an object of the group, and in which mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, EncodeLabelSet)]
 struct OperationLabels {
     operation: &'static str,
     mode: &'static str,
 }
 
-/// How long the operations on objects of the group took, however they ended.
+/// The latencies of object reads and writes, including failed ones.
 #[derive(Debug, Default)]
 pub struct OperationLatencies {
     reads: [LatencyHistogram; 3],
@@ -82,7 +79,7 @@ impl OperationLatencies {
         [RetrievalMode::Fast, RetrievalMode::Safe, RetrievalMode::Parallel];
     const WRITES: [StorageMode; 2] = [StorageMode::Fast, StorageMode::Safe];
 
-    /// Takes in a read, in microseconds.
+    /// Records the duration of a read.
     pub fn on_read(&self, mode: RetrievalMode, us: u64) {
         let of_mode = Self::READS.iter().zip(&self.reads).find(|(of, _)| **of == mode);
         if let Some((_, histogram)) = of_mode {
@@ -90,7 +87,7 @@ impl OperationLatencies {
         }
     }
 
-    /// Takes in a write, in microseconds.
+    /// Records the duration of a write.
     pub fn on_write(&self, mode: StorageMode, us: u64) {
         let of_mode = Self::WRITES.iter().zip(&self.writes).find(|(of, _)| **of == mode);
         if let Some((_, histogram)) = of_mode {
@@ -98,14 +95,11 @@ impl OperationLatencies {
         }
     }
 
-    /// Writes them as histograms.
-    ///
-    /// # Errors
-    /// As the encoder.
+    /// Encodes one histogram per operation and mode.
     pub fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let (name, help) = (
             "operation_duration",
-            "Time of an operation on an object of the group, by what it does and in which mode.",
+            "Latency of object reads and writes, by operation and mode.",
         );
         let unit = Some(&Unit::Seconds);
         let mut histograms = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;

@@ -1,5 +1,8 @@
-//! Objects that an earlier version kept in an overlay tier of its own, on the node that had taken them. They are brought to all the others:
-//! written anew in mode fast, and removed where they were once that is on disk.
+//! Migrates the objects that older releases stored in a separate overlay tier, only on the node
+//! that received them.
+//!
+//! Each is rewritten as a group object in mode `fast`, and deleted from the legacy tier once that
+//! write is durable.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,9 +24,9 @@ use nomad_runtime::{
     ActorContext, ActorMessage, HandlerResult, Outcome, RequestContext, Traceable, Worker,
 };
 
-/// How many objects are listed at a time.
+/// The number of objects listed at a time.
 const PAGE_SIZE: usize = 256;
-/// The shortest and the longest pause before those are tried again that could not be written, in seconds.
+/// The initial and maximum backoff before failed objects are retried, in seconds.
 const BACKOFF_S: u64 = 1;
 const BACKOFF_S_MAX: u64 = 600;
 
@@ -61,7 +64,7 @@ impl Worker for LegacyMigration {
 }
 
 impl NodeService {
-    /// Brings them over. Ends once each of them is with the others, or cannot be.
+    /// Migrates all objects, retrying until each is migrated or can never be.
     pub async fn migrate_legacy_tier(self: Arc<Self>) {
         for tries in 0.. {
             if let Ok(0) = self.migrate_all().await {
@@ -72,7 +75,7 @@ impl NodeService {
         }
     }
 
-    /// Tries it with each. Returns how many are left that may go later.
+    /// Makes one pass over the legacy tier. Returns the number of objects to retry.
     async fn migrate_all(self: &Arc<Self>) -> Result<usize, ServiceError> {
         let (from, mut after, mut left) = ("embedded".into(), None, 0);
         loop {
@@ -81,7 +84,7 @@ impl NodeService {
                 self.reads.list(&from, RequestContext::default(), Tier::Overlay, query).await?;
             for id in page.items.into_iter().map(|item| item.id) {
                 if let Err(error) = self.migrate_object(&id).await {
-                    tracing::debug!(%id, %error, "an object of the earlier overlay tier waits");
+                    tracing::debug!(%id, %error, "cannot migrate an object of the legacy overlay tier; will retry");
                     left += 1;
                 }
             }
@@ -91,7 +94,7 @@ impl NodeService {
     }
 
     async fn migrate_object(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
-        let kind = "BringEarlierObject";
+        let kind = "MigrateLegacyObject";
         let mut call = ServiceCall::begin(self, Frontend::Embedded, kind, None, None);
         let (from, cx, tier) = (call.from, call.cx, Tier::Overlay);
         let found = self.reads.get(from, cx, tier, id, RetrievalMode::Fast).await?.0;
@@ -104,16 +107,16 @@ impl NodeService {
         let written = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await?;
         if let Err(refusal) = written {
             let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
-            // One that is the same was brought before this node was stopped.
+            // An equal value means that the object was migrated before the node was last stopped.
             if existing.is_none_or(|existing| existing.value != value) {
-                warn!(%id, %refusal, "an object of the earlier overlay tier stays there, where nobody reads it: another one has its id");
+                warn!(%id, %refusal, "cannot migrate an object of the legacy overlay tier: its id is taken, so it stays there, inaccessible");
                 return Ok(());
             }
         }
         let change = Change::Delete { condition: Condition::Version(version) };
         let make = |reply| LocalStoreMsg::Write { tier, id: id.clone(), change, reply };
         let _ = self.store.ask(from, cx, make).await??;
-        call.end(Outcome::Done("brought"));
+        call.end(Outcome::Done("migrated"));
         Ok(())
     }
 }

@@ -1,11 +1,13 @@
-//! What a node does for whoever asks it. REST, gRPC and programs that embed a node all come in here: a [`ServiceCall`] is one
-//! request in hand, with its name, its deadline and its record in the trace.
+//! The service layer, shared by REST, gRPC and programs that embed a node. A [`ServiceCall`] is one
+//! request in flight, with its id, deadline and trace record.
 //!
-//! What is neither an actor nor an edge lives here: the ways to [read](ReadPath) and to [write](WritePath), which run on the
-//! caller's task and ask actors; how the actors of the storage are [wired](Storage) to each other; the one [`ServiceError`].
+//! This crate holds what is neither an actor nor an edge: the [read](ReadPath) and
+//! [write](WritePath) paths, which run on the caller's task and ask actors; the [wiring](Storage)
+//! of the storage actors; and [`ServiceError`].
 //!
-//! Invariants: nothing here knows HTTP or gRPC; nothing here owns state that an actor should own; whoever asks gets one answer
-//! within the deadline, and every failure says whether its outcome is known and whether to try again.
+//! Invariants: nothing here knows HTTP or gRPC, or owns state that an actor should own. Every
+//! request gets one response within its deadline, and every failure says whether its outcome is
+//! known and whether to retry.
 
 mod batch;
 mod call;
@@ -58,49 +60,41 @@ use nomad_ports::PeerProbe;
 use nomad_runtime::{ActorSystem, Address};
 pub use nomad_telemetry::{LogLevelError, log_level, set_log_level};
 
-/// What requests are held to.
+/// The limits that apply to requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceLimits {
-    /// The longest that a request may take (`limits.requestTimeout`).
+    /// The maximum duration of a request (`limits.requestTimeout`).
     pub request_timeout: Duration,
-    /// The most items on a page of a listing (`limits.pageSize`).
+    /// The maximum number of items on a page of a listing (`limits.pageSize`).
     pub page_size: usize,
-    /// The most bytes of a value (`node.storage.maxObjectBytes`).
+    /// The maximum size of a value (`node.storage.maxObjectBytes`).
     pub object_bytes_max: u64,
-    /// When a write reaches the disk (`node.storage.durability`).
+    /// The fsync policy (`node.storage.durability`).
     pub durability: Durability,
 }
 
-/// A node's inside, as far as requests need it.
+/// The handles to a node's actors and state that requests need.
 pub struct NodeService {
-    /// What all actors share.
     pub system: ActorSystem,
     /// The store's writer.
     pub store: Address<LocalStoreMsg>,
-    /// The way to read.
     pub reads: ReadPath,
-    /// The way to write objects of the group.
     pub writes: WritePath,
-    /// The node and its group as they are.
+    /// The current view of the node and its group.
     pub view: GroupView,
     /// The groups' cells.
     pub map: Arc<WorldMap>,
-    /// Who decides about the group and its members.
     pub membership: Address<MembershipMsg>,
-    /// Who knows who holds which object.
     pub ledger: Address<LedgerMsg>,
-    /// Who repairs replicas.
     pub sweeper: Address<RepairSweeperMsg>,
-    /// Looks at other nodes.
+    /// Checks whether another node is reachable.
     pub probe: Arc<dyn PeerProbe>,
-    /// What requests are held to.
     pub limits: ServiceLimits,
-    /// How long reads and writes took.
     pub latencies: Arc<OperationLatencies>,
 }
 
 impl NodeService {
-    /// Says how durable is what these disks have.
+    /// Returns the guarantee for `scope` under this node's fsync policy.
     pub fn durability(&self, scope: DurabilityScope) -> DurabilityGuarantee {
         DurabilityGuarantee { reach: scope, fsync: self.limits.durability }
     }

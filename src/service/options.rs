@@ -1,4 +1,4 @@
-//! What a program that embeds a node can say about a read or a write.
+//! The read and write options for programs that embed a node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,62 +7,64 @@ use nomad_core::{
     model::{change::Condition, position::Spot, time::Expiry},
 };
 
-/// How a write is to be done. The default: in the node's mode, under the condition of the method, for ever.
+/// Options for a write. The default uses the node's mode and the method's own condition, with no
+/// expiry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// When it is acknowledged; `None` = as the node's setting says.
+    /// The storage mode, which sets when the write is acknowledged. `None` uses the node's setting.
     pub mode: Option<StorageMode>,
-    /// What must be true of the object; `None` = what the method says.
+    /// The precondition. `None` uses the method's default.
     pub condition: Option<Condition>,
-    /// From when on the object is absent; `None` = never.
+    /// The time at which the object expires. `None` means never.
     pub expires_at: Option<Expiry>,
-    /// The media type of the bytes.
+    /// The media type of the value.
     pub content_type: Option<Arc<str>>,
-    /// Where the object is to stand; `None` = where it does, if it is there.
+    /// The object's position. `None` leaves the position of an existing object unchanged.
     pub spot: Option<Spot>,
-    /// The longest that it may take; `None` = `limits.requestTimeout`, which is the most.
+    /// The timeout. `limits.requestTimeout` is both the default and the maximum.
     pub timeout: Option<Duration>,
 }
 
 impl WriteOptions {
-    /// Is acknowledged once this node has it on disk.
+    /// Returns options for a write that is acknowledged once this node has it on disk.
     pub fn fast() -> Self {
         Self { mode: Some(StorageMode::Fast), ..Self::default() }
     }
 
-    /// Is acknowledged once a quorum of the object's replicas has it on disk.
+    /// Returns options for a write that is acknowledged once a quorum of the object's replicas has
+    /// it on disk.
     pub fn safe() -> Self {
         Self { mode: Some(StorageMode::Safe), ..Self::default() }
     }
 
-    /// Has an effect only under this condition.
+    /// Sets the precondition of the write.
     #[must_use]
     pub fn when(self, condition: Condition) -> Self {
         Self { condition: Some(condition), ..self }
     }
 }
 
-/// How a read is to be done. The default: in the node's mode.
+/// Options for a read. The default uses the node's mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// Who is asked; `None` = as the node's setting says.
+    /// The retrieval mode, which sets the replicas to read. `None` uses the node's setting.
     pub mode: Option<RetrievalMode>,
-    /// The longest that it may take; `None` = `limits.requestTimeout`, which is the most.
+    /// The timeout. `limits.requestTimeout` is both the default and the maximum.
     pub timeout: Option<Duration>,
 }
 
 impl ReadOptions {
-    /// Asks this node, else the nearest replica that answers.
+    /// Returns options for a read from this node, or else from the nearest replica that responds.
     pub fn fast() -> Self {
         Self { mode: Some(RetrievalMode::Fast), ..Self::default() }
     }
 
-    /// Returns what a quorum agrees on.
+    /// Returns options for a linearizable quorum read.
     pub fn safe() -> Self {
         Self { mode: Some(RetrievalMode::Safe), ..Self::default() }
     }
 
-    /// Asks all replicas at once.
+    /// Returns options for a read that queries all replicas at once.
     pub fn parallel() -> Self {
         Self { mode: Some(RetrievalMode::Parallel), ..Self::default() }
     }

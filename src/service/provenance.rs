@@ -1,22 +1,22 @@
-//! Where an answer comes from, in a network of several groups.
+//! The provenance of a response in a network of several groups.
 
 use nomad_core::home::{Adopted, GroupName};
 
-/// Whose copy an answer tells of.
+/// The copy that a response is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// This node's.
+    /// This node's copy.
     Local,
-    /// That of another member of its group.
+    /// The copy of another member of this group.
     Group,
-    /// One that the home has published, kept by some node of the network.
+    /// A copy that the home has published to a holder.
     Overlay,
-    /// That of another group, which is the object's home.
+    /// The copy in another group, which is the object's home.
     Home,
 }
 
 impl Source {
-    /// Says it in the words of the wire contract (`Nomad-Source`).
+    /// Returns the value of the `Nomad-Source` header.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -27,19 +27,17 @@ impl Source {
     }
 }
 
-/// Where an answer comes from. Not said where there is one group alone.
+/// The home and source of a response. A standalone group reports none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provenance {
-    /// The object's home; `None` = there is no such object, as far as is known.
+    /// The object's home; `None` if the object is not known to exist.
     pub home: Option<GroupName>,
-    /// Whose copy it is.
     pub source: Source,
-    /// Set if the object was taken over from a lost group for this request.
+    /// Set if this request caused the object to be adopted from a lost group.
     pub adopted: Option<Adopted>,
 }
 
 impl Provenance {
-    /// An answer from there.
     pub fn new(home: Option<GroupName>, source: Source) -> Self {
         Self { home, source, adopted: None }
     }

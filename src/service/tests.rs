@@ -1,4 +1,4 @@
-//! What a group lists, over links in memory and under paused time: the group of the actors' own tests, with the way to read.
+//! Tests of listings and reads, on the actors' test group with in-memory links and paused time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use nomad_ports::{
 use test_group::{TestGroup, TestMember, advance, node, persist};
 use test_tree::object;
 
-// What these two files take from the room that they stand in.
+// The two included files import these modules from their parent.
 use nomad_actors::{ledger, local_store, repair_sweeper, replica_reader, shared};
 
 #[path = "../actors/test_group.rs"]
@@ -33,7 +33,7 @@ mod test_group;
 #[expect(dead_code, reason = "the actors' tests use all of it")]
 mod test_tree;
 
-/// The way of a member to the homes of objects. There are no workers, and no other groups.
+/// Returns a member's home path, without shard workers or other groups.
 fn homes(member: &TestMember) -> HomePath {
     let router = nomad_actors::replica_writer::ShardRouter::new(
         Vec::new(),
@@ -42,25 +42,24 @@ fn homes(member: &TestMember) -> HomePath {
     HomePath::new(router, Arc::clone(&member.view), Arc::default())
 }
 
-/// The way of a member to read.
 fn reads(member: &TestMember) -> ReadPath {
     let of_group = (Arc::clone(&member.view), member.links.clone() as _, homes(member));
     ReadPath::new(member.system.clone(), member.reader.clone(), member.store.clone(), of_group)
 }
 
-/// A node can leave its group while it looks for an object in others. It must not say then that there is none.
+/// A node may leave its group during a remote read. It must not report the object as absent then.
 #[tokio::test(start_paused = true)]
 async fn remote_read_without_group_fails_as_not_ready() {
     let group = TestGroup::start(3, 3).await;
     let member = group.member(1);
     let (cx, now) = (member.context(1_000), member.system.clock.wall());
-    // No member of a group that knows of others, as after its end.
+    // The node is not in a federated group, as after its group has ended.
     let result = homes(member).read_published(&group.from, cx, &object("a"), now, |_| true).await;
     assert!(matches!(result, Err(ServiceError::Home(HomeError::NotReady))));
     group.stop().await;
 }
 
-/// All that a member lists, page by page.
+/// Returns all ids that a member lists, page by page.
 async fn listed(
     group: &TestGroup,
     key: u8,
@@ -180,7 +179,7 @@ async fn listing_includes_own_fast_writes() {
     }
     let all = listed(&group, 2, "", 2).await.unwrap();
     assert_eq!(all, ["p/", "p/a", "p/bb", "p/c", "q", "r"]);
-    // A newer delete at the replicas outlives what waits.
+    // A newer delete at the replicas wins over the write in the outbox.
     for node in group.replicas("p/bb") {
         let member = group.members.iter().find(|member| member.node == node).unwrap();
         persist(&member.store, &object("p/bb"), Some(tombstone(later)));
@@ -199,7 +198,7 @@ async fn listing_is_complete_or_refused_under_partition() {
     group.network.cut(node(1), node(2));
     group.network.cut(node(1), node(3));
     assert_eq!(listed(&group, 1, "", 7).await.unwrap(), names);
-    // A member that is slow to answer is waited for no longer than it is worth.
+    // A suspect member gets only a short timeout.
     group.set_liveness(4, Liveness::Suspect);
     group.network.delay(node(1), node(4), Duration::from_secs(20));
     let start = group.member(1).system.clock.monotonic();
@@ -217,7 +216,7 @@ async fn listing_is_complete_or_refused_under_partition() {
     group.stop().await;
 }
 
-/// Two seconds are promised until it is said that too few answer, however many are asked one after the other.
+/// The two-second limit covers the whole read, however many replicas are queried in turn.
 #[tokio::test(start_paused = true)]
 async fn read_fails_within_two_seconds_without_replicas() {
     let group = TestGroup::start(7, 3).await;
@@ -237,7 +236,7 @@ async fn read_fails_within_two_seconds_without_replicas() {
     group.stop().await;
 }
 
-/// Has each member answer the others' reads.
+/// Makes each member serve the others' reads.
 fn serve_reads(group: &TestGroup) {
     for member in &group.members {
         let handler =
@@ -261,7 +260,7 @@ async fn corrupt_copy_is_read_from_another_replica() {
     group.stop().await;
 }
 
-/// A quorum has a fast write of this node, and one replica lacks it for a moment: it may be the one that answers first.
+/// A quorum has this node's fast write, but the replica that responds first may still lack it.
 #[tokio::test(start_paused = true)]
 async fn non_replica_reads_its_own_writes() {
     let group = TestGroup::start(5, 3).await;
@@ -284,7 +283,7 @@ async fn non_replica_reads_its_own_writes() {
             assert_eq!(read.0.map(|object| object.version), Some(version), "{mode:?}");
         }
     }
-    // When nobody has it any more, what there is is better than nothing.
+    // If no replica has the version any more, an older one is better than none.
     let other = group.write("a", None);
     let lost = Version { time: u64::MAX, node: 1 };
     reads.record_own_write(&object("a"), Written::Stored { version: lost, created: false }, None);
@@ -295,7 +294,7 @@ async fn non_replica_reads_its_own_writes() {
     group.stop().await;
 }
 
-/// A client read an object at a replica that lagged, and could then create it there.
+/// A client that has read an object through a lagging replica must not be able to create it there.
 #[tokio::test(start_paused = true)]
 async fn fast_write_sees_version_previously_read() {
     let group = TestGroup::start(3, 3).await;
@@ -305,7 +304,7 @@ async fn fast_write_sees_version_previously_read() {
         let version = group.write_at(&[node(at)], name, None);
         let (reads, cx, id) = (reads(member), member.context(5_000), object(name));
         let seen = async || reads.read_for_write(&group.from, cx, &id, false).await.unwrap();
-        assert_eq!(seen().await, Value::Absent, "it asks nobody");
+        assert_eq!(seen().await, Value::Absent, "no other replica is queried");
         reads.get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
         assert_eq!(seen().await.version(), Some(version), "{mode:?}");
     }

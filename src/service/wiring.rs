@@ -1,5 +1,5 @@
-//! How the actors of the storage are made and wired: those that keep the objects of the node's group, those that look after
-//! them, and the ways to read and write that requests use. Nothing runs yet: a supervisor starts the children.
+//! Creates and connects the storage actors (replication, expiry, ledger and repair) and the read
+//! and write paths. Nothing runs until a supervisor starts the children.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -51,86 +51,71 @@ use nomad_ports::{
 };
 use nomad_runtime::{ActorSystem, Address, RequestContext, supervisor::ChildSpec, worker};
 
-/// How long the outbox may take to make its promise durable.
+/// The time allowed for the outbox to persist its watermark.
 const WATERMARK_TIMEOUT_US: u64 = 5_000_000;
 
-/// What the storage is made with.
+/// The dependencies and settings of the storage actors.
 pub struct StorageArgs {
-    /// What all actors share.
     pub system: ActorSystem,
-    /// The name of their supervisor.
+    /// The name of the actors' supervisor.
     pub supervisor: &'static str,
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
-    /// The way to the other members.
+    /// The transport to the other members.
     pub transport: Arc<dyn PeerTransport>,
-    /// The node and its group.
+    /// The view of the node and its group.
     pub view: GroupView,
-    /// What the outbox may hold.
+    /// The capacity of the outbox.
     pub limits: OutboxLimits,
-    /// How often the ledger compares digests and removes what has expired (`schedule.ledgerCleanup`).
+    /// The interval at which the ledger compares digests and removes expired entries
+    /// (`schedule.ledgerCleanup`).
     pub ledger_cleanup: Duration,
-    /// How often replicas are compared with those of the other members (`schedule.repair`).
+    /// The interval of anti-entropy (`schedule.repair`).
     pub repair: Duration,
-    /// How often expired objects are looked for (`schedule.dbCleanup`).
+    /// The interval of the scan for expired objects (`schedule.dbCleanup`).
     pub cleanup: Duration,
-    /// What the node knows of starts.
     pub boots: Arc<SharedBootRegistry>,
-    /// Is told that the node has to come back under a new claim.
+    /// Called when the node has fallen too far behind and must rejoin with a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
 }
 
-/// The actors of the storage, not running yet, and the ways to them.
+/// The storage actors, not yet started, and the handles to them.
 pub struct Storage {
-    /// How their supervisor starts them.
+    /// The specs for their supervisor.
     pub children: Vec<ChildSpec>,
     /// The store's writer.
     pub writer: Address<LocalStoreMsg>,
-    /// The way to read.
     pub reads: ReadPath,
-    /// The way to write.
     pub writes: WritePath,
-    /// Who knows who holds which object.
     pub ledger: Address<LedgerMsg>,
-    /// Who repairs replicas.
     pub sweeper: Address<RepairSweeperMsg>,
-    /// Which rescans are done.
     pub rescans: Arc<RescanProgress>,
-    /// What is known of earlier groups.
     pub former_groups: Arc<FormerGroups>,
-    /// What they show of themselves.
     pub stats: StorageStats,
-    /// Where the other members' messages come in.
+    /// The RPC handlers for other members' messages.
     pub handlers: [(Service, Arc<dyn PeerHandler>); 4],
-    /// The same for those who look after objects.
+    /// The client through which background work runs register operations.
     pub register_client: Arc<dyn RegisterClient>,
-    /// What lets members alone through to these doors.
+    /// Rejects non-members' messages to `handlers`.
     pub member_filter: MemberFilter,
-    /// The way to the registers of the group.
+    /// Routes register operations to their shards.
     pub router: ShardRouter,
-    /// The way to the lost-and-found for what had two homes.
+    /// Stores the loser of a fork in the lost-and-found.
     pub save_fork_loser: SaveForkLoser,
-    /// What is beyond the group. To be set once, where there is anything.
+    /// The handles to other groups. Set once, if the node has a network.
     pub remote: Arc<OnceLock<RemoteGroups>>,
 }
 
-/// What the actors of the storage show of themselves.
+/// The stats of the storage actors.
 #[derive(Clone)]
 pub struct StorageStats {
-    /// What waits to be replicated.
     pub outbox: Arc<OutboxStatusCell>,
-    /// What has become of the rounds.
     pub rounds: Arc<RoundStats>,
-    /// How the group's objects stand.
     pub ledger: Arc<LedgerStatusCell>,
-    /// What repair has done.
     pub repair: Arc<RepairStatusCell>,
-    /// What two groups had both changed.
     pub conflicts: Arc<ConflictCounts>,
 }
 
 impl Storage {
-    /// Makes the actors and the ways to them.
     pub fn new(args: &StorageArgs) -> Self {
         let StorageArgs { system, supervisor, store, transport, view, .. } = args;
         let stats = StorageStats {
@@ -281,7 +266,7 @@ impl Storage {
     }
 }
 
-/// The rounds of this node, by its workers.
+/// Runs register operations on this node's shard workers.
 struct ShardRegisterClient {
     router: ShardRouter,
     outbox: Address<OutboxMsg>,
@@ -302,7 +287,8 @@ impl RegisterClient for ShardRegisterClient {
         let (router, from) = (self.router.clone(), Arc::clone(&self.from));
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
-            // What other groups have not heard of would come back with an older write of theirs (home rule 9).
+            // Publish the tombstone before purging it, or an older write from another group could
+            // resurrect the object (home rule 9).
             let is_purge = matches!(operation, RegisterOp::PurgeTombstone(version) if version != Version::default());
             if is_purge && !router.publisher().confirm(&from, cx, &id).await {
                 return RegisterOutcome::Busy;
@@ -343,7 +329,7 @@ impl RegisterClient for ShardRegisterClient {
             let asked =
                 homes.ask(&sender, cx, |reply| HomesMsg::GroupRequest { from, request, reply });
             let Ok(GroupResponse::Executed(ended)) = asked.await else { return false };
-            // It has gone by itself.
+            // `NotHome` means that the object has already left.
             matches!(*ended, RegisterOutcome::Done | RegisterOutcome::NotHome(_))
         })
     }

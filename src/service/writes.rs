@@ -1,5 +1,5 @@
-//! Writes objects of the group: safe ones by a quorum of their replicas, fast ones into this node's outbox, from where they
-//! reach the replicas by themselves.
+//! The write path: safe writes go to a quorum of the object's replicas, and fast writes to this
+//! node's outbox, which replicates them in the background.
 
 use std::sync::Arc;
 
@@ -26,38 +26,31 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{Address, RequestContext};
 
-/// What a write did, or why it did nothing; and where, if there are several groups.
+/// The result or refusal of a write, and its provenance if there are several groups.
 pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
 
-/// The way to write objects of the group. Cheap to clone.
+/// Writes objects. Cheap to clone.
 #[derive(Clone)]
 pub struct WritePath {
-    /// What this node keeps.
     pub(super) store: Arc<dyn ObjectStore>,
-    /// The node and its group.
     pub(super) view: GroupView,
-    /// The way to the registers, wherever they are.
     pub(super) homes: HomePath,
-    /// Who keeps fast writes.
     pub(super) outbox: Address<OutboxMsg>,
-    /// How to see what is there.
+    /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
-    /// Whether this node's replicas have what the others have.
+    /// Tells whether this node's replicas are up to date.
     pub(super) repair: Arc<RepairStatusCell>,
-    /// The writes that clients gave a name.
     pub(super) idempotency: IdempotencyCache,
 }
 
 impl WritePath {
-    /// Returns how objects are taken to other groups.
+    /// Returns the callback that transfers an object to another group.
     pub fn transfer_fn(&self) -> TransferFn {
         self.homes.transfer_fn()
     }
 
-    /// Writes an object. The inner error is a refusal that left everything as it was.
-    ///
-    /// # Errors
-    /// When it is not done, or not known to be.
+    /// Writes an object. The inner error is a refusal that changed nothing. After an outer error,
+    /// the outcome may be unknown.
     pub async fn write(
         &self,
         from: &Arc<str>,
@@ -72,7 +65,7 @@ impl WritePath {
         if let Some(reason) = refusal {
             return Err(StoreError::ReadOnly { reason: reason.to_owned() }.into());
         }
-        // Alone, this node is every quorum there is: one fsync either way.
+        // A standalone single node is its own quorum, so both modes cost one fsync.
         let is_standalone = {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
@@ -80,7 +73,7 @@ impl WritePath {
         if mode == StorageMode::Safe || is_standalone {
             return self.write_safe(from, cx, id, change).await;
         }
-        // Boxed: it is some kilobytes, which every future around it would copy.
+        // Boxed, because the future takes kilobytes, which every enclosing future would copy.
         Box::pin(self.write_fast(from, cx, id, change)).await
     }
 
@@ -102,14 +95,14 @@ impl WritePath {
         id: &ObjectId,
         change: Change,
     ) -> Result<WriteOutcome, ServiceError> {
-        let guard = match cx.trace.idempotency_key.map(|name| self.idempotency.begin(name)) {
+        let guard = match cx.trace.idempotency_key.map(|key| self.idempotency.begin(key)) {
             Some(IdempotencyState::Done(written)) => return Ok((Ok(written), None)),
             Some(IdempotencyState::Running) => return Err(ReplicationError::Running.into()),
             Some(IdempotencyState::First(guard)) => Some(guard),
             None => None,
         };
         let current = match self.current_value(from, cx, id, &change).await {
-            // This node's copy does not read back: a round knows what the others have, and mends it.
+            // The local copy is corrupt. A round reads the other replicas and repairs it.
             Err(ServiceError::Store(StoreError::Damaged { .. })) => {
                 return Box::pin(self.write_safe(from, cx, id, change)).await;
             }
@@ -126,12 +119,12 @@ impl WritePath {
         if let (Some(guard), Ok(written)) = (guard, &ended) {
             guard.complete(*written);
         }
-        // It is on this disk; where it goes from here is found out later.
+        // The write is on the local disk. Its home is determined later.
         let is_federated = self.view.load().is_federated();
         Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
     }
 
-    /// Looks up what a fast write is decided by.
+    /// Returns the current value, against which a fast write is evaluated.
     async fn current_value(
         &self,
         from: &Arc<str>,
@@ -141,11 +134,11 @@ impl WritePath {
     ) -> Result<Value, ServiceError> {
         let must_confirm = match change {
             Change::Write { condition: Condition::Any, .. } => false,
-            // A replica that is known to lack nothing knows by itself whether an object is there.
+            // An up-to-date replica knows by itself whether an object exists.
             Change::Write { condition: Condition::Absent, .. } => !self.repair.read().is_current,
             _ => true,
         };
-        // Whoever moves an object again and again need not look for it each time.
+        // Repeated moves of an object skip the lookup.
         if change.is_move()
             && let Some(object) = self.homes.location_cache.recent(id)
         {
@@ -154,8 +147,9 @@ impl WritePath {
         let current = self.reads.read_for_write(from, cx, id, must_confirm).await;
         let requires_existing = change.check(None).is_err();
         match current {
-            // Fast writes go on when none of the replicas can be seen: what would create the object here is kept as the
-            // newest of it. What needs one to be there cannot be decided.
+            // Fast writes stay available when no replica is reachable: a write that may create the
+            // object is accepted as its newest version. One that requires an existing object cannot
+            // be decided.
             Err(
                 ServiceError::NotDone(ReplicationError::NoReplica { .. }) | ServiceError::Home(_),
             ) if !requires_existing => Ok(Value::Absent),
@@ -166,8 +160,8 @@ impl WritePath {
         }
     }
 
-    /// Asks the home of an object of which nothing was found but that it has gone, if at all: in a network of several groups that can be wrong
-    /// while it changes its home, or nodes their groups.
+    /// Confirms with the home that an object is absent. With several groups, a lookup can miss an
+    /// object while it is transferred or while nodes switch groups.
     async fn confirm_absent(
         &self,
         from: &Arc<str>,
@@ -185,7 +179,7 @@ impl WritePath {
         }
         match self.homes.run(from, cx, id, ObjectOp::Read).await {
             Ok((ended, _)) => Ok(ended.read()?.map_or(current, Value::Live)),
-            // Somebody knows that it was deleted.
+            // The home is unreachable, but a tombstone was found.
             Err(_) if current != Value::Absent => Ok(current),
             Err(error) => Err(error),
         }

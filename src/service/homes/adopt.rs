@@ -1,4 +1,4 @@
-//! Declares a group lost for good, so that its objects are taken over by other groups (home rules 11 to 13).
+//! Declares a group permanently lost, so that other groups adopt its objects (home rules 11 to 13).
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,74 +18,73 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// How long the group has to answer before it is taken for silent.
+/// The time after which the group counts as unreachable.
 const PROBE_TIMEOUT_US: u64 = 4_000_000;
-/// How long a node may take to say that it is there.
+/// The timeout of a ping to a node.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a node may take to count what it holds.
+/// The timeout of a node's inventory.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long other nodes have to hear that a group is lost, before whoever has declared it is answered.
+/// The time to wait for other nodes to acknowledge the declaration, before responding to the
+/// caller.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is left of a group that is lost, or would be.
+/// The report on a group that is declared lost, or would be in a dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupLoss {
-    /// When it was declared lost; `None` = it is not.
+    /// The time of the declaration; `None` if there is none.
     pub since: Option<UnixMs>,
-    /// What other nodes have of its objects.
+    /// Counts of its objects that other nodes know of.
     pub inventory: HomeInventory,
-    /// How many nodes have counted, and how many were asked.
+    /// The number of nodes that reported an inventory, and the number asked.
     pub counted: (usize, usize),
-    /// How many nodes have not heard yet that the group is lost. They are told as soon as they answer.
+    /// The number of nodes not yet notified of the loss. Each is notified as soon as it responds.
     pub not_notified: usize,
 }
 
-/// Why a group is not declared lost.
+/// A refusal to declare a group lost.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LossRefusal {
-    /// It is the group of the node that is asked.
+    /// The group is this node's own.
     #[error(
-        "{group} is the group of this node, so it is not lost; ask a node of another group, or take members out with `nomad leave`"
+        "{group} is this node's own group, so it is not lost; ask a node of another group, or \
+         remove members with `nomad leave`"
     )]
     OwnGroup {
-        /// The group.
         group: GroupName,
     },
-    /// It is there.
+    /// The group still responds.
     #[error(
-        "{group} answers, so it is not lost: its objects can be read and changed through any node. To give it up, take its members out \
-         with `nomad leave` first"
+        "{group} responds, so it is not lost: its objects can be read and changed through any node. \
+         To give it up, first remove its members with `nomad leave`"
     )]
     Reachable {
-        /// The group.
         group: GroupName,
     },
-    /// No node has heard of it.
+    /// No node knows the group.
     #[error(
-        "no node knows a group {group}, nor any object of it; `nomad locate ID` names the group of an object, and a request that \
-         fails names the group that does not answer"
+        "no node knows a group {group} or any object of it; `nomad locate ID` shows an object's \
+         group, and the error of a failed request names the unreachable group"
     )]
     Unknown {
-        /// The name.
         group: GroupName,
     },
     /// There is no other group.
-    #[error("this node knows of no group but its own, and of no object that lives elsewhere")]
+    #[error("this node knows no other group, and no object that lives in one")]
     Standalone,
-    /// It could not be written down.
+    /// The declaration could not be persisted.
     #[error("the group is not declared lost: {reason}")]
     NotDeclared {
-        /// Why.
         reason: String,
     },
 }
 
 impl ServiceCall {
-    /// Declares a group lost, or only counts what would be left of it. Once it is declared, its objects are taken over by whichever group
-    /// is asked for them first. Done twice it does what it does once.
+    /// Declares a group lost; with `dry_run`, only counts what remains of it. After the
+    /// declaration, each of its objects is adopted by the first group that is asked for it.
+    /// Idempotent.
     ///
     /// # Errors
-    /// When the group is not lost, or not known, or it cannot be written down.
+    /// See [`LossRefusal`].
     pub async fn adopt_group(
         &mut self,
         group: &GroupName,
@@ -121,14 +120,15 @@ impl ServiceCall {
     }
 }
 
-/// Asks all nodes that answer what they have of a group's objects. Returns how many of how many have counted.
+/// Collects an inventory of a group's objects from all reachable nodes. Also returns how many nodes
+/// reported, and how many were asked.
 async fn collect_inventory(
     remote: &RemoteGroups,
     group: &GroupName,
 ) -> (HomeInventory, (usize, usize)) {
     let known_peers = Arc::clone(&remote.holders.known_peers().borrow());
     let nodes: Vec<_> = known_peers.all().take(INVENTORY_NODES_MAX).collect();
-    // To tell nothing is the shortest question.
+    // An empty list of losses is the cheapest request, and serves as a ping.
     let pings = nodes.iter().map(async |node| {
         let request = HolderRequest::Losses(Vec::new());
         remote.holders.ask(*node, request, PING_TIMEOUT).await.is_ok().then_some(*node)

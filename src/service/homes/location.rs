@@ -1,4 +1,4 @@
-//! Where an object lives, and who knows: for people.
+//! Diagnostics of an object's location (home, replicas and holders), and manual transfers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,51 +31,47 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// How long a holder has to answer.
+/// The timeout of a request to a holder.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most groups that are asked whether they are the home.
+/// The maximum number of groups that are asked whether they are the home.
 const GROUPS_MAX: usize = 8;
 
-/// Where an object lives, and who knows.
+/// The home, replicas and holders of an object.
 #[derive(Debug, Default)]
 pub struct Location {
-    /// The group that is its home, and under which number; `None` = there is no such object, or it is on its way.
+    /// The home and its epoch; `None` if the object does not exist or is in transfer.
     pub home: Option<HomeClaim>,
-    /// From which group to which it is on its way.
+    /// The source and target groups of a transfer in progress.
     pub in_transfer: Option<(GroupName, GroupName)>,
-    /// The version of its last change, as far as is known.
+    /// The newest known version.
     pub version: Option<Version>,
-    /// When it expires.
     pub expires_at: Option<Expiry>,
-    /// The members of its home that keep it, as that group tells it.
+    /// The object's replicas, as its home reports them.
     pub replicas: Vec<ReplicaLocation>,
-    /// The nodes that know where it lives; none where there is one group alone.
+    /// The object's DHT holders; empty in a standalone group.
     pub holders: Vec<HolderStatus>,
 }
 
-/// A node that knows where an object lives.
+/// One DHT holder of an object.
 #[derive(Debug)]
 pub struct HolderStatus {
-    /// The node.
     pub node: NodeId,
-    /// What it knows; `None` = it does not answer.
+    /// `None` if the holder gave no valid response.
     pub known: Option<HolderReport>,
 }
 
-/// What such a node knows.
+/// A holder's location record of an object.
 #[derive(Debug)]
 pub struct HolderReport {
-    /// Which groups may be the home, highest number first.
+    /// The claims to be the home, highest epoch first.
     pub entries: Vec<HomeClaim>,
-    /// What the home has published last. Without the value.
+    /// The home's latest publication, without the value.
     pub record: Option<PublishedObject>,
 }
 
 impl ServiceCall {
-    /// Finds out where an object lives, and who knows.
-    ///
-    /// # Errors
-    /// When the group does not answer.
+    /// Looks up an object's home, replicas and holders. Fails if this node's group does not
+    /// respond.
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
         self.set_object(id);
         let view = self.service.view.load_full();
@@ -93,10 +89,10 @@ impl ServiceCall {
         Ok(location)
     }
 
-    /// Has an object live in a group from now on. Answered when it does.
+    /// Transfers an object to the group `to`, and waits until that is its home.
     ///
     /// # Errors
-    /// When there is no such object, or it is not known whether it is there.
+    /// Fails if the object does not exist, or if the transfer is not known to have completed.
     pub async fn move_home(&mut self, id: &ObjectId, to: GroupName) -> Result<(), ServiceError> {
         self.set_object(id);
         error::ensure_serving(&self.service.view.load())?;
@@ -112,13 +108,12 @@ impl ServiceCall {
     }
 }
 
-/// Where other groups ask which members keep an object.
+/// RPC handler for other groups' requests for the replicas of an object.
 pub struct LocationRpcHandler {
     reads: ReadPath,
 }
 
 impl LocationRpcHandler {
-    /// Opens the door to what this group has.
     pub fn new(reads: ReadPath) -> Self {
         Self { reads }
     }
@@ -137,7 +132,7 @@ impl GroupService for LocationRpcHandler {
         let reads = self.reads.clone();
         async move {
             if id.is_hidden() {
-                return Err("the object belongs to one group alone".to_owned());
+                return Err("the object is internal to its group".to_owned());
             }
             Ok(reads.replicas(RequestContext { trace, deadline: None }, &id).await)
         }
@@ -146,7 +141,7 @@ impl GroupService for LocationRpcHandler {
 }
 
 impl HomePath {
-    /// Asks an object's home which of its members keep it. None: it does not answer.
+    /// Asks an object's home for its replicas. Empty if the home does not respond.
     async fn replicas(
         &self,
         cx: RequestContext,
@@ -156,12 +151,12 @@ impl HomePath {
         let Some(remote) = self.remote.get() else { return Vec::new() };
         let response = remote.locations.ask::<_, Vec<ReplicaLocation>>(cx, home, id).await;
         let mut replicas = response.unwrap_or_default();
-        // A group that lies can say anything, but not more than there can be.
+        // The response is untrusted: cap it at the largest possible replica set.
         replicas.truncate(Settings::REPLICATION_FACTOR_MAX as usize);
         replicas
     }
 
-    /// Looks whether a group is there, so that nothing is sent to one that is not.
+    /// Checks that the target group is reachable, so that no transfer to a missing group starts.
     async fn check_target(
         &self,
         cx: RequestContext,
@@ -189,7 +184,7 @@ impl HomePath {
         id: &ObjectId,
         now: UnixMs,
     ) -> Result<Location, ServiceError> {
-        // A step that is never taken, and tells how the register stands.
+        // A no-op change, which returns the register's ownership state.
         let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
         let state = match self.router.run(from, cx, id, query).await? {
             RegisterOutcome::Ownership(state) => state,
@@ -215,7 +210,7 @@ impl HomePath {
         Ok(location)
     }
 
-    /// Asks the groups that may be the home, the likeliest first.
+    /// Queries the groups that may be the home, highest epoch first.
     async fn probe_candidates(
         &self,
         cx: RequestContext,
@@ -250,7 +245,7 @@ impl HomePath {
     }
 }
 
-/// Returns where an object has gone, or is on its way to.
+/// Returns the target of a completed or ongoing transfer.
 fn next_home(ownership: &Ownership) -> Option<HomeClaim> {
     match &ownership.phase {
         OwnershipPhase::Open => None,
@@ -266,11 +261,11 @@ fn record_transfer(group: &GroupName, ownership: &Ownership, location: &mut Loca
     }
 }
 
-/// Asks all holders of an object what they know.
+/// Queries all holders of an object.
 async fn holders(remote: &RemoteGroups, id: &ObjectId, now: UnixMs) -> Vec<HolderStatus> {
     let nodes = remote.holders.closest(id).await;
     let asked = nodes.into_iter().map(async |node| {
-        // Without the values, records would be missing that say no more than the entries.
+        // Without `with_value`, holders omit a published record that adds nothing to the claims.
         let request = HolderRequest::Lookup { id: id.clone(), with_value: true };
         let response = remote.holders.ask(node, request, HOLDER_TIMEOUT).await;
         let checked = response.ok().filter(|response| {

@@ -1,8 +1,11 @@
-//! The objects of other groups that this node has had to do with lately: where they live, and of those that it has moved, that they are there and
-//! where they went. So an object that is moved again and again is looked up once, each move goes to its home at once, and a client finds
-//! the object where it has moved it.
+//! An LRU cache of recently used objects of other groups: their homes and, for objects that this
+//! node has moved, their existence and position.
 //!
-//! It may be wrong. Where an object lives, its home says itself; that one is there is believed for some seconds.
+//! With it, an object that is moved repeatedly is looked up once, each move goes straight to its
+//! home, and a client reads back the position that it set.
+//!
+//! Entries may be stale. The home itself confirms ownership; existence is trusted for a few
+//! seconds.
 
 use std::sync::Arc;
 
@@ -19,12 +22,13 @@ use nomad_core::{
 use nomad_ports::Clock;
 use parking_lot::Mutex;
 
-/// The most objects that are remembered.
+/// The maximum number of cached objects.
 const CAPACITY: usize = 16_384;
-/// For how long an object that was there counts as there. A move of one that was deleted meanwhile is accepted, and comes to nothing.
+/// The time for which an object is assumed to still exist. A move of an object deleted in that time
+/// is accepted and has no effect.
 const PRESENCE_TTL_US: u64 = 5_000_000;
 
-/// What is remembered: the objects that were asked for last. Cheap to clone.
+/// The cache. Cheap to clone.
 #[derive(Clone)]
 pub struct LocationCache {
     known: Arc<Mutex<LruCache<ObjectId, CachedLocation>>>,
@@ -33,23 +37,22 @@ pub struct LocationCache {
 
 struct CachedLocation {
     home: GroupName,
-    /// It without its value, and when it was there.
+    /// The object without its value, and the time at which it was known to exist.
     seen: Option<(Object, MonotonicUs)>,
 }
 
 impl LocationCache {
-    /// Knows nothing yet.
     pub fn new(clock: &Arc<dyn Clock>) -> Self {
         let known = Arc::new(Mutex::new(LruCache::new(CAPACITY)));
         Self { known, clock: Arc::clone(clock) }
     }
 
-    /// Tells whether an object lived in another group than this one when this node had to do with it last.
+    /// Returns whether the object's cached home is a group other than `group`.
     pub fn is_remote(&self, id: &ObjectId, group: &GroupName) -> bool {
         self.known.lock().peek(id).is_some_and(|known| known.home != *group)
     }
 
-    /// Takes note where an object lives.
+    /// Records an object's home.
     pub fn set_home(&self, id: &ObjectId, home: GroupName) {
         let mut known = self.known.lock();
         match known.get_mut(id) {
@@ -58,14 +61,14 @@ impl LocationCache {
         }
     }
 
-    /// Takes note that an object is there.
+    /// Records that an object exists.
     pub fn insert(&self, object: &Object, home: GroupName) {
         let bare = Object { value: Bytes::new(), checksum: None, ..object.clone() };
         let known = CachedLocation { home, seen: Some((bare, self.clock.monotonic())) };
         self.known.lock().insert(object.id.clone(), known);
     }
 
-    /// Takes note that the home of an object has taken a move of this node.
+    /// Records a move by this node that the object's home has accepted.
     pub fn update_position(&self, id: &ObjectId, position: ObjectPosition) {
         let mut known = self.known.lock();
         let seen = known.get_mut(id).and_then(|known| known.seen.as_mut());
@@ -76,12 +79,12 @@ impl LocationCache {
         }
     }
 
-    /// Forgets an object: it may have gone.
+    /// Evicts an object that may no longer exist.
     pub fn forget(&self, id: &ObjectId) {
         self.known.lock().remove(id);
     }
 
-    /// Returns an object without its value, if it was there a moment ago.
+    /// Returns an object without its value, if it was recently known to exist.
     pub fn recent(&self, id: &ObjectId) -> Option<Object> {
         let mut known = self.known.lock();
         let (object, at) = known.get(id)?.seen.as_ref()?;
@@ -89,7 +92,7 @@ impl LocationCache {
         is_fresh.then(|| object.clone())
     }
 
-    /// Returns where an object went last, as far as this node knows.
+    /// Returns the object's last known position.
     pub fn position(&self, id: &ObjectId) -> Option<Box<ObjectPosition>> {
         self.known.lock().peek(id)?.seen.as_ref()?.0.position.clone()
     }
@@ -144,7 +147,7 @@ mod tests {
         assert_eq!(recent.position, Some(Box::new(position(&id, 7))));
         manual.advance_ms(PRESENCE_TTL_US / 1_000);
         assert_eq!(cache.recent(&id), None);
-        assert_eq!(cache.position(&id), Some(Box::new(position(&id, 7))), "a client has moved it");
+        assert_eq!(cache.position(&id), Some(Box::new(position(&id, 7))), "the position outlives the ttl");
         cache.forget(&id);
         assert!(cache.position(&id).is_none() && !cache.is_remote(&id, &"y".into()));
     }

@@ -1,8 +1,10 @@
-//! The way to objects wherever they live. The register of the node's own group is asked first: an object that lives here costs
-//! nothing more. Where it says that the object lives elsewhere, or where there is none, its home is found and does what is wanted. An
-//! object that was found elsewhere last is asked for there at once.
+//! Routes operations to an object's home, in whichever group that is.
 //!
-//! A group that knows of no other one never comes further than its own register.
+//! The register in the node's own group is tried first, so a local object costs nothing extra. If
+//! that register points elsewhere or does not exist, the home is looked up and executes the
+//! operation. An object last found in another group skips the local attempt.
+//!
+//! A standalone group only ever uses its own registers.
 
 mod adopt;
 mod location;
@@ -40,54 +42,53 @@ use nomad_core::{
 use nomad_ports::Holders;
 use nomad_runtime::{Address, RequestContext};
 
-/// What is beyond the node's own group.
+/// Handles to everything outside the node's own group.
 pub struct RemoteGroups {
-    /// Who finds the homes of objects.
+    /// The actor that looks up the homes of objects.
     pub homes: Address<HomesMsg>,
-    /// The nodes that know where objects live.
+    /// The client for DHT holders.
     pub holders: Arc<dyn Holders>,
-    /// The way to other groups, for whoever only looks.
+    /// The client for read-only requests to other groups.
     pub groups: GroupClient,
-    /// The same for questions about places.
+    /// The client for spatial queries.
     pub spatial: GroupClient,
-    /// The same for questions about who keeps an object.
+    /// The client for replica locations.
     pub locations: GroupClient,
-    /// The way to declare one of them lost.
+    /// The handle for declaring a group lost.
     pub lost_groups: LostGroupHandle,
 }
 
-/// The way to the homes of objects. Cheap to clone.
+/// Executes operations at the homes of objects. Cheap to clone.
 #[derive(Clone)]
 pub struct HomePath {
     router: ShardRouter,
     view: GroupView,
-    /// Set once, when the node has its network.
+    /// Set once, when the network actors are wired.
     remote: Arc<OnceLock<RemoteGroups>>,
-    /// What is known of objects that are not kept here.
     pub(super) location_cache: LocationCache,
 }
 
-/// What has come of an order, and where.
+/// The outcome of an operation, and its provenance.
 pub type HomeOutcome = (RegisterOutcome, Option<Provenance>);
 
 impl HomePath {
-    /// Makes the way. What is beyond the group may be set later.
+    /// Creates the path. `remote` may be set later.
     pub fn new(router: ShardRouter, view: GroupView, remote: Arc<OnceLock<RemoteGroups>>) -> Self {
         let location_cache = LocationCache::new(router.clock());
         Self { router, view, remote, location_cache }
     }
 
-    /// Returns the way to other groups, once the node has its network.
+    /// Returns the client for other groups, once the network actors are wired.
     pub(crate) fn group_client(&self) -> Option<&GroupClient> {
         self.remote.get().map(|remote| &remote.groups)
     }
 
-    /// Returns the way to what other groups say of places, once the node has its network.
+    /// Returns the client for spatial queries, once the network actors are wired.
     pub(crate) fn spatial_client(&self) -> Option<&GroupClient> {
         self.remote.get().map(|remote| &remote.spatial)
     }
 
-    /// Returns how an object is taken to another group, for the settler.
+    /// Returns the callback with which the settler transfers an object to another group.
     pub(super) fn transfer_fn(&self) -> TransferFn {
         let path = self.clone();
         Arc::new(move |id: ObjectId, to: GroupName| {
@@ -98,7 +99,7 @@ impl HomePath {
                     Ok((RegisterOutcome::Refused(_), _)) => false,
                     Ok((ended, _)) => ended.done().is_ok(),
                     Err(error) => {
-                        tracing::debug!(%id, %error, "an object stays where it lives");
+                        tracing::debug!(%id, %error, "transfer failed: the object stays in its group");
                         false
                     }
                 }
@@ -107,17 +108,15 @@ impl HomePath {
         })
     }
 
-    /// Returns the name of the node's group, if there are others and the object may live in one of them.
+    /// Returns the name of the node's group, if it is federated and the object may live in another
+    /// group.
     fn federated_group(&self, id: &ObjectId) -> Option<GroupName> {
         let view = self.view.load();
         let table = view.group().filter(|table| table.configuration().is_federated())?;
         (!id.is_hidden()).then(|| table.name.as_str().into())
     }
 
-    /// Has an object's home carry an order out.
-    ///
-    /// # Errors
-    /// When it is not done, or not known to be.
+    /// Executes an operation at the object's home. After an error, the outcome may be unknown.
     pub async fn run(
         &self,
         from: &Arc<str>,
@@ -149,7 +148,8 @@ impl HomePath {
         }
     }
 
-    /// Has the home carry an order out which is not this group, or not yet. `ownership`: what the register here has said, if it was asked.
+    /// Executes an operation through the `homes` actor, for an object whose home is not, or not
+    /// yet, this group. `ownership` is the local register's response, if it was queried.
     async fn run_remote(
         &self,
         from: &Arc<str>,
@@ -179,14 +179,14 @@ impl HomePath {
     }
 }
 
-/// Tells whether an order has ended in that there is no such object.
+/// Returns whether the outcome says that the object does not exist.
 fn is_missing(ended: &RegisterOutcome) -> bool {
     matches!(ended, RegisterOutcome::Read(None) | RegisterOutcome::Refused(WriteRefusal::Missing))
 }
 
 impl HomePath {
-    /// Lets the home of an object keep the newer value, wherever it is (home rule 17). Returns the value if it is so old that nobody can
-    /// tell any more whether the object was deleted since.
+    /// Merges a fast write into the object's home, last writer wins (home rule 17). Returns the
+    /// value as the error if it is too old to tell whether the object was deleted since.
     pub(super) async fn merge(
         &self,
         cx: RequestContext,
@@ -217,25 +217,25 @@ impl HomePath {
             }
             (Err(ServiceError::Home(HomeError::Outdated)), Some(value)) => Err(value),
             (Err(error), _) => {
-                tracing::debug!(%id, %error, "a fast write waits for the object's home");
+                tracing::debug!(%id, %error, "merge of a fast write postponed: the request to the object's home failed");
                 Ok(MergeOutcome::NoQuorum)
             }
         }
     }
 
-    /// Returns an object of another group, without its value, if it was there a moment ago.
+    /// Returns a remote object without its value, if it was recently known to exist.
     pub(super) fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
         let own = self.federated_group(id)?;
         self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
     }
 
-    /// Tells whether a group has ended (home rule 19).
+    /// Returns whether a group has ended (home rule 19).
     pub(super) fn has_ended(&self, group: &str) -> bool {
         let Some(remote) = self.remote.get() else { return false };
         remote.lost_groups.store.watch().borrow().has_ended(group)
     }
 
-    /// Tells whether a group was declared lost.
+    /// Returns whether a group was declared lost.
     pub(super) fn is_lost(&self, group: &str) -> bool {
         let Some(remote) = self.remote.get() else { return false };
         remote.lost_groups.store.watch().borrow().lost_at(group).is_some()

@@ -1,4 +1,4 @@
-//! Fast reads of objects that live in other groups: from the copies that their homes have published.
+//! Fast reads of remote objects from the copies that their homes have published.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,18 +19,18 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// How long a holder has to answer a read, and the home of an object of which there is a copy.
+/// The timeout of a read from a holder, and from the home if a copy is available as a fallback.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What was found, and where.
+/// The result of a read, and its provenance.
 type RemoteRead = (Fetched, Option<Provenance>);
 
 impl HomePath {
-    /// Looks up an object that this node's group knows nothing of, or of which it knows that it has gone. `is_new_enough`: a copy counts
-    /// only if it is as new as what the reader has to be shown.
+    /// Reads an object that is unknown to this node's group, or known to have left it. A published
+    /// copy is used only if `is_new_enough` accepts it, which enforces the session guarantees.
     ///
     /// # Errors
-    /// When neither enough of its holders answer, nor its home.
+    /// Fails if neither enough holders nor the home respond.
     pub(crate) async fn read_published(
         &self,
         from: &Arc<str>,
@@ -39,7 +39,8 @@ impl HomePath {
         now: UnixMs,
         is_new_enough: impl Fn(&Fetched) -> bool,
     ) -> Result<RemoteRead, ServiceError> {
-        // The node may have left its group while it was looking there. Nothing follows from that.
+        // The node may have left its group during the local lookup. That does not show that the
+        // object is absent.
         let (Some(own), Some(remote)) = (self.federated_group(id), self.remote.get()) else {
             return Err(HomeError::NotReady.into());
         };
@@ -51,7 +52,8 @@ impl HomePath {
         match copy.filter(|(found, _)| is_new_enough(found)) {
             Some(copy) if !is_single_source => Ok(copy),
             Some(copy) => match timeout(READ_TIMEOUT, at_home).await {
-                // That there is no home, others may say who have not been told yet.
+                // Trust only a response that names a home: "no home" may come from nodes that are
+                // not up to date.
                 Ok(Ok((found, Some(provenance)))) if provenance.home.is_some() => {
                     Ok((found, Some(provenance)))
                 }
@@ -61,7 +63,7 @@ impl HomePath {
         }
     }
 
-    /// Asks the home of an object.
+    /// Reads an object from its home.
     async fn read_from_home(
         &self,
         from: &Arc<str>,
@@ -77,11 +79,11 @@ impl HomePath {
     }
 }
 
-/// Asks the holders of an object, until enough of them have answered.
+/// Queries an object's holders until enough of them have responded.
 async fn ask_holders(remote: &RemoteGroups, id: &ObjectId, own: GroupName) -> OverlayReadResult {
-    let keepers = remote.holders.copy_holders(id).await;
-    let nodes = keepers.nodes.clone();
-    let mut read = OverlayRead::new(id.clone(), own, keepers);
+    let copy_holders = remote.holders.copy_holders(id).await;
+    let nodes = copy_holders.nodes.clone();
+    let mut read = OverlayRead::new(id.clone(), own, copy_holders);
     let request = read.request();
     let ask = async |node| (node, remote.holders.ask(node, request.clone(), READ_TIMEOUT).await);
     let mut asks: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();

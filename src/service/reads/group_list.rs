@@ -1,4 +1,4 @@
-//! Lists the objects of the group: asks all members for a page of what they keep, and merges what they say.
+//! Lists the group's objects: requests a page from every member and merges the pages.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,16 +26,18 @@ use nomad_core::{
 use nomad_ports::peer_transport::Service;
 use nomad_runtime::RequestContext;
 
-/// How long a member that looks gone may take to answer.
+/// The timeout for a member that is suspect or dead.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How many more questions than its length needs a page may take: what it names may turn out to be deleted.
+/// The extra rounds of requests allowed for one page, because listed objects may turn out to be
+/// deleted.
 const EXTRA_PARTS: usize = 3;
 
 impl ReadPath {
-    /// Reads a page of a listing: of the group's objects all, wherever they are kept.
+    /// Returns a page of the group's objects, whichever members hold them.
     ///
     /// # Errors
-    /// As [`get`](Self::get), and when so few members answer that some object may have no replica among them.
+    /// Fails like [`get`](Self::get), and if so few members respond that some object may have no
+    /// replica among them.
     pub async fn list(
         &self,
         from: &Arc<str>,
@@ -57,7 +59,8 @@ impl ReadPath {
         for _ in 0..query.limit.div_ceil(LISTED_MAX) + EXTRA_PARTS {
             part.limit = query.limit.saturating_sub(whole.items.len()).min(LISTED_MAX);
             let page = match self.list_part(from, cx, part.clone()).await {
-                // The caller comes back for the rest, and is told then if it is still not to be had.
+                // Return the partial page. If the error persists, the request for the next page
+                // reports it.
                 Err(_) if !whole.items.is_empty() => break,
                 page => page?,
             };
@@ -72,7 +75,7 @@ impl ReadPath {
         Ok(whole)
     }
 
-    /// Reads a part that each member can answer at once.
+    /// Lists a part of a page that fits into one response from each member.
     async fn list_part(
         &self,
         from: &Arc<str>,
@@ -100,7 +103,7 @@ impl ReadPath {
                 _ => false,
             };
             if !is_taken {
-                tracing::debug!(%node, "a member does not say what it keeps");
+                tracing::debug!(%node, "a member returned no valid listing page");
             }
         }
         if !covers(table.configuration(), merge.responded()) {
@@ -113,7 +116,7 @@ impl ReadPath {
             .map(|(node, ids)| self.lookup(from, cx, (&view, &table.name), node, ids))
             .collect();
         while let Some((ids, known)) = lookups.next().await {
-            // Of a member that does not say more, what it has listed counts.
+            // If a member does not respond to the lookup, its listed entries stand.
             if let Some(known) = known {
                 merge.resolve(&ids, known);
             }
@@ -121,7 +124,7 @@ impl ReadPath {
         Ok(merge.page(self.system.clock.wall()))
     }
 
-    /// Finds out what a member, or this node, knows of objects.
+    /// Looks up the entries of objects at a member, which may be this node.
     async fn lookup(
         &self,
         from: &Arc<str>,
@@ -142,7 +145,7 @@ impl ReadPath {
         }
     }
 
-    /// Asks a member, for as long as the client waits at most.
+    /// Sends a request to a member, with a timeout within the client's deadline.
     pub(crate) async fn ask_member(
         &self,
         cx: RequestContext,

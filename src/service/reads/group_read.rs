@@ -1,5 +1,5 @@
-//! Reads an object from the members that keep it: nearest first with a hedge (fast), all at once (parallel), or by a
-//! quorum (safe).
+//! Reads an object from its replicas: nearest first with hedging (`fast`), all at once
+//! (`parallel`), or from a quorum (`safe`).
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -29,12 +29,12 @@ use nomad_core::{
 use nomad_ports::peer_transport::{LinkError, Service};
 use nomad_runtime::RequestContext;
 
-/// The first guess of how long 95 of 100 members take, and the bounds of what it leads to.
+/// The initial estimate of the replicas' p95 latency, and the bounds of the hedge delay.
 const INITIAL_LATENCY_US: u64 = 10_000;
 const HEDGE_US_MIN: u64 = 1_000;
 const HEDGE_US_MAX: u64 = 500_000;
 
-/// How long members take to answer, and what became of hedges.
+/// The delay before a hedged request: the estimated p95 latency of the replicas.
 #[derive(Debug)]
 pub(super) struct Hedge {
     latency: Mutex<Quantile>,
@@ -57,17 +57,17 @@ impl Hedge {
     }
 }
 
-/// How many replicas that have nothing of an object are enough to take it to be absent.
+/// The number of replicas that must lack an object for it to count as absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AbsenceQuorum {
-    /// All that answer: some of them may not have what is on its way to them.
+    /// All that respond, because some may not have received a write yet.
     All,
-    /// More than half: what a quorum has kept is at one of them.
+    /// A majority, which intersects every write quorum.
     Majority,
 }
 
 impl ReadPath {
-    /// Reads by a quorum.
+    /// Performs a quorum read.
     pub(crate) async fn read_safe(
         &self,
         from: &std::sync::Arc<str>,
@@ -78,8 +78,8 @@ impl ReadPath {
         Ok((ended.read()?, provenance))
     }
 
-    /// Reads an object of which this node's own copy does not read back: from any other replica that has it. That it is not there only
-    /// a quorum can say.
+    /// Reads an object whose local copy is corrupt from any other replica. Only a quorum can
+    /// establish that it is absent.
     pub(super) async fn read_around_corruption(
         &self,
         from: &std::sync::Arc<str>,
@@ -93,7 +93,8 @@ impl ReadPath {
         }
     }
 
-    /// Asks the other replicas, nearest first: the next one when one has nothing, does not answer, or is slower than most.
+    /// Queries the other replicas, nearest first. Moves on to the next when one lacks the object,
+    /// fails, or exceeds the hedge delay.
     pub(super) async fn read_hedged(
         &self,
         cx: RequestContext,
@@ -145,7 +146,7 @@ impl ReadPath {
         }
     }
 
-    /// Asks all other replicas at once: the first that knows wins.
+    /// Queries all other replicas at once. The first sufficiently new response wins.
     pub(super) async fn read_parallel(
         &self,
         cx: RequestContext,
@@ -174,7 +175,7 @@ impl ReadPath {
         if responded > 0 { Ok(newest) } else { Err(ReplicationError::NoReplica { asked }.into()) }
     }
 
-    /// Asks each replica of an object what it has.
+    /// Returns each replica of an object with its liveness and version.
     pub(crate) async fn replicas(&self, cx: RequestContext, id: &ObjectId) -> Vec<ReplicaLocation> {
         let view = self.view.load_full();
         let deadline = self.read_deadline();
@@ -194,19 +195,20 @@ impl ReadPath {
         own.into_iter().chain(join_all(asked).await).collect()
     }
 
-    /// Returns when a read that begins now is over, however many members it asks one after the other.
+    /// Returns the deadline of a read that starts now. It covers all the members that are queried
+    /// in turn.
     fn read_deadline(&self) -> MonotonicUs {
         self.system.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64)
     }
 
-    /// Tells whether this node keeps an object.
+    /// Returns whether this node is a replica of an object.
     pub(super) fn is_replica(&self, id: &ObjectId, view: &View) -> bool {
         view.group().is_some_and(|table| {
             ReplicaSet::of(id, table.configuration()).index_of(view.this.node).is_some()
         })
     }
 
-    /// Returns the replicas but this node, the nearest that live first, and whether this node is one.
+    /// Returns the other replicas, live and nearest first, and whether this node is a replica.
     fn other_replicas(&self, id: &ObjectId, view: &View) -> (Vec<NodeId>, bool) {
         let Some(table) = view.group() else { return (Vec::new(), false) };
         let set = ReplicaSet::of(id, table.configuration());

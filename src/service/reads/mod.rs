@@ -1,9 +1,12 @@
-//! Reads objects: from this node what it has, from the other replicas what it has not, and by a quorum what must be
-//! linearizable.
+//! The read path: reads from the local store if possible, else from other replicas, and from a
+//! quorum if the read must be linearizable.
 //!
-//! What this node can answer at once is read on the caller's own task, as a step of the `replica_reader`: a mailbox in between
-//! would cost more than the read. Only what has to wait, or reads much, goes through the mailbox. No read waits for the writer.
-//! What most reads do not need is boxed: the future of a request is copied from one room to the next, with room for all of its ways.
+//! A local read runs on the caller's task and is traced as a step of `replica_reader`, because a
+//! mailbox hop would cost more than the read. Only reads that must wait or are large go through the
+//! mailbox. No read waits for the writer.
+//!
+//! Rare paths are boxed: a request's future is as large as its largest path, and is copied from
+//! layer to layer.
 
 mod group_list;
 mod group_read;
@@ -37,10 +40,11 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
 
-/// How long a replica that has nothing of an object waits for others that may have, before it takes it to be absent.
+/// The time that a replica which lacks an object waits for the others before it treats the object
+/// as absent.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The way to read. Cheap to clone.
+/// Reads objects. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadPath {
     pub(crate) actor: Address<ReplicaReaderMsg>,
@@ -55,7 +59,6 @@ pub struct ReadPath {
 }
 
 impl ReadPath {
-    /// Reads through this actor, at once from the store that it reads, and from the other members of the group.
     pub fn new(
         system: ActorSystem,
         actor: Address<ReplicaReaderMsg>,
@@ -66,24 +69,22 @@ impl ReadPath {
         Self { actor, store, system, view, transport, homes, hedge, hedges, session }
     }
 
-    /// Notes a fast write of this node, which its later reads are to show. `seen` is the version that was there before.
+    /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.
     pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
         let view = self.view.load();
-        // What lives elsewhere is on no disk here once it has got there.
+        // An object that is replicated elsewhere leaves this node's disk once the outbox has
+        // delivered it.
         if view.is_federated() || !self.is_replica(id, &view) {
             self.session.record_write(id, written, seen);
         }
     }
 
-    /// Returns how many reads asked a second member because the first was slow.
+    /// Returns the number of hedged requests sent.
     pub fn hedges(&self) -> u64 {
         self.hedges.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Reads an object, and says where it comes from if there are several groups.
-    ///
-    /// # Errors
-    /// When it had to wait and got no answer, or the store cannot read.
+    /// Reads an object, with its provenance if there are several groups.
     pub async fn get(
         &self,
         from: &Arc<str>,
@@ -92,7 +93,8 @@ impl ReadPath {
         id: &ObjectId,
         mode: RetrievalMode,
     ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
-        // A request whose time is over already is not begun, as the shell does with messages.
+        // Do not start a request whose deadline has passed, just as the runtime drops late
+        // messages.
         let now = self.system.clock.monotonic();
         if cx.deadline.is_some_and(|deadline| now >= deadline) {
             let actor = Arc::clone(self.actor.name());
@@ -150,12 +152,13 @@ impl ReadPath {
         }
     }
 
-    /// Returns the newest value of an object that this node can see without a quorum: its own, or where it has none of it,
-    /// that of a replica that does. `must_confirm`: it matters whether the object is there. A replica that has nothing of it may
-    /// lag behind; then it asks as many others as it takes to meet one that does not.
+    /// Returns the newest value visible without a quorum: the local one, or else another replica's.
+    ///
+    /// Set `must_confirm` if the object's existence matters. A replica that lacks the object may be
+    /// lagging, so it then queries enough others to include one that is not.
     ///
     /// # Errors
-    /// When nobody who may keep it answers.
+    /// Fails if no possible replica responds.
     pub async fn read_for_write(
         &self,
         from: &Arc<str>,
@@ -169,7 +172,7 @@ impl ReadPath {
             if matches!(fetched, Fetched::Live(_) | Fetched::Gone(_)) {
                 return Ok(fetched.into_value());
             }
-            // Whoever writes an object of another group again and again need not look for it each time.
+            // Repeated writes to a remote object skip the lookup.
             if !must_confirm && let Some(object) = self.homes.cached_remote_object(id) {
                 return Ok(Value::Live(self.with_local_position(object)?));
             }
@@ -186,7 +189,7 @@ impl ReadPath {
             return Ok(fetched.into_value());
         }
         let is_replica = self.is_replica(id, &view);
-        // It has shown a reader what it does not have.
+        // This node has already returned a version that its own replica lacks.
         let lags = is_replica && self.session.bound(id).is_some();
         if is_replica && !lags && !must_confirm {
             return Ok(Value::Absent);
@@ -196,12 +199,12 @@ impl ReadPath {
         if !is_replica || lags {
             return Ok(read.await?.into_value());
         }
-        // It may decide by itself when the others are slow.
+        // If the other replicas are slow, a replica may decide on its own.
         let read = tokio::time::timeout(CONFIRM_TIMEOUT, read).await;
         Ok(read.unwrap_or(Ok(Fetched::Nothing))?.into_value())
     }
 
-    /// Puts an object that is not kept here to where this node has moved it: what others have may be older.
+    /// Applies this node's own moves to a remote object, whose fetched position may be older.
     pub(super) fn with_local_position(&self, object: Object) -> Result<Object, StoreError> {
         let waiting = self.store.outbox_move(&object.id)?.map(Box::new);
         let moved = ObjectPosition::newer(waiting, self.homes.location_cache.position(&object.id));

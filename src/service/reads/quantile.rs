@@ -1,21 +1,20 @@
-//! A running estimate of one quantile in one number: frugal streaming (Ma, Muthukrishnan and Sandler, "Frugal Streaming
-//! for Estimating Quantiles", 2013), with steps in proportion to the estimate.
+//! A streaming quantile estimate in constant space: frugal streaming (Ma, Muthukrishnan and
+//! Sandler, "Frugal Streaming for Estimating Quantiles", 2013), with steps proportional to the
+//! estimate.
 
-/// An estimate of a quantile of a stream of microseconds.
+/// An estimate of one quantile of a stream of durations.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quantile {
-    /// Which one: 0.95 for the 95th percentile.
+    /// The quantile: 0.95 for the 95th percentile.
     at: f64,
     estimate_us: f64,
 }
 
 impl Quantile {
-    /// Starts with a guess.
     pub fn new(at: f64, guess_us: u64) -> Self {
         Self { at, estimate_us: guess_us as f64 }
     }
 
-    /// Takes in one more value.
     pub fn observe(&mut self, value_us: u64) {
         let step = self.estimate_us / 16.0 + 1.0;
         if value_us as f64 > self.estimate_us {
@@ -25,7 +24,6 @@ impl Quantile {
         }
     }
 
-    /// Returns the estimate.
     pub fn estimate_us(&self) -> u64 {
         self.estimate_us as u64
     }
@@ -42,7 +40,7 @@ mod tests {
             let mut state = 1_u64;
             for _ in 0..20_000 {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                // Even from 0 to 10,000.
+                // Uniform in 0..10,000.
                 quantile.observe((state >> 33) % 10_000);
             }
             let estimate = quantile.estimate_us();

@@ -1,5 +1,6 @@
-//! Reads what this node has nothing of, in a network of several groups: from the other replicas of its group, and when these are slow or
-//! have nothing either, from the copies that the object's home has published.
+//! Reads an object that this node lacks, in a network of several groups: first from the group's
+//! other replicas and, if they are slow or lack it too, from the copies that its home has
+//! published.
 
 use std::sync::Arc;
 
@@ -11,11 +12,12 @@ use nomad_actors::shared::local_read::Fetched;
 use nomad_core::{group::RetrievalMode, model::object::ObjectId};
 use nomad_runtime::RequestContext;
 
-/// What was found, and where.
+/// The result of a read, and its provenance.
 type RemoteReadResult = Result<(Fetched, Option<Provenance>), ServiceError>;
 
 impl ReadPath {
-    /// Looks for an object of which this node has nothing, or knows only that it has gone: it may be back, and this node behind.
+    /// Reads an object that this node lacks or knows only to have left: it may have returned while
+    /// this node lags.
     pub(super) async fn read_remote(
         &self,
         from: &Arc<str>,
@@ -42,14 +44,14 @@ impl ReadPath {
                 },
                 published = &mut remote => match published {
                     Ok((found @ Fetched::Live(_), provenance)) => Ok((found, provenance)),
-                    // That there is nothing is for the group to say too.
+                    // Absence also needs the group's response.
                     published => in_group.await.map_or(published, Ok),
                 },
             },
         }
     }
 
-    /// Asks the other replicas. `None` = they know nothing of it, or do not answer.
+    /// Queries the other replicas. Returns `None` if they do not know the object or do not respond.
     async fn read_in_group(
         &self,
         cx: RequestContext,
@@ -70,7 +72,7 @@ impl ReadPath {
         Some((found, Some(Provenance::new(home, Source::Group))))
     }
 
-    /// Asks those who keep copies for its home, and the home itself where they cannot tell.
+    /// Queries the holders of published copies, and the home itself if they are inconclusive.
     async fn read_from_overlay(
         &self,
         from: &Arc<str>,

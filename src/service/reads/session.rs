@@ -1,6 +1,9 @@
-//! Versions that this node has told its clients of, and does not have on its disk: its fast writes to objects that other members keep, and
-//! what it has read from others while its own replica lags. A client is not to get anything older here, and a replica may lack a write for a
-//! moment after a quorum has it. Known while the node runs, and for the last ones.
+//! Session guarantees: read-your-writes and monotonic reads at one node.
+//!
+//! Tracks the versions that this node has shown to clients but does not have on disk: its fast
+//! writes to objects that it does not replicate, and values read from others while its own replica
+//! lags. A client must not get anything older here, although a replica may briefly lack a write
+//! that a quorum has. The bounds are held in memory, for recent objects only.
 
 use std::sync::Arc;
 
@@ -12,15 +15,15 @@ use nomad_core::model::{
 };
 use parking_lot::Mutex;
 
-/// The most objects that are remembered.
+/// The maximum number of objects tracked.
 const CAPACITY: usize = 4_096;
 
-/// What a reader has to be shown at least.
+/// A lower bound on the version that a read may return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadBound {
     /// This version, or a newer one.
     AtLeast(Version),
-    /// Something newer than this version: it was deleted.
+    /// Newer than this version, which was deleted.
     Above(Version),
 }
 
@@ -30,7 +33,7 @@ impl ReadBound {
         version
     }
 
-    /// Tells whether what a replica has is new enough.
+    /// Returns whether a replica's value satisfies the bound.
     pub fn is_met_by(self, fetched: &Fetched) -> bool {
         let found = fetched.version();
         match self {
@@ -40,7 +43,7 @@ impl ReadBound {
     }
 }
 
-/// What is remembered: the objects that were noted last. Cheap to clone.
+/// An LRU cache of read bounds by object. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct SessionGuarantees(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
 
@@ -51,8 +54,9 @@ impl Default for SessionGuarantees {
 }
 
 impl SessionGuarantees {
-    /// Notes a write. `seen` is the version that was there before; a deletion has none of its own to be told by. Writes that
-    /// end at the same time may be noted in either order: a bound never falls.
+    /// Records a write. `seen` is the previous version, which bounds a deletion, since that reports
+    /// no version of its own. Concurrent writes may be recorded in either order: a bound never
+    /// decreases.
     pub fn record_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
         let mut remembered = self.0.lock();
         let before = remembered.peek(id).copied();
@@ -65,12 +69,11 @@ impl SessionGuarantees {
         remembered.insert(id.clone(), bound);
     }
 
-    /// Notes that a reader was shown this version.
+    /// Records that a read returned this version.
     pub fn record_read(&self, id: &ObjectId, version: Version) {
         self.record_write(id, Written::Stored { version, created: false }, None);
     }
 
-    /// Returns what a reader of the object has to be shown at least.
     pub fn bound(&self, id: &ObjectId) -> Option<ReadBound> {
         self.0.lock().peek(id).copied()
     }
@@ -102,7 +105,7 @@ mod tests {
         writes.record_write(&id, stored(NEW), None);
         writes.record_write(&id, stored(OLD), None);
         assert_eq!(writes.bound(&id), Some(ReadBound::AtLeast(NEW)));
-        // The deletion had seen something older than what this node wrote last.
+        // The deletion saw an older version than this node's last write.
         writes.record_write(&id, Written::Removed, Some(OLD));
         assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
         writes.record_write(&id, stored(NEW), None);

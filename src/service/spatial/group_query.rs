@@ -1,5 +1,5 @@
-//! Answers which objects are near a point or in an area: from this node alone where it keeps a copy of every object, else from all members
-//! of the group.
+//! Spatial queries within the group: served locally if this node replicates every object, and
+//! otherwise by merging the pages of all members.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,27 +19,27 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// How many objects are read at a time whose replicas differ.
+/// The number of concurrent quorum reads of objects whose replicas disagree.
 const READS_MAX: usize = 32;
-/// How many questions one page may take: what members name may turn out to stand elsewhere.
+/// The extra rounds of requests allowed for one page, because reported objects may turn out to have
+/// moved.
 const PARTS_MAX: usize = 8;
-/// How long to wait before asking again a node that has just started.
+/// The delay between attempts while the local spatial index is not yet loaded.
 const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What was found, and why there may be more.
+/// A page of a group's objects, which may be incomplete.
 #[derive(Debug, Default)]
 pub struct GroupSpatialResult {
-    /// The objects.
+    /// The objects found.
     pub page: SpatialPage,
-    /// Who has not answered; `None` = enough members have, for every object.
+    /// The reason why the page may be incomplete; `None` if enough members responded for every
+    /// object.
     pub missing: Option<ServiceError>,
 }
 
 impl ReadPath {
-    /// Reads a page of the objects that a question wants.
-    ///
-    /// # Errors
-    /// When not even this node can answer.
+    /// Returns a page of the objects that match a query. Fails only if this node itself cannot
+    /// serve it.
     pub async fn query_spatial(
         &self,
         from: &Arc<str>,
@@ -64,7 +64,7 @@ impl ReadPath {
         Ok(whole)
     }
 
-    /// Reads a part that each member can answer at once.
+    /// Queries a part of a page that fits into one response from each member.
     async fn query_spatial_part(
         &self,
         from: &Arc<str>,
@@ -93,7 +93,7 @@ impl ReadPath {
                 _ => false,
             };
             if !is_taken {
-                tracing::debug!(%node, "a member does not say where its objects stand");
+                tracing::debug!(%node, "a member returned no valid spatial page");
             }
         }
         drop(asks);
@@ -110,7 +110,7 @@ impl ReadPath {
             .map(async |newest| {
                 match self.read_safe(from, cx, &newest.id).await {
                     Ok((object, _)) => (object.as_ref().and_then(PlacedObject::of), None),
-                    // What the members have said is the best that there is.
+                    // Fall back to the newest version that the members reported.
                     Err(error) => (Some(newest), Some(error)),
                 }
             })
@@ -123,10 +123,8 @@ impl ReadPath {
         Ok(GroupSpatialResult { page: merge.page(), missing })
     }
 
-    /// Counts the objects of the group by where they stand: about, as long as they move.
-    ///
-    /// # Errors
-    /// When not even this node can answer.
+    /// Counts the group's objects by position. The counts are approximate while objects move. Fails
+    /// only if this node itself cannot count.
     pub async fn density(
         &self,
         from: &Arc<str>,
@@ -151,19 +149,19 @@ impl ReadPath {
                 all.add(&density);
             }
         }
-        // Each object was counted at each of its replicas that has answered.
+        // Each object was counted once per responding replica.
         let members = configuration.members.len().max(1);
         let replicas = members.min(configuration.replication_factor as usize).max(1);
         all.scale(members as f64 / (responded * replicas) as f64);
         Ok(all)
     }
 
-    /// Returns the time that is so much later than now.
+    /// Returns the time `us` microseconds from now.
     pub(crate) fn deadline_after_us(&self, us: u64) -> MonotonicUs {
         self.system.clock.monotonic().plus_us(us)
     }
 
-    /// Asks the own store, which may have been opened a moment ago.
+    /// Queries the local spatial index, waiting for it if the store has only just opened.
     async fn query_local_index(
         &self,
         cx: RequestContext,

@@ -1,4 +1,5 @@
-//! Places over all groups: asks those that may have something there, and makes one page of what they say.
+//! Spatial queries over all groups: fans out to the groups that may have matching objects, and
+//! merges their responses into one page.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,40 +22,40 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// The longest that another group is waited for.
+/// The timeout of a request to another group.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same in the mode fast for a group that was silent a moment ago, or offers itself no more.
+/// The timeout in mode `fast` for a group that recently failed to respond or is no longer
+/// advertised.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
-/// The most other groups whose objects are counted.
+/// The maximum number of other groups in a density count.
 const COUNTED_GROUPS_MAX: usize = 64;
 
-/// Objects found by their places.
+/// One page of the result of a spatial query.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SpatialResult {
-    /// The objects in their order, each with the group in which it lives.
+    /// The objects in query order, each with the name of its home group.
     pub items: Vec<(Arc<str>, PlacedObject)>,
-    /// Behind which one the next page begins; `None` on the last one.
+    /// The cursor of the next page; `None` on the last one.
     pub next: Option<Rank>,
-    /// Whether everything that was asked for could be found.
+    /// Whether the page is known to contain every match in its range.
     pub is_complete: bool,
-    /// The groups that were asked, and how they have answered.
+    /// The groups that were queried, each with its outcome.
     pub groups: Vec<(Arc<str>, &'static str)>,
-    /// How long ago the group was heard of that has been silent for longest. Who is asked is chosen by what the groups have said of
-    /// themselves.
+    /// The age of the oldest group advertisement known to this node. The groups to query are chosen
+    /// by their advertisements.
     pub directory_age_ms: u64,
 }
 
-/// How many objects of each group stand where.
+/// Object counts by position, for each group.
 pub type Densities = BTreeMap<GroupName, Density>;
 
-/// Where other groups' questions about places come in.
+/// RPC handler for other groups' spatial queries.
 pub struct SpatialRpcHandler {
     reads: ReadPath,
     from: Arc<str>,
 }
 
 impl SpatialRpcHandler {
-    /// Opens the door to what this group has.
     pub fn new(reads: ReadPath) -> Self {
         Self { reads, from: "link".into() }
     }
@@ -95,11 +96,12 @@ impl GroupService for SpatialRpcHandler {
 }
 
 impl ServiceCall {
-    /// Finds objects by their places, in whichever groups they live: at most `limit` of the question, which the node caps at
-    /// `limits.pageSize`. `partial`: whether a part is better than nothing; `None` = when the mode is not `safe`.
+    /// Finds objects by position across all groups: at most the query's `limit`, capped at
+    /// `limits.pageSize`. `partial` says whether an incomplete result is acceptable; by default it
+    /// is, unless the mode is `safe`.
     ///
     /// # Errors
-    /// When somebody does not answer, and a part is not wanted.
+    /// Fails if the result is incomplete and that is not acceptable.
     pub async fn find_spatial(
         &mut self,
         mut query: SpatialQuery,
@@ -176,10 +178,8 @@ impl ServiceCall {
         Ok(SpatialResult { items, next, is_complete, groups, directory_age_ms })
     }
 
-    /// Counts the objects of each group by where they stand: about, as long as they move. Groups that do not answer are left out.
-    ///
-    /// # Errors
-    /// When not even this node can answer.
+    /// Counts each group's objects by position, omitting groups that do not respond. The counts are
+    /// approximate while objects move. Fails only if this node itself cannot count.
     pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
         let service = Arc::clone(&self.service);
         let (home, is_federated): (GroupName, _) = {
@@ -206,12 +206,12 @@ impl ServiceCall {
         Ok(all)
     }
 
-    /// Tells whether a group has ended, and has nothing any more.
+    /// Returns whether a group has ended, and so has no objects.
     fn has_ended(&self, group: &str) -> bool {
         self.service.writes.homes.has_ended(group)
     }
 
-    /// Asks another group.
+    /// Sends a spatial request to another group.
     async fn ask_group(
         &self,
         group: &GroupName,

@@ -1,7 +1,7 @@
-//! The world as this node knows it: the groups' cells, in which parts of the world each group has objects, and who stands where.
+//! This node's map of the world: the groups' cells and extents, and their members' positions.
 //!
-//! Each node divides the world by the offers that it has heard. Two nodes may see it differently for a moment, and nothing rests on it:
-//! where an object lives, its home says.
+//! Each node computes the cells from the advertisements that it has received. Two nodes may briefly
+//! disagree, which is safe: only an object's home determines where it lives.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,64 +19,65 @@ use nomad_core::{
 use nomad_ports::Clock;
 use nomad_runtime::RequestContext;
 
-/// How long what was worked out last is good for.
+/// The lifetime of the cached map.
 const WORLD_TTL_US: u64 = 1_000_000;
-/// How long counts what a group has said of its members and its objects.
+/// The lifetime of cached member positions and object densities.
 const POSITIONS_TTL_US: u64 = 2_000_000;
-/// How long a group counts as silent that did not answer.
+/// The time for which a group that failed to respond counts as silent.
 const SILENCE_TTL_US: u64 = 5_000_000;
-/// How long a group has to say it.
+/// The timeout of a request for member positions.
 const REQUEST_TIMEOUT_US: u64 = 1_000_000;
 
-/// Returns all groups that a node has heard of lately.
+/// Returns the recently received advertisements of all groups.
 pub type AdvertSource = Arc<dyn Fn() -> Vec<ReceivedAdvert> + Send + Sync>;
 
-/// What was made, and when.
+/// A cached value and the time at which it was computed.
 type Timestamped<T> = (MonotonicUs, T);
 
-/// Another group, as a node knows it.
+/// Another group, as this node knows it.
 #[derive(Debug, Clone)]
 pub struct KnownGroup {
-    /// What it has offered last.
+    /// Its latest advertisement.
     pub advert: GroupAdvert,
-    /// When that was heard last.
+    /// The time at which that was last received.
     pub received_at: MonotonicUs,
-    /// Whether that still counts. A group that has objects, and is silent, may come back.
+    /// Whether the advertisement is still current. A silent group that has objects may return.
     pub is_advertised: bool,
-    /// In which parts of the world it may have objects: those that it names, and its own cell, to which new ones go.
+    /// The area in which it may have objects: its advertised extent plus its cell, which receives
+    /// new ones.
     pub extent: Extent,
 }
 
-/// The world at one moment.
+/// A snapshot of the map.
 #[derive(Debug, Default)]
 pub struct KnownWorld {
-    /// The cells of the groups that offer themselves, and of this node's own.
+    /// The cells of the advertised groups and of this node's own.
     pub cells: Arc<Cells>,
     /// The other groups.
     pub groups: BTreeMap<GroupName, KnownGroup>,
-    /// What the cells were made of, and which parts of the world they touch.
+    /// The sites from which the cells were computed, and the extent of each cell.
     sites: Vec<Site>,
     touched: BTreeMap<String, Extent>,
 }
 
-/// The map of a node.
+/// A node's cached map of the world.
 pub struct WorldMap {
     view: GroupView,
     advert_source: AdvertSource,
     clock: Arc<dyn Clock>,
-    /// How long a silent group is remembered.
+    /// The time for which a silent group is remembered.
     retention_us: u64,
     known: Mutex<Timestamped<Arc<KnownWorld>>>,
-    /// What other groups have said of their members; `None` = none has answered. As many as there are cells.
+    /// The member positions of other groups; `None` if a group did not respond. At most one entry
+    /// per cell.
     positions: Mutex<BTreeMap<GroupName, Timestamped<Option<Vec<MemberPosition>>>>>,
-    /// How many objects stood where.
     cached_densities: Mutex<Option<Timestamped<Arc<Densities>>>>,
-    /// The groups that did not answer a question about places, and when.
+    /// The groups that failed to respond to a spatial query, and when.
     silent: Mutex<BTreeMap<GroupName, MonotonicUs>>,
 }
 
 impl KnownWorld {
-    /// Looks at the world anew. `last`: how it was.
+    /// Builds a new snapshot from the advertisements and the `last` snapshot.
     fn build(
         view: &View,
         received: Vec<ReceivedAdvert>,
@@ -89,7 +90,7 @@ impl KnownWorld {
         let of_others = of_others.filter(|advert| advert.world == view.world);
         let of_others =
             of_others.map(|advert| Site { group: advert.group.clone(), at: advert.site });
-        // Of its own group this node knows best: the first of a name counts.
+        // The local view of the own group comes first, because the first site of each name wins.
         let sites: Vec<_> = own.into_iter().chain(of_others).collect();
         let mut known = Self::default();
         if sites == last.sites {
@@ -102,7 +103,7 @@ impl KnownWorld {
         }
         known.sites = sites;
         let silent = last.groups.iter().filter(|(_, group)| {
-            // What has published nothing has never been beside others, and goes without leaving anything.
+            // A group that never published was never federated, and leaves nothing behind.
             group.advert.is_published && group.received_at > retain_from
         });
         let silent = silent.map(|(group, silent)| {
@@ -122,7 +123,8 @@ impl KnownWorld {
 }
 
 impl WorldMap {
-    /// Makes the map of a node that hears of other groups so. It remembers silent ones for `retention_us`.
+    /// Creates a map from the `received` advertisements. Silent groups are remembered for
+    /// `retention_us`.
     pub fn new(
         view: GroupView,
         received: AdvertSource,
@@ -142,7 +144,7 @@ impl WorldMap {
         }
     }
 
-    /// Returns what this node knows of the world. It looks once a second at most.
+    /// Returns the current snapshot, which is rebuilt at most once a second.
     pub fn known(&self) -> Arc<KnownWorld> {
         let now = self.clock.monotonic();
         let mut last = self.known.lock();
@@ -158,13 +160,13 @@ impl WorldMap {
         known
     }
 
-    /// Tells whether a group did not answer a moment ago.
+    /// Returns whether a group recently failed to respond.
     pub(crate) fn was_silent(&self, group: &str) -> bool {
         let now = self.clock.monotonic();
         self.silent.lock().get(group).is_some_and(|at| now.since(*at) < SILENCE_TTL_US)
     }
 
-    /// Takes note of whether a group has answered.
+    /// Records whether a group failed to respond.
     pub(crate) fn record_silence(&self, group: &GroupName, is_silent: bool) {
         let now = self.clock.monotonic();
         let mut silent = self.silent.lock();
@@ -174,7 +176,7 @@ impl WorldMap {
         }
     }
 
-    /// Returns how many objects stood where, if that was found out lately.
+    /// Returns the cached densities, unless they have expired.
     pub(crate) fn cached_densities(&self) -> Option<Arc<Densities>> {
         let now = self.clock.monotonic();
         let counted = self.cached_densities.lock();
@@ -182,17 +184,16 @@ impl WorldMap {
         counted.map(|(_, counted)| Arc::clone(counted))
     }
 
-    /// Takes note of it.
     pub(crate) fn cache_densities(&self, counted: &Arc<Densities>) {
         *self.cached_densities.lock() = Some((self.clock.monotonic(), Arc::clone(counted)));
     }
 
-    /// Returns the cells of the groups that are known.
+    /// Returns the cells of the known groups.
     pub fn cells(&self) -> Arc<Cells> {
         Arc::clone(&self.known().cells)
     }
 
-    /// Returns the groups of which it is not known any more who stands where.
+    /// Evicts expired member positions, and returns those of `groups` that have none cached.
     fn stale_groups(&self, groups: &[GroupName]) -> Vec<GroupName> {
         let now = self.clock.monotonic();
         let mut positions = self.positions.lock();
@@ -201,7 +202,7 @@ impl WorldMap {
         groups.iter().filter(|group| !positions.contains_key(*group)).cloned().collect()
     }
 
-    /// Asks those groups who stands where that have not said so lately.
+    /// Fetches the member positions of the groups that have none cached.
     async fn refresh_positions(&self, homes: &HomePath, cx: RequestContext, groups: &[GroupName]) {
         let limit = self.clock.monotonic().plus_us(REQUEST_TIMEOUT_US);
         let deadline = Some(cx.deadline.map_or(limit, |deadline| deadline.min(limit)));
@@ -220,7 +221,7 @@ impl WorldMap {
 }
 
 impl ServiceCall {
-    /// Returns where the members of other groups stand, as these say it; a group that does not answer is left out.
+    /// Returns the member positions that other groups report, omitting groups that do not respond.
     pub async fn member_positions(
         &self,
         groups: &[GroupName],
@@ -248,7 +249,7 @@ mod tests {
 
     const WORLD: World = World { width: 10.0, height: 10.0 };
 
-    /// A node of group b, which stands at 0, and what it hears.
+    /// A node of group b, whose site is at 0, and the advertisements that it receives.
     struct Fixture {
         clock: Arc<ManualClock>,
         received: Arc<Mutex<Vec<GroupAdvert>>>,
@@ -305,7 +306,7 @@ mod tests {
         let fixture = Fixture::new();
         assert_eq!(fixture.owner(9.0), "group-b");
         fixture.received.lock().push(advert());
-        assert_eq!(fixture.owner(9.0), "group-b", "it has looked a moment ago");
+        assert_eq!(fixture.owner(9.0), "group-b", "the cached map is still fresh");
         fixture.advance(1);
         assert_eq!((fixture.owner(9.0), fixture.owner(1.0)), ("group-a".into(), "group-b".into()));
     }
@@ -330,7 +331,7 @@ mod tests {
         assert_eq!(
             extent(&fixture.advance(1)),
             Extent::EVERYWHERE,
-            "its numbers mean something else"
+            "coordinates of another world are not comparable"
         );
         assert_eq!(fixture.owner(9.0), "group-b");
     }
@@ -344,7 +345,7 @@ mod tests {
         let known = fixture.advance(50);
         assert!(!known.groups["group-a"].is_advertised && fixture.owner(9.0) == "group-b");
         assert!(fixture.advance(10).groups.is_empty());
-        // One that was never beside others leaves nothing.
+        // A group that was never federated is forgotten at once.
         fixture.received.lock().push(GroupAdvert { is_published: false, ..advert() });
         fixture.advance(1);
         fixture.received.lock().clear();
