@@ -1,9 +1,9 @@
-//! Which address a node tells others, when it listens on all of them and its configuration names none.
+//! The advertised address of a node that listens on a wildcard address and has none configured.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-/// Returns `bound`, with an address of this machine in the place of "all addresses": the one that its default route would
-/// send from, else the first of an interface that is not loopback, else loopback.
+/// Returns `bound`, with a wildcard IP replaced by the default route's source address, else by that
+/// of the first non-loopback interface, else by loopback.
 pub fn advertised_address(bound: SocketAddr) -> SocketAddr {
     if !bound.ip().is_unspecified() {
         return bound;
@@ -14,23 +14,23 @@ pub fn advertised_address(bound: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, bound.port())
 }
 
-/// The address that the default route sends from. Nothing is sent: a UDP socket only looks its route up. The targets are
-/// addresses that are kept for documents (RFC 5737, RFC 3849).
+/// Returns the source address of the default route. Nothing is sent: connecting a UDP socket only
+/// looks up its route. The targets are reserved for documentation (RFC 5737, RFC 3849).
 fn by_route(v6: bool) -> Option<IpAddr> {
-    let ask = |own: &str, remote: &str| {
+    let source_of = |own: &str, remote: &str| {
         let socket = UdpSocket::bind(own).ok()?;
         socket.connect(remote).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
-    let v4 = ask("0.0.0.0:0", "192.0.2.1:9");
-    v4.or_else(|| v6.then(|| ask("[::]:0", "[2001:db8::1]:9")).flatten())
+    let v4 = source_of("0.0.0.0:0", "192.0.2.1:9");
+    v4.or_else(|| v6.then(|| source_of("[::]:0", "[2001:db8::1]:9")).flatten())
 }
 
 fn by_interface(fits: impl Fn(&IpAddr) -> bool) -> Option<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let mut found: Vec<IpAddr> =
         interfaces.into_iter().map(|interface| interface.ip()).filter(fits).collect();
-    // IPv4 before IPv6, where both are there; a link-local address last, since it needs a scope that others lack.
+    // Prefer IPv4 to IPv6. Link-local addresses come last, since they need a scope that peers lack.
     found.sort_by_key(|ip| match ip {
         IpAddr::V4(ip) => (ip.is_link_local(), false),
         IpAddr::V6(ip) => (ip.is_unicast_link_local(), true),

@@ -1,4 +1,5 @@
-//! Under which start a process goes on with its data directory (rules 16 and 17), and whether all of that is of one time.
+//! Rollback and clone detection at startup: determines the boot that the process runs under (rules
+//! 16 and 17), and checks that the parts of the data directory are consistent.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -22,7 +23,7 @@ use nomad_network::Links;
 use nomad_ports::{Entropy, MembershipStore};
 use nomad_storage::Sequence;
 
-/// What counts the batches of the two databases of a data directory.
+/// The batch counters of the two databases in a data directory.
 #[derive(Debug, Clone, Default)]
 pub struct Sequences {
     pub store: Arc<Sequence>,
@@ -30,7 +31,7 @@ pub struct Sequences {
 }
 
 impl Sequences {
-    /// How far this node's state has got.
+    /// Returns the sequence numbers of the last durable batches.
     pub fn durable_seq(&self) -> DurableSeq {
         DurableSeq { store: self.store.number(), log: self.log.number() }
     }
@@ -42,21 +43,20 @@ impl Sequences {
     }
 }
 
-/// The start of a process that runs.
+/// The boot of the running process.
 #[derive(Debug)]
 pub struct Boot {
-    /// Its record, as it is on disk.
+    /// The history as persisted in `starts.json`.
     pub history: BootHistory,
-    /// Set if the same node runs on this machine already.
+    /// Whether the same node is already running on this machine.
     pub is_clone: bool,
-    /// Where it is written down that the others refuse this node.
     pub refusal: RefusalFile,
     file: StateFile,
-    /// Held for as long as the node runs.
+    /// Holds the marker's lock while the node runs.
     _boot_marker: Option<BootMarkerFile>,
 }
 
-/// Remembers that the others refuse this node, for `--rejoin-as-new`.
+/// The file `refused.json`: records that the other members refuse this node, for `--rejoin-as-new`.
 #[derive(Debug, Clone)]
 pub struct RefusalFile(StateFile);
 
@@ -66,40 +66,37 @@ pub(crate) struct Refusal {
 }
 
 impl RefusalFile {
-    /// Names the file of this data directory.
     pub fn new(dir: &Path) -> Self {
         Self(StateFile::new(dir, "refused.json"))
     }
 
-    /// Takes what is written there: the reason.
+    /// Returns the recorded reason and removes the file.
     pub fn take(&self) -> Option<String> {
         let refusal: Option<Refusal> = self.0.load().ok().flatten();
-        // One that stays is read again.
+        // If the removal fails, the file is just read again next time.
         refusal.inspect(|_| drop(std::fs::remove_file(self.0.path()))).map(|refusal| refusal.reason)
     }
 
-    /// Writes the reason down.
+    /// Records the reason. A failure is only logged.
     pub fn write(&self, reason: &str) {
         if let Err(error) = self.0.save(&Refusal { reason: reason.to_owned() }) {
-            warn!(%error, "that this node is refused cannot be written down");
+            warn!(%error, "cannot record in refused.json that this node is refused");
         }
     }
 }
 
-/// Says why a node cannot go on with a data directory, as far as that is known before anything is opened.
-///
-/// # Errors
-/// When its key cannot be read.
+/// Returns the reason why the node cannot continue with a data directory, if one is known before
+/// the databases are opened. Fails if the node's key is unreadable.
 pub fn refusal(dir: &Path) -> Result<Option<String>, DataDirError> {
     if let Some(reason) = RefusalFile::new(dir).take() {
         return Ok(Some(reason));
     }
     let node = Identity::load_or_create(dir)?.node;
     let is_clone = matches!(BootMarkerFile::acquire(node), Ok(None));
-    Ok(is_clone.then(|| format!("{node} runs on this machine already, with another directory")))
+    Ok(is_clone.then(|| format!("{node} is already running on this machine with another data directory")))
 }
 
-/// Keeps the membership, and has the node's starts go with its claim.
+/// Persists the membership state, and switches the boot history when the incarnation changes.
 pub struct IncarnationStore {
     pub file: MembershipFile,
     pub boots: Arc<SharedBootRegistry>,
@@ -114,17 +111,19 @@ impl MembershipStore for IncarnationStore {
     fn save(&self, hard_state: &MembershipHardState) -> io::Result<()> {
         self.file.save(hard_state)?;
         if self.boots.switch_incarnation(hard_state.incarnation)? {
-            self.links.reconnect_all("this node goes on under another claim");
+            self.links.reconnect_all("this node has a new incarnation");
         }
         Ok(())
     }
 }
 
 impl Boot {
-    /// Begins, before the first batch of the process and before the first link. Store and log are open.
+    /// Determines and persists the boot. Call it after opening the store and the log, and before
+    /// the first batch or link.
     ///
     /// # Errors
-    /// When the directory is a copy, or its parts are of different times.
+    /// Fails if `starts.json` cannot be read or written, or if the parts of the directory date from
+    /// different times.
     pub fn begin(
         dir: &Path,
         (node, incarnation): (NodeId, u64),
@@ -138,20 +137,20 @@ impl Boot {
             Ok(Some((taken, contents))) => (boot_marker, recorded) = (Some(taken), contents),
             Ok(None) => is_clone = true,
             Err(reason) => {
-                info!(%reason, "there is no place for a witness: each restart has to wait for the other members");
+                info!(%reason, "cannot create a boot marker: every restart must wait for the other members");
             }
         }
         let on_disk = sequences.durable_seq();
         let fresh = || entropy.next_u64().max(1);
         let history = match file.load::<BootHistory>().map_err(io)? {
-            // A new claim begins with nothing that it could have lost.
+            // A new incarnation has no earlier state that it could have lost.
             Some(history) if history.incarnation != incarnation => {
                 BootHistory::first(incarnation, fresh(), on_disk)
             }
             None if on_disk == DurableSeq::default() => {
                 BootHistory::first(incarnation, fresh(), on_disk)
             }
-            // The record has gone, and its node has not.
+            // The history is missing although the node has state.
             None => BootHistory::first(incarnation, fresh(), on_disk).next_boot(fresh(), on_disk),
             Some(history) => {
                 check_parts(&history, sequences, dir)?;
@@ -161,8 +160,8 @@ impl Boot {
                     BootKind::RolledBack => {
                         warn!(
                             dir = %dir.display(),
-                            "the data directory was put back from an older copy: what this node has kept since is not in it. \
-                             Members that remember more will not let it take part"
+                            "the data directory was restored from an older copy and lacks this node's later \
+                             writes. Members that know of a later state will refuse this node"
                         );
                         history.next_boot(fresh(), on_disk)
                     }
@@ -176,7 +175,7 @@ impl Boot {
             let begun =
                 boot_marker.begin(BootMarker { boot: history.boot, durable_seq: on_disk }, dir);
             if let Err(error) = begun.and_then(|()| sequences.mirror_to(boot_marker)) {
-                warn!(%error, "the node's witness cannot be written: the next restart has to wait for the other members");
+                warn!(%error, "cannot write the boot marker: the next restart must wait for the other members");
             }
         }
         boot_marker::remove_orphans();
@@ -186,14 +185,14 @@ impl Boot {
 }
 
 impl Boot {
-    /// Returns what writes the record from now on.
+    /// Returns the callback that persists later changes of the history.
     pub fn writer(&self) -> BootHistoryWriter {
         let file = self.file.clone();
         Box::new(move |history| file.save(history))
     }
 }
 
-/// Looks whether the store and the log are of the same time as the record.
+/// Checks that the store and the log are consistent with the boot history.
 fn check_parts(
     history: &BootHistory,
     sequences: &Sequences,

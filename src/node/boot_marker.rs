@@ -1,8 +1,9 @@
-//! The witness: a small file in memory, outside of the data directory, that says how far a node has got on this machine.
+//! The boot marker: a small file on tmpfs, outside the data directory, that holds a node's latest
+//! durable sequence numbers on this machine.
 //!
-//! No copy of the directory carries it along, and no reboot leaves it. So a directory that is as far as its witness is the
-//! newest state that the node ever had, and its start goes on (rule 16). It is locked while the node runs: a copy of the
-//! directory that is started on the same machine is found out at once.
+//! It is not copied with the directory and does not survive a reboot. So a directory that has
+//! reached its marker is the newest state that the node ever had, and its boot continues (rule 16).
+//! The file is locked while the node runs, which detects a clone on the same machine at once.
 
 use std::{
     env,
@@ -24,30 +25,29 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 
-/// How often, and after which pause, to try for the lock: a process that has just ended may still be closing its files.
+/// The lock is retried, because a process that has just exited may still be closing its files.
 const LOCK_ATTEMPTS: u32 = 5;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 const PREFIX: &str = "nomad-12D3KooW";
-/// Three numbers, big-endian: the name of the start, then the marks of the store and of the log. The data directory follows.
+/// The file holds three big-endian `u64`s: the boot id and the sequence numbers of the store and
+/// the log. The path of the data directory follows.
 const NUMBERS: usize = 3;
 
-/// Which number a batch moves on.
+/// A sequence number of the marker. The discriminant is its index in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeqField {
-    /// The store's.
     Store = 1,
-    /// The log's.
     Log = 2,
 }
 
-/// The witness of a node that runs here. Nobody else has it while this lives.
+/// The boot marker of a running node, locked exclusively until dropped.
 #[derive(Debug)]
 pub struct BootMarkerFile {
     path: PathBuf,
     file: File,
 }
 
-/// Where witnesses are: a directory in memory, the user's own if there is one.
+/// Returns the tmpfs directory for markers: the user's own if there is one.
 fn marker_dir() -> PathBuf {
     let own = env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     own.filter(|dir| dir.is_dir()).unwrap_or_else(|| "/dev/shm".into())
@@ -64,10 +64,12 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 impl BootMarkerFile {
-    /// Takes the witness of a node, and what it says. `None`: the same node runs on this machine already.
+    /// Locks a node's marker and returns it with its contents. `None` if the same node is already
+    /// running on this machine.
     ///
     /// # Errors
-    /// When there is no place for it. Then it is never known whether the state of a directory is complete.
+    /// Fails if the file cannot be opened or locked. Without a marker, a data directory is never
+    /// known to be current.
     pub fn acquire(node: NodeId) -> io::Result<Option<(Self, Option<BootMarker>)>> {
         let path = marker_dir().join(format!("nomad-{node}"));
         let mut file = open(&path)?;
@@ -85,10 +87,7 @@ impl BootMarkerFile {
         Ok(Some((Self { path, file }, read(&bytes).map(|(boot_marker, _)| boot_marker))))
     }
 
-    /// Says from now on how far this start is, which has its state in `dir`.
-    ///
-    /// # Errors
-    /// When there is no room for it.
+    /// Overwrites the marker with this boot and the path of its data directory.
     pub fn begin(
         &self,
         BootMarker { boot, durable_seq }: BootMarker,
@@ -100,27 +99,25 @@ impl BootMarkerFile {
         self.file.write_all_at(&[&numbers, dir.as_os_str().as_bytes()].concat(), 0)
     }
 
-    /// Returns what takes the numbers of a part's batches. It does not hold the lock, and may outlive the node.
-    ///
-    /// # Errors
-    /// When the file cannot be opened again.
+    /// Returns a callback that writes one sequence number. It does not hold the lock, and may
+    /// outlive the node.
     pub fn seq_writer(&self, part: SeqField) -> io::Result<impl Fn(u64) + Send + Sync + use<>> {
         let file = open(&self.path)?;
         Ok(move |number: u64| {
-            // A witness that says less than there is does no harm.
+            // A marker that lags behind is harmless.
             let _ = file.write_all_at(&number.to_be_bytes(), 8 * part as u64);
         })
     }
 }
 
-/// Removes the witnesses of nodes whose data directories are gone.
+/// Removes the markers of nodes whose data directories no longer exist.
 pub fn remove_orphans() {
     for entry in fs::read_dir(marker_dir()).into_iter().flatten().flatten() {
         let is_marker = entry.file_name().as_bytes().starts_with(PREFIX.as_bytes());
         let bytes = if is_marker { fs::read(entry.path()).unwrap_or_default() } else { Vec::new() };
         let is_gone = read(&bytes).is_some_and(|(_, dir)| !dir.exists());
         if is_gone && open(&entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
-            // One that stays costs some bytes.
+            // A leftover marker costs only a few bytes.
             let _ = fs::remove_file(entry.path());
         }
     }

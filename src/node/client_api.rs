@@ -1,5 +1,5 @@
-//! The front door for programs that embed a node: what the REST and gRPC edges offer, as methods. They come in where the edges
-//! do, at the room `service`, and leave the same records, under the name `embedded`.
+//! The client API for programs that embed a node: the operations of the REST and gRPC edges as
+//! methods. They use the same `service` crate, and appear in traces as `embedded`.
 
 use bytes::Bytes;
 
@@ -20,26 +20,27 @@ use nomad_service::{
     SpatialResult, WriteOptions,
 };
 
-/// What became of a write that took effect.
+/// The result of a successful write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteReceipt {
-    /// The version that the object has now; `None` = it is there no more.
+    /// The object's new version; `None` if it was deleted.
     pub version: Option<Version>,
-    /// Whether there was no such object before.
+    /// Whether the write created the object.
     pub created: bool,
-    /// Whose disks have it.
+    /// The durability of the write.
     pub assurance: DurabilityGuarantee,
 }
 
 impl Node {
-    /// Waits until the node takes requests: until it is in a group. A node that finds none founds one.
+    /// Waits until the node is a group member and accepts requests. A node that finds no group
+    /// founds one.
     pub fn ready(&self) -> impl Future<Output = ()> + Send + use<> {
         let backend = self.backend.clone();
         async move {
             let mut views = backend.service.view.watch();
             let mut boot_acks = backend.boots.boot_acks();
             while backend.unready_reason().is_some() {
-                // Both outlive their watches.
+                // Neither fails: `backend` holds both senders.
                 tokio::select! {
                     _ = views.changed() => {}
                     _ = boot_acks.changed() => {}
@@ -48,8 +49,8 @@ impl Node {
         }
     }
 
-    /// Waits until others have gone on from the state that this node has, so that it takes no part any more. See
-    /// [`StartOptions::rejoin_as_new`](super::StartOptions::rejoin_as_new).
+    /// Waits until the node is superseded: the other members know a later state of it, so it has
+    /// been fenced. See [`StartOptions::rejoin_as_new`](super::StartOptions::rejoin_as_new).
     pub fn superseded(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut phase = self.backend.phase.clone();
         async move {
@@ -59,15 +60,15 @@ impl Node {
         }
     }
 
-    /// Returns what the node tells of itself, as `GET /nomad/v1/status` does.
+    /// Returns the node's status, as `GET /nomad/v1/status` does.
     pub fn status(&self) -> NodeStatus {
         self.backend.status()
     }
 
-    /// Creates an object. Under [`Condition::Any`] it creates or replaces.
+    /// Creates an object. With [`Condition::Any`], creates or replaces it.
     ///
     /// # Errors
-    /// [`ErrorKind::Exists`] when there is one; else see [`ServiceError`].
+    /// [`ErrorKind::Exists`] if the object exists. See [`ServiceError`] for the others.
     pub async fn put(
         &self,
         id: &str,
@@ -77,11 +78,11 @@ impl Node {
         self.write_value("put", id, value.into(), (Condition::Absent, options)).await
     }
 
-    /// Replaces an object that is there. It keeps its creation time.
+    /// Replaces an existing object, preserving its creation time.
     ///
     /// # Errors
-    /// [`ErrorKind::Missing`] when there is none, [`ErrorKind::Unmet`] when it has another version than the one named; else see
-    /// [`ServiceError`].
+    /// [`ErrorKind::Missing`] if the object does not exist, and [`ErrorKind::Unmet`] if its version
+    /// differs from the condition's. See [`ServiceError`] for the others.
     pub async fn update(
         &self,
         id: &str,
@@ -91,11 +92,11 @@ impl Node {
         self.write_value("update", id, value.into(), (Condition::Present, options)).await
     }
 
-    /// Moves an object; `None` = it stands nowhere from now on. Its value and its version stay. The version of the receipt is that of
-    /// its position.
+    /// Moves an object; `None` removes its position. Its value and version are unchanged. The
+    /// receipt holds the version of the position.
     ///
     /// # Errors
-    /// [`ErrorKind::Missing`] when there is no such object; else see [`ServiceError`].
+    /// [`ErrorKind::Missing`] if the object does not exist. See [`ServiceError`] for the others.
     pub async fn move_to(
         &self,
         id: &str,
@@ -105,10 +106,10 @@ impl Node {
         self.write("move", id, Change::Move { spot, version: None }, &options).await
     }
 
-    /// Removes an object.
+    /// Deletes an object.
     ///
     /// # Errors
-    /// As [`update`](Self::update).
+    /// The same as for [`update`](Self::update).
     pub async fn delete(
         &self,
         id: &str,
@@ -118,10 +119,7 @@ impl Node {
         self.write("delete", id, Change::Delete { condition }, &options).await
     }
 
-    /// Reads an object; `None` = there is none.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
+    /// Reads an object. Returns `None` if it does not exist.
     pub async fn get(
         &self,
         id: &str,
@@ -133,11 +131,8 @@ impl Node {
         end(call, found)
     }
 
-    /// Lists the objects of the group whose ids start with `prefix`, in the order of their ids: at most `limit` of those behind
-    /// the id `after`. The page says where the next one starts.
-    ///
-    /// # Errors
-    /// See [`ServiceError`].
+    /// Lists the group's objects whose ids start with `prefix`, in id order: at most `limit`,
+    /// starting after the id `after`. The page's `next` is the cursor of the next page.
     pub async fn list(
         &self,
         prefix: &str,
@@ -149,11 +144,13 @@ impl Node {
         end(call, page)
     }
 
-    /// Finds objects by where they stand, in whichever groups they live. [`SpatialQuery::near`] and [`SpatialQuery::within`] make
-    /// questions. The next page is the same question with the `next` of the answer as its `after`.
+    /// Finds objects by position, across all groups. Build a query with [`SpatialQuery::near`] or
+    /// [`SpatialQuery::within`]. For the next page, repeat it with the result's `next` as its
+    /// `after`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`] when the point to start from is not in the world; else see [`ServiceError`].
+    /// [`ErrorKind::Invalid`] if the query's origin is outside the world. See [`ServiceError`] for
+    /// the others.
     pub async fn find_spatial(
         &self,
         query: SpatialQuery,
@@ -227,7 +224,7 @@ impl Node {
     }
 }
 
-/// Ends a request with what came out of it.
+/// Ends a call and records its outcome in the trace.
 fn end<T>(mut call: ServiceCall, result: Result<T, ServiceError>) -> Result<T, ServiceError> {
     call.end(match &result {
         Ok(_) => Outcome::Done("answered"),

@@ -1,4 +1,4 @@
-//! The data directory: which one it is, that no other process has it, and who can be reached through it.
+//! The data directory: selection, locking, and the file that publishes the node's addresses.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -12,75 +12,72 @@ use thiserror::Error;
 
 use super::NodeAddresses;
 
-/// Where nodes without a named directory keep theirs, as `node-0`, `node-1` and so on.
+/// The parent of the default data directories `node-0`, `node-1` and so on.
 const DEFAULT_ROOT: &str = "nomad-data";
-/// The most nodes without a named directory below one working directory.
+/// The maximum number of default data directories under one working directory.
 const DEFAULT_MAX: usize = 1_000;
-/// The file that a process locks.
 const LOCK: &str = "lock";
-/// How the names of folders begin that [`DataDir::set_aside`] makes.
+/// The name prefix of the folders that [`DataDir::set_aside`] creates.
 const SET_ASIDE_PREFIX: &str = "set-aside-";
 
-/// Why a data directory cannot be used.
+/// An unusable data directory.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    /// Another process has it.
+    /// Another process holds its lock.
     #[error(
         "the data directory {} is in use by {owner}; stop that one, or choose another with --data-dir",
         dir.display()
     )]
     InUse {
-        /// The directory.
+        /// The data directory.
         dir: PathBuf,
-        /// Who has it.
+        /// The process that holds the lock.
         owner: String,
     },
-    /// All default ones are taken.
+    /// All default directories are in use.
     #[error("all of {DEFAULT_ROOT}/node-0 to node-{} are in use; choose a directory with --data-dir", DEFAULT_MAX - 1)]
     NoneFree,
-    /// The operating system refuses.
+    /// A file operation failed.
     #[error("the data directory's {} cannot be used: {source}; check that it is a writable directory", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Its parts were not written by the same node at the same time.
+    /// Its parts were written by different nodes or at different times.
     #[error(
-        "{part:?} in the data directory {} is from another time than the rest of it: only a part was put back, or removed. Put \
-         all of it back as it was at one time, or start with --rejoin-as-new to set it aside and come back as a new node",
+        "{part:?} in the data directory {} dates from a different time than the rest: only a part \
+         was restored or removed. Restore the whole directory from one backup, or start with \
+         --rejoin-as-new to set it aside and rejoin as a new node",
         dir.display()
     )]
     Mixed {
-        /// The directory.
+        /// The data directory.
         dir: PathBuf,
-        /// The folder that does not fit.
+        /// The inconsistent subdirectory.
         part: &'static str,
     },
-    /// The key does not read back.
+    /// The node's key is corrupt.
     #[error("the key in {} cannot be read: {reason}; restore the file from a copy, or start with --rejoin-as-new", path.display())]
     Key {
-        /// The file.
+        /// The key file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The decoding error.
         reason: String,
     },
 }
 
-/// A data directory that this process holds.
+/// A data directory that this process has locked.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Locked for as long as it is open.
+    /// Closing the file releases the lock.
     _lock: File,
 }
 
 impl DataDir {
-    /// Claims the named directory, or else the first default one that nobody holds.
-    ///
-    /// # Errors
-    /// When it is in use or cannot be made.
+    /// Locks the given directory, or else the first free default one. Creates it if necessary.
     pub fn lock(explicit: Option<&Path>) -> Result<Self, DataDirError> {
         if let Some(explicit) = explicit {
             return Self::lock_one(explicit);
@@ -113,7 +110,7 @@ impl DataDir {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let mut pid = String::new();
-                // Without the number the message is still true.
+                // The error is still useful without the pid.
                 let _ = lock.read_to_string(&mut pid);
                 let owner = match pid.trim() {
                     "" => "another process".to_owned(),
@@ -131,7 +128,6 @@ impl DataDir {
         Ok(Self { path: dir.to_owned(), _lock: lock })
     }
 
-    /// Returns the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -140,11 +136,8 @@ impl DataDir {
         self.path.join("addresses.json")
     }
 
-    /// Moves everything that is in the directory into a folder of its own there, which nothing reads any more, and returns that.
-    /// The directory itself may be a volume, which cannot be renamed.
-    ///
-    /// # Errors
-    /// When something cannot be moved.
+    /// Moves the directory's contents into a new subfolder, which is never read again, and returns
+    /// its path. The directory itself may be a mount point, which cannot be renamed.
     pub fn set_aside(&self) -> Result<PathBuf, DataDirError> {
         let mut aside = (1..).map(|number| self.path.join(format!("{SET_ASIDE_PREFIX}{number}")));
         let aside = aside.find(|path| !path.exists()).unwrap_or_default();
@@ -160,10 +153,7 @@ impl DataDir {
         Ok(aside)
     }
 
-    /// Writes where the node can be reached, for the command line on this machine.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
+    /// Writes the node's addresses to `addresses.json`, for the command line on this machine.
     pub fn publish(&self, addresses: &NodeAddresses) -> Result<(), DataDirError> {
         let text = json!({
             "pid": std::process::id(),
@@ -173,25 +163,22 @@ impl DataDir {
             "storage": addresses.storage.to_string(),
         });
         let path = self.addresses_path();
-        // A reader sees the whole file or none.
+        // Renamed into place, so that a reader never sees a partial file.
         let partial = path.with_extension("partial");
         fs::write(&partial, text.to_string())
             .and_then(|()| fs::rename(&partial, &path))
             .map_err(|source| DataDirError::Io { path, source })
     }
 
-    /// Takes the addresses back and gives the directory free.
+    /// Removes the address file and releases the lock.
     pub fn release(self) {
-        // A file that is gone already is as it should be.
+        // The file may already be gone.
         let _ = fs::remove_file(self.addresses_path());
     }
 }
 
-/// Replaces a file of a data directory as a whole: written beside it and renamed, so that a crash leaves the old one or the
-/// new one. Only its owner may read it.
-///
-/// # Errors
-/// When the directory cannot be written.
+/// Replaces a file durably by writing a temporary one and renaming it, so that a crash leaves
+/// either the old or the new contents. Only the owner can read the file.
 pub fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let partial = path.with_extension("partial");
     let mut options = OpenOptions::new();

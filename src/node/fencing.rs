@@ -1,6 +1,6 @@
-//! The `fencing` actor: ends a node's part in its group once it is superseded, that is, once the other
-//! members have gone on from a later state than its own (rule 16). A fenced node reports its status
-//! and refuses everything else.
+//! The `fencing` actor: ends a node's participation in its group once it is superseded, that is,
+//! once the other members know a later state of it (rule 16). A fenced node reports its status and
+//! refuses everything else.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl FencingArgs {
         let (refusal_file, text) = (self.refusal_file, Arc::clone(&reason));
         let _ = tokio::task::spawn_blocking(move || refusal_file.write(&text)).await;
         self.phase.send_replace(NodePhase::Superseded);
-        error!(%reason, "this node takes no part any more");
+        error!(%reason, "this node is fenced and no longer participates");
         for supervisor in tree::FENCED {
             stop_sibling(&tasks, supervisor);
         }

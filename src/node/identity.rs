@@ -1,4 +1,5 @@
-//! The node's identity: an ed25519 key in its data directory, made at the first start, readable by its owner alone.
+//! The node's identity: an Ed25519 key in its data directory, created at the first start and
+//! readable only by its owner.
 
 use std::{fs, io::ErrorKind, path::Path};
 
@@ -11,20 +12,16 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 
-/// Who the node is.
+/// A node's id and the key that authenticates it.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Its name.
     pub node: NodeId,
-    /// Its key, with which it proves its name to others.
     pub key: Keypair,
 }
 
 impl Identity {
-    /// Reads the key of a data directory, or makes one.
-    ///
-    /// # Errors
-    /// When the file cannot be read or written, or holds no key.
+    /// Loads the key of a data directory, or creates one. A corrupt key is an error, and is never
+    /// replaced.
     pub fn load_or_create(dir: &Path) -> Result<Self, DataDirError> {
         let path = dir.join("identity.key");
         let io = |source| DataDirError::Io { path: path.clone(), source };
@@ -45,10 +42,7 @@ impl Identity {
         Ok(Self { node: NodeId::from_key(public.to_bytes()), key })
     }
 
-    /// Makes the deed of the group that this node founds under a claim.
-    ///
-    /// # Errors
-    /// When the node's key does not sign.
+    /// Creates the credentials of the group that this node founds in `incarnation`.
     pub fn create_group_credentials(&self, incarnation: u64) -> Result<GroupCredentials, String> {
         let group = ed25519::Keypair::generate();
         let mut secret = [0; 32];

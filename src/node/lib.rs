@@ -1,7 +1,9 @@
-//! The composition root: claims the data directory, opens the store, builds the supervision tree, wires the ports.
+//! The composition root: locks the data directory, opens the store, builds the supervision tree and
+//! wires the ports.
 //!
-//! Invariant: the only room that knows all others. The store is opened once and passed down as a handle, because its
-//! directory stays locked while any handle lives; sockets are bound once, so that a restarted edge finds them.
+//! Invariants: only this crate knows all the others. The store is opened once and passed down as a
+//! handle, because its directory stays locked while any handle exists. Sockets are bound once, so
+//! that a restarted edge reuses them.
 
 mod advertise;
 mod boot;
@@ -41,29 +43,30 @@ use nomad_ports::{Clock, Overlay as _, SystemClock};
 use nomad_runtime::{Address, RequestContext, supervisor::RootSupervisor};
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError};
 
-/// What is logged of a directory that a node has left.
+/// The log message for a data directory that was set aside.
 const SET_ASIDE: &str = "the data directory was set aside: this is a new node from now on";
 
-/// How a node is started.
+/// Options for [`Node::start`].
 #[derive(Clone)]
 pub struct StartOptions {
     /// The effective configuration.
     pub config: Config,
-    /// Whether it is started as a super-peer.
+    /// Whether to start as a permanent super-peer.
     pub permanent: bool,
-    /// Whether a data directory that the node cannot go on with is set aside, so that it comes back as a new node.
+    /// Whether to set an unusable data directory aside and rejoin as a new node.
     pub rejoin_as_new: bool,
-    /// Whether to forget how far the other members were known to be. For a group that is put back from backups of different
-    /// moments, whose members would refuse each other. To be given to all of them, once.
+    /// Whether to forget the recorded progress of the other members. For a group restored from
+    /// backups of different times, whose members would otherwise refuse each other. Set it on all
+    /// members, for one start.
     pub accept_restored: bool,
-    /// The clock; tests drive their own.
+    /// The clock. Tests supply their own.
     pub clock: Arc<dyn Clock>,
-    /// Faults of the disk to inject, for tests.
+    /// Disk faults to inject, for tests.
     pub faults: Option<FaultInjector>,
 }
 
 impl StartOptions {
-    /// Starts a peer with this configuration.
+    /// Returns the options for an ordinary peer with this configuration.
     pub fn new(config: Config) -> Self {
         let clock = Arc::new(SystemClock::new());
         Self {
@@ -83,13 +86,13 @@ impl std::fmt::Debug for StartOptions {
     }
 }
 
-/// Why a node did not start.
+/// A failure to start a node.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The store does not open.
+    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreOpenError),
     /// A listener cannot be bound.
@@ -97,22 +100,22 @@ pub enum StartError {
         "the {listener} listener cannot be bound to {address}: {source}; choose another {key} or node.listen"
     )]
     Bind {
-        /// Which one.
+        /// The listener's name.
         listener: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// The key that sets its port.
+        /// The configuration key that sets its port.
         key: &'static str,
-        /// What the operating system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The group's log does not open.
+    /// The group's Raft log cannot be opened.
     #[error(transparent)]
     Log(#[from] consensus::LogOpenError),
     /// The overlay's listener cannot be bound.
     #[error(transparent)]
     Overlay(#[from] OverlayError),
-    /// The node's key is of no use for links.
+    /// The node's key cannot be used for links.
     #[error(transparent)]
     Key(#[from] KeyError),
     /// An actor did not start.
@@ -121,7 +124,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Tells whether the node cannot go on with what is in its data directory.
+    /// Returns whether the contents of the data directory are unusable.
     fn is_unusable_state(&self) -> bool {
         use {DataDirError as Dir, StoreOpenError as Store, consensus::LogOpenError as Log};
         match self {
@@ -134,14 +137,14 @@ impl StartError {
     }
 }
 
-/// Where a running node can be reached, and what it is.
+/// The addresses and identity of a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddresses {
-    /// Of the REST listener.
+    /// The address of the REST listener.
     pub rest: SocketAddr,
-    /// Of the peer listener.
+    /// The address of the peer listener.
     pub peer: SocketAddr,
-    /// Of the storage listener.
+    /// The address of the storage listener.
     pub storage: SocketAddr,
     /// The overlay listener, as a multiaddr with the peer id.
     pub overlay: String,
@@ -173,10 +176,10 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts a node and waits until it serves.
+    /// Starts a node and waits until its listeners serve.
     ///
     /// # Errors
-    /// Says what cannot be used, with the way out. Nothing keeps running then.
+    /// The error names what is unusable and how to fix it. Nothing is left running.
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
         let dir = options.config.node.data_dir.clone();
         let retry_options = options.rejoin_as_new.then(|| options.clone());
@@ -190,7 +193,8 @@ impl Node {
         }
     }
 
-    /// Boxed, so that the start is compiled in this room, and not again in each program that has a node.
+    /// Boxed, so that startup is compiled once in this crate and not in every program that embeds a
+    /// node.
     fn open_boxed(options: StartOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::open(options))
     }
@@ -220,24 +224,25 @@ impl Node {
         })
     }
 
-    /// Returns where the node can be reached.
+    /// Returns the node's addresses.
     pub fn addresses(&self) -> &NodeAddresses {
         &self.addresses
     }
 
-    /// Returns what the edges use, for the command line and for tests.
+    /// Returns the backend of the edges, for the command line and for tests.
     #[doc(hidden)]
     pub fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }
 
-    /// Waits until the supervision tree gives up, which it does when an actor fails too often, and says why.
+    /// Waits until the supervision tree fails because an actor failed too often. Returns the
+    /// reason.
     pub async fn ended(&mut self) -> String {
         self.root.ended().await
     }
 
-    /// Says that the node is not ready, and goes on serving for `limits.lameDuck`: whoever sends requests to nodes that are ready can
-    /// find another one meanwhile.
+    /// Enters lame-duck mode: reports not ready, but continues to serve for `limits.lameDuck`, so
+    /// that load balancers can switch to another node.
     pub async fn retire(&self) {
         let lame_duck = self.backend.config.limits.lame_duck;
         if *self.phase.borrow() == NodePhase::Serving && !lame_duck.is_zero() {
@@ -246,7 +251,8 @@ impl Node {
         }
     }
 
-    /// Stops the node: not ready, finish what was accepted within `limits.drain`, flush, close.
+    /// Stops the node: reports not ready, finishes the requests in flight within `limits.drain`,
+    /// then flushes and closes the store.
     pub async fn stop(self) {
         self.phase.send_replace(NodePhase::Draining);
         let from: Arc<str> = "node".into();
@@ -255,10 +261,10 @@ impl Node {
         admission.close(SHUTTING_DOWN);
         let drained = async {
             admission.drained().await;
-            // A link is a request without end, which the drain of the edges would wait for.
+            // A link is an endless request, which would block the drain of the edges.
             self.links.close().await;
             for edge in &self.edges {
-                // An edge that is down has nothing to finish.
+                // An edge that is down has nothing to drain.
                 let _ = edge
                     .ask(&from, RequestContext::default(), |reply| ListenerMsg::Drain { reply })
                     .await;
@@ -271,10 +277,11 @@ impl Node {
         self.root.stop().await;
         self.log.close().await;
         let store = Arc::clone(&self.store);
-        // Closing waits for the writer thread: not on a runtime thread, and not for ever on a disk that hangs.
+        // Closing joins the writer thread, so it runs on a blocking thread, with a timeout in case
+        // the disk hangs.
         let closed = tokio::task::spawn_blocking(move || store.close());
         if !matches!(tokio::time::timeout(self.drain, closed).await, Ok(Ok(()))) {
-            warn!("the store did not close in order; what was acknowledged is in its journal");
+            warn!("the store did not close cleanly; all acknowledged writes are in its journal");
         }
         self.data_dir.release();
         info!("the node has stopped");

@@ -1,7 +1,7 @@
-//! What the listeners of a node share: permits for requests, and places for connections.
+//! The limits that a node's listeners share: request permits and connection slots.
 //!
-//! A connection is an open file, and a process may have so many of those. Each part of the node has its share, so that whoever
-//! opens connections takes none from the store, the log and the links.
+//! Each connection takes a file descriptor. Every part of the node has its own budget, so that
+//! clients cannot starve the store, the log or the links of descriptors.
 
 use std::sync::Arc;
 
@@ -17,31 +17,33 @@ use nomad_config::Config;
 use nomad_ports::Clock;
 use nomad_storage::open_tables_max;
 
-/// Requests that look at the node rather than use it; they are admitted apart, so that a busy node can be looked at.
+/// The limit on requests that inspect the node. They have their own permits, so that an overloaded
+/// node can still be inspected.
 const EXEMPT_REQUESTS_MAX: usize = 256;
 const EXEMPT_BYTES_MAX: u64 = 1 << 20;
 
-/// What the node has open besides: its log, journals, locks and listeners, and what is opened for a moment.
+/// File descriptors for everything else: log output, journals, locks, listeners and briefly opened
+/// files.
 const RESERVED_FILES: u64 = 48;
-/// The most connections of the overlay.
+/// The maximum number of overlay connections.
 const OVERLAY_MAX: u64 = 256;
-/// The most connections of the peer listener, by which other nodes make their links.
+/// The maximum number of connections to the peer listener, which carries the links.
 const NODES_MAX: u64 = 1_024;
-/// How many places there are even where the system allows fewer files than a node needs.
+/// The minimum number of connection slots, even if the file limit is too low for a node.
 const SLOTS_MIN: u64 = 8;
 
-/// The gates of all listeners.
+/// The limits of all listeners.
 pub struct NodeLimits {
-    /// Of the REST and the storage listener.
+    /// For the REST and storage listeners.
     pub clients: ListenerLimits,
-    /// Of the peer listener.
+    /// For the peer listener.
     pub nodes: ListenerLimits,
-    /// The most connections of the overlay.
+    /// The maximum number of overlay connections.
     pub overlay_connections: u32,
 }
 
 impl NodeLimits {
-    /// Raises the limit of open files as far as the system allows, and shares them out.
+    /// Raises the open-file limit as far as the system allows, and divides it up.
     pub fn open(config: &Config, clock: &Arc<dyn Clock>) -> Self {
         let limits = &config.limits;
         let budget = FileBudget::split(raise_file_limit(), config.node.max_peers as u64);
@@ -60,7 +62,7 @@ impl NodeLimits {
     }
 }
 
-/// How many connections each part may have open.
+/// The number of connections that each part of the node may have open.
 #[derive(Debug, PartialEq, Eq)]
 struct FileBudget {
     overlay: u64,
@@ -69,10 +71,10 @@ struct FileBudget {
 }
 
 impl FileBudget {
-    /// Shares out so many files, in a group of so many members, to each of which there is a link.
+    /// Divides `files` descriptors, reserving one for the link to each of `members`.
     fn split(files: u64, members: u64) -> Self {
         let overlay = (files / 8).clamp(SLOTS_MIN, OVERLAY_MAX);
-        // The store and the log have a database each; half as many connections of the overlay again may be under way.
+        // The store and the log have one database each. Pending overlay connections may add 50 %.
         let tables = 2 * open_tables_max(files) as u64;
         let taken =
             RESERVED_FILES + 2 * CLOSING_MAX as u64 + tables + overlay + overlay / 2 + members;
@@ -82,7 +84,7 @@ impl FileBudget {
     }
 }
 
-/// Lets the process open as many files as the system allows, and returns how many that are.
+/// Raises the soft open-file limit to the hard limit. Returns the limit in effect.
 fn raise_file_limit() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

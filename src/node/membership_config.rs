@@ -1,4 +1,4 @@
-//! What a node is when it starts, and how its membership behaves: both from the configuration.
+//! Derives a node's member description and membership settings from the configuration.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -13,11 +13,11 @@ use nomad_core::{
 };
 use nomad_ports::overlay::OverlaySources;
 
-/// How long a super-peer that can find others by multicast alone waits for a first answer. On a local network one comes within
-/// a second.
+/// The time that a super-peer waits for a first response if multicast is its only means of
+/// discovery. On a local network, one arrives within a second.
 const MULTICAST_WAIT: Duration = Duration::from_secs(2);
 
-/// Says what this node is.
+/// Returns this node's member description, and the settings of a group that it would found.
 pub fn founder(
     config: &Config,
     permanent: bool,
@@ -47,7 +47,7 @@ pub fn founder(
     }
 }
 
-/// Returns the address that others are told: the one that is named, with the port that is bound where it names none.
+/// Returns the address to advertise: the configured one, with the bound port if it has none.
 fn advertise(configured: Option<&str>, bound: SocketAddr) -> String {
     match configured.and_then(HostPort::parse) {
         Some(address) => address.or_port(bound.port()).to_string(),
@@ -55,7 +55,6 @@ fn advertise(configured: Option<&str>, bound: SocketAddr) -> String {
     }
 }
 
-/// Says how its membership behaves.
 pub fn membership_config(
     config: &Config,
     settings: Settings,

@@ -1,4 +1,4 @@
-//! What a node must know of its membership after a crash.
+//! The membership state that must survive a crash.
 
 use std::{io, path::Path};
 
@@ -11,7 +11,6 @@ use nomad_ports::MembershipStore;
 pub struct MembershipFile(StateFile);
 
 impl MembershipFile {
-    /// Names the file of this data directory.
     pub fn new(dir: &Path) -> Self {
         Self(StateFile::new(dir, "membership.json"))
     }

@@ -259,7 +259,7 @@ fn open_boot_registry(
     };
     if accept_restored {
         error!(
-            "--accept-restored: what this node remembered of the state of other members is forgotten"
+            "--accept-restored: discarding the recorded progress of the other members"
         );
         store.clear_boot_records().map_err(unreadable)?;
     }
@@ -275,8 +275,9 @@ fn open_boot_registry(
     store.attach_boot_registry(boots.clone());
     if boot.is_clone {
         boots.supersede(&format!(
-            "superseded: {node} runs on this machine already, with another data directory, and {} is a copy of it. Stop one of \
-             them, or start this one with --rejoin-as-new to make it a new node",
+            "superseded: {node} is already running on this machine with another data directory, \
+             and {} is a copy of it. Stop one of them, or start this one with --rejoin-as-new to \
+             make it a new node",
             dir.display()
         ));
     }
@@ -321,7 +322,7 @@ async fn current_incarnation(dir: &Path, log: &RaftConsensus) -> Result<u64, Dat
         warn!(
             group,
             claim = incarnation,
-            "no log of the node's group is here: it comes back as a new member"
+            "the group's log is missing: this node rejoins as a new member"
         );
         hard_state.incarnation += 1;
         file.save(&hard_state).map_err(io)?;

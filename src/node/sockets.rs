@@ -1,4 +1,4 @@
-//! The listening sockets, bound once at the start: on the configured ports, or on free ones at random.
+//! The listening sockets, bound once at startup to the configured ports or to random free ones.
 
 use std::{
     io::ErrorKind,
@@ -12,13 +12,13 @@ use super::{NodeAddresses, StartError, identity::Identity};
 use nomad_config::PortsConfig;
 use nomad_ports::Entropy;
 
-/// Where a port is drawn from when none is configured.
+/// The ranges from which a random port is chosen if none is configured.
 const REST_PORTS: RangeInclusive<u16> = 8080..=9999;
 const GRPC_PORTS: RangeInclusive<u16> = 5001..=8999;
-/// How many ports are tried before the last refusal is the answer.
+/// The number of random ports to try before failing.
 const TRIES_MAX: usize = 200;
 
-/// The three sockets and where they are bound.
+/// The three listening sockets and their addresses.
 #[derive(Debug)]
 pub struct NodeSockets {
     pub rest: Arc<TcpListener>,
@@ -30,10 +30,7 @@ pub struct NodeSockets {
 }
 
 impl NodeSockets {
-    /// Binds all three.
-    ///
-    /// # Errors
-    /// Names the listener, the address and the key that sets it.
+    /// Binds all three. An error names the listener, the address and its configuration key.
     pub fn bind(
         ip: IpAddr,
         ports: &PortsConfig,
@@ -48,7 +45,6 @@ impl NodeSockets {
         Ok(Self { rest, peer, storage, rest_address, peer_address, storage_address })
     }
 
-    /// Says where the node can be reached.
     pub fn addresses(&self, identity: &Identity, overlay: String, dir: &Path) -> NodeAddresses {
         NodeAddresses {
             rest: self.rest_address,

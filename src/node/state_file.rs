@@ -1,4 +1,4 @@
-//! A small record that a node keeps in its data directory: a file with a format number, replaced as a whole.
+//! A small JSON file in the data directory that has a format number and is replaced atomically.
 
 use std::{
     fs,
@@ -20,27 +20,24 @@ struct Versioned<T> {
     record: T,
 }
 
-/// The file of a record.
 #[derive(Debug, Clone)]
 pub struct StateFile {
     path: PathBuf,
 }
 
 impl StateFile {
-    /// Names a file of this data directory.
     pub fn new(dir: &Path, name: &str) -> Self {
         Self { path: dir.join(name) }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads the record; `None` = it was never written.
+    /// Reads the record. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// When it is there and does not read back. The text names the way out.
+    /// `InvalidData` if the file is corrupt or has another format. The message names the remedy.
     pub fn load<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
         let bytes = match fs::read(&self.path) {
             Ok(bytes) => bytes,
@@ -49,8 +46,8 @@ impl StateFile {
         };
         let bad = |reason: String| {
             let text = format!(
-                "{} cannot be read: {reason}; start with --rejoin-as-new to set the data directory aside and come back as a \
-                 new node",
+                "{} cannot be read: {reason}; start with --rejoin-as-new to set the data directory \
+                 aside and rejoin as a new node",
                 self.path.display()
             );
             io::Error::new(ErrorKind::InvalidData, text)
@@ -64,10 +61,7 @@ impl StateFile {
         Ok(Some(content.record))
     }
 
-    /// Writes the record. Once this returns, it survives a power cut.
-    ///
-    /// # Errors
-    /// When the disk refuses.
+    /// Writes the record. Once this returns, it survives a power failure.
     pub fn save(&self, record: &impl Serialize) -> io::Result<()> {
         replace_atomically(&self.path, &serde_json::to_vec(&Versioned { format: FORMAT, record })?)
     }
