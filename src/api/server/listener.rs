@@ -1,8 +1,8 @@
-//! Listening: the accept loop that all three listeners share, and the actor that owns it.
+//! The accept loop that all three listeners share, and the actor that owns it.
 //!
-//! Every connection counts against a limit, every request takes a permit before anything of it is read, every body is
-//! limited. Killing the actor closes no connection in the middle of a request: those finish, and the next incarnation
-//! accepts on the same socket.
+//! Connections are limited, every request takes a permit before its body is read, and every body is
+//! limited. Killing the actor interrupts no request: requests in flight finish, and the next
+//! generation accepts on the same socket.
 
 use std::{
     error::Error, future::Future, net::TcpListener as StdListener, sync::Arc, time::Duration,
@@ -34,84 +34,83 @@ use crate::error::ApiError;
 use nomad_config::LimitsConfig;
 use nomad_runtime::{ActorContext, ActorMessage, Outcome, Reply, Traceable, Worker};
 
-/// What of an answer lies in the system before it is sent: enough to keep the way full, whatever its length.
+/// The limit on unsent bytes in a socket's kernel buffer. Bytes in flight do not count, so it
+/// sustains full throughput at any round-trip time.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// What answers the requests of a listener.
+/// The request handler of a listener.
 pub trait Edge: Clone + Send + Sync + Unpin + 'static {
-    /// The body of its answers.
     type Body: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>
         + Send
         + Unpin
         + 'static;
 
-    /// Which protocol it speaks. Where that is HTTP/1.1, a client may begin with HTTP/2 instead.
+    /// The protocol served. With HTTP/1.1, a client may also start with HTTP/2.
     const PROTOCOL: HttpProtocol;
 
-    /// The most bytes that a request's body may have.
+    /// Returns the maximum size of a request body.
     fn body_bytes_max(&self) -> u64;
 
-    /// Tells whether a path is answered without a permit, so that a busy node can still be looked at.
+    /// Returns whether a path is exempt from the normal permits, so that an overloaded node can
+    /// still be inspected.
     fn is_exempt(&self, path: &str) -> bool;
 
-    /// Tells whether a path is answered by a stream that may stay open. It gives its permit back with its head.
+    /// Returns whether a path responds with a long-lived stream. Such a request releases its permit
+    /// once the response head is sent.
     fn is_stream(&self, path: &str) -> bool {
         let _ = path;
         false
     }
 
-    /// Tells whether a path opens a link between nodes, which stays open both ways for as long as they do.
+    /// Returns whether a path opens a link between nodes: a long-lived bidirectional stream.
     fn is_link(&self, path: &str) -> bool {
         let _ = path;
         false
     }
 
-    /// Answers a request.
+    /// Handles a request.
     fn call(
         &self,
         request: Request<LimitedBody<Incoming>>,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 
-    /// Answers a request that got no permit.
+    /// Returns the response to a request that got no permit.
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response<Self::Body>;
 
-    /// Says why a request with this status could not even be read. `None` = the status alone says it.
+    /// Returns the response to a request that could not be parsed. `None` sends the bare status.
     fn parse_error_response(&self, status: StatusCode) -> Option<Response<Bytes>> {
         let _ = status;
         None
     }
 }
 
-/// What a listener speaks, without TLS.
+/// The protocol of a listener. There is no TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HttpProtocol {
-    /// HTTP/1.1.
     Http1,
-    /// HTTP/2 with prior knowledge, as gRPC does.
+    /// HTTP/2 with prior knowledge, as gRPC uses it.
     Http2,
 }
 
-/// What all listeners of a node share.
+/// The limits that a node's listeners share.
 #[derive(Debug, Clone)]
 pub struct ListenerLimits {
-    /// Permits for requests.
+    /// Permits for normal requests.
     pub admission: Arc<Admission>,
-    /// Permits for requests that must be answered by a busy node too.
+    /// Separate permits for requests that an overloaded node must still serve.
     pub exempt: Arc<Admission>,
-    /// Places for connections.
     pub connection_slots: Arc<ConnectionSlots>,
-    /// Times and sizes.
+    /// Timeouts and size limits.
     pub limits: LimitsConfig,
 }
 
-// ---- messages ----
 
-/// What an edge actor can be asked.
+/// The messages of a listener actor.
 #[derive(Debug)]
 pub enum ListenerMsg {
-    /// Ask: accept no more, finish what was accepted; answered when all connections have ended.
+    /// Ask: stop accepting and finish the requests in flight. Responds when all connections have
+    /// closed.
     Drain {
-        /// Takes the end.
         reply: Reply<()>,
     },
 }
@@ -124,24 +123,23 @@ impl Traceable for ListenerMsg {
     }
 }
 
-// ---- arguments ----
 
-/// Returns the accept loop of one socket.
+/// Creates the accept loop of one socket.
 type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<BoxFuture<'static, ()>, String>
     + Send
     + Sync;
 
-/// What the actor is started with: how to serve each of its sockets.
+/// The sockets of a listener, each with its edge.
 #[derive(Clone, Default)]
 pub struct ListenerArgs {
     serve: Vec<Arc<ServeFn>>,
 }
 
 impl ListenerArgs {
-    /// Adds a socket and the edge that answers on it.
+    /// Adds a socket and the edge that serves it.
     ///
-    /// The whole server is compiled in the room that calls this. So an edge that has to be fast has a `listen` of its own: this room is
-    /// built for speed.
+    /// Generic, so the whole server is compiled in the calling crate. Each edge has its own
+    /// `listen`, so that this happens here and not in `node`.
     #[must_use]
     pub fn with<E: Edge>(
         mut self,
@@ -167,9 +165,9 @@ impl ListenerArgs {
     }
 }
 
-// ---- state ----
 
-/// The actor; without one, how a node listens before it has actors. Dropping it stops accepting and lets the open connections finish.
+/// The listener actor; also used without an actor while the node starts. Dropping it stops
+/// accepting and lets the open connections finish.
 pub struct Listener {
     stop: CancellationToken,
     connections: TaskTracker,
@@ -177,10 +175,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Begins to accept.
-    ///
-    /// # Errors
-    /// When a socket cannot be used.
+    /// Starts accepting. Fails if a socket is unusable.
     pub fn open(
         args: &ListenerArgs,
         spawn: impl Fn(BoxFuture<'static, ()>) -> JoinHandle<()>,
@@ -195,7 +190,6 @@ impl Listener {
     }
 }
 
-// ---- handler ----
 
 impl Worker for Listener {
     type Msg = ListenerMsg;
@@ -218,7 +212,7 @@ impl Worker for Listener {
     }
 }
 
-/// The loop that accepts connections on one socket.
+/// The accept loop of one socket.
 struct AcceptLoop<E> {
     socket: TcpListener,
     listener_limits: Arc<ListenerLimits>,
@@ -242,7 +236,8 @@ impl<E: Edge> AcceptLoop<E> {
             let (stream, address) = match accepted {
                 Ok((stream, from)) => (stream, from.ip()),
                 Err(error) => {
-                    // Out of files, or the peer has gone already: others may go before the next try.
+                    // Out of file descriptors, or the peer has already gone. Back off, so that
+                    // other connections can close.
                     self.listener_limits.connection_slots.on_accept_error(&error);
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
@@ -252,7 +247,7 @@ impl<E: Edge> AcceptLoop<E> {
             let Some(slot) = self.listener_limits.connection_slots.take(&timer, address) else {
                 continue;
             };
-            // Small answers must not wait for the peer's acknowledgement of the one before.
+            // Disable Nagle's algorithm: a small response must not wait for the previous one's ACK.
             let _ = stream.set_nodelay(true);
             cap_unsent(&stream);
             let (client, edge) =
@@ -265,9 +260,10 @@ impl<E: Edge> AcceptLoop<E> {
     }
 }
 
-/// Limits what the system keeps for a peer that does not read: else each such connection takes megabytes of it.
+/// Limits the kernel's send buffer for a peer that does not read, which would otherwise take
+/// megabytes per connection.
 fn cap_unsent(stream: &TcpStream) {
-    // Where it cannot be limited, `limits.bodyTimeout` still ends the connection.
+    // If this fails, `limits.bodyTimeout` still ends the connection.
     #[cfg(target_os = "linux")]
     let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
