@@ -1,7 +1,8 @@
-//! nomad: a geo-spatial peer-to-peer object store. Nodes form groups; each object is kept on several members of one.
+//! A geo-spatial peer-to-peer object store. Nodes form groups, and each object is replicated on
+//! several members of one group.
 //!
-//! To embed a whole node, start at [`Node`]: it finds other nodes, forms groups with them and keeps their objects together.
-//! To embed the local store alone, start at [`Store`].
+//! To embed a whole node, start at [`Node`]: it discovers other nodes, forms a group with them and
+//! replicates objects within it. To embed only the local store, start at [`Store`].
 //!
 //! ```no_run
 //! use nomad::{Condition, Config, ErrorKind, Node, ReadOptions, StartOptions, WriteOptions};
@@ -16,7 +17,7 @@
 //! }
 //! match node.put("item:1", "a shield", WriteOptions::fast()).await {
 //!     Err(error) if error.kind() == ErrorKind::Exists => println!("{error}"),
-//!     Err(error) if !error.is_outcome_known() => println!("read the object to see: {error}"),
+//!     Err(error) if !error.is_outcome_known() => println!("outcome unknown: {error}"),
 //!     Err(error) => println!("try again after {:?}: {error}", error.retry_after()),
 //!     Ok(written) => println!("now at {:?}, {}", written.version, written.assurance),
 //! }
@@ -29,12 +30,30 @@
 //! # }
 //! ```
 //!
-//! Every room under `src/` is a crate of its own, so that the compiler holds who may import whom: `core` the pure protocol,
-//! `ports` traits for everything impure, `actors` thin shells around the core, `service` what a node does for whoever asks it,
-//! `storage` the store on fjall, `consensus` the group's log, `network` other nodes, `api` the gRPC and REST edges, `config` the
-//! configuration, `node` the composition root, `cli` the command line, `telemetry` logs, `proto` the wire contract. Each room's
-//! invariants stand at the top of its `lib.rs`; the map, with the way of a request through the rooms, is
-//! `docs/architecture.md`. The rooms are for this project's own tests and measurements, and may change at any time.
+//! # Crates
+//!
+//! Each directory under `src/` is a crate, so the compiler enforces the layering.
+//!
+//! | crate | contents |
+//! |---|---|
+//! | `core` | the protocol: value types and pure state machines |
+//! | `ports` | traits for IO, time and randomness |
+//! | `runtime` | the actor runtime: workers, supervisors, stats and traces |
+//! | `actors` | the actors that drive the state machines and execute their effects |
+//! | `service` | request handling: the read and write paths |
+//! | `storage` | the local store, on fjall |
+//! | `consensus` | the group's Raft log |
+//! | `network` | the overlay and the links between nodes |
+//! | `api` | the gRPC and REST edges |
+//! | `config` | configuration |
+//! | `node` | the composition root |
+//! | `cli` | the command line |
+//! | `telemetry` | logs and trace export |
+//! | `proto` | the generated gRPC types |
+//!
+//! These crates are internal: they are exposed for the project's own tests and benchmarks, and may
+//! change at any time. Their invariants are at the top of their `lib.rs` files.
+//! `docs/internals/architecture.md` shows how they fit together and follows a request through them.
 
 pub use nomad_config::Config;
 pub use nomad_core::{
