@@ -50,6 +50,9 @@ pub(super) fn run_logged(
     config: &Config,
     serve: impl AsyncFnOnce(&mut Signals) -> Result<ExitCode, CliError>,
 ) -> Result<ExitCode, CliError> {
+    // One worker per core, with default scheduling. A single worker, or `SCHED_BATCH`, is up to a
+    // fifth faster only where several nodes share cores: the first limits a node to one core, and
+    // the second delays every request beside a busy program.
     let runtime = runtime(Builder::new_multi_thread())?;
     let guard = {
         let _entered = runtime.enter();

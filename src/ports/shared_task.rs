@@ -24,6 +24,8 @@ use futures::{
 use parking_lot::Mutex;
 
 /// Number of new futures started before the main one is polled again.
+/// The connection then sends the responses that are ready, so that its client has work while the
+/// rest start.
 const START_BATCH_MAX: usize = 16;
 /// Maximum backlog of unstarted futures; any excess is started too. An HTTP/2 client that cancels
 /// its requests can send any number of them.

@@ -118,6 +118,9 @@ impl Engine {
     /// Commits the staged batch atomically, together with the clock. `sync` makes it durable before
     /// it becomes visible. Returns whether there was anything to write.
     ///
+    /// Zero-filling the journal in advance would halve the time of a small fsync, but fjall has no
+    /// such option, and nothing else may write to its journal.
+    ///
     /// # Errors
     /// The variant says whether the batch may be on disk.
     pub fn commit(

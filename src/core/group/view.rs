@@ -94,6 +94,8 @@ pub const WRONG_CLOCK: &str = "its clock is wrong";
 /// Unready reason for a node that has found no group yet.
 pub const DISCOVERING: &str = "looking for a group";
 
+/// A node's published snapshot of itself and its group. Times are instants, never durations, which
+/// would go stale.
 #[derive(Debug, Clone, PartialEq)]
 pub struct View {
     pub this: Member,

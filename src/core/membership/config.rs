@@ -62,6 +62,7 @@ pub struct MembershipConfig {
     pub suspect_after_us: u64,
     /// Time for which a member removed by an admin command avoids that group, unless it is invited
     /// or restarted.
+    /// The removed node enforces this itself; the group would accept it.
     pub rejoin_ban_us: u64,
     pub world: World,
     /// `group.migrationCooldown`.

@@ -3,6 +3,8 @@
 //! Each object appears once, with the newest version seen. Replicas that disagree are queried
 //! again; otherwise a copy that missed a delete would resurrect the object. Members are not
 //! trusted: a page that does not match its request is ignored.
+//! A filter must be applied here, after the newest version is known, because a member may list an
+//! older one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -177,6 +177,7 @@ pub enum RegisterEffect {
         writes: Vec<(ObjectId, Option<Register>)>,
         /// The operations that this write completes. Their callers may get the outcome as soon as
         /// it is durable; [`RegisterEffect::End`] follows regardless.
+        /// Replying from the writer thread saves a hop through the actor.
         ends: Vec<(OpId, RegisterOutcome)>,
     },
     /// Install a configuration: persist `state` and, if the configuration is stable, atomically

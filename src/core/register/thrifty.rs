@@ -2,6 +2,7 @@
 //! closely, they go only to these replicas at first, if those form a quorum with this node. The
 //! others get the request if that does not succeed in time. To the protocol, this is just a delayed
 //! message.
+//! In a group of three, this cuts a read from 4 messages to 2 and a create from 8 to 6.
 
 use std::collections::BTreeMap;
 

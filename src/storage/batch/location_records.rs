@@ -1,5 +1,6 @@
 //! Holder requests (home rule 5): each is checked against the location record and applied in the
 //! same batch.
+//! This runs in the writer thread, so that a claim is compared and set in one step.
 
 use bytes::Bytes;
 
