@@ -31,9 +31,8 @@ use super::{
     load::{Client, Kind, Request},
     retry_until_ok, start, subdir,
 };
-use crate::support::{allocations, counters, process::Process};
+use crate::support::{allocations, counters, process::Process, server::node_binary};
 
-const NODE: &str = env!("CARGO_BIN_EXE_nomad");
 /// How long the group waits before it removes an unresponsive member.
 pub const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
@@ -110,7 +109,7 @@ impl Nodes {
     pub fn add(&mut self) -> Result<()> {
         let name = format!("node-{}", self.started);
         let dir = subdir(&self.dir, &name)?;
-        let mut command = Command::new(NODE);
+        let mut command = Command::new(node_binary());
         command.arg("start").arg("--data-dir").arg("data");
         // Keep the caller's environment from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));

@@ -47,7 +47,11 @@ pub struct Replacement {
 impl Replacement {
     /// The row name.
     pub fn name(self) -> String {
-        format!("recovery-{}-{}", self.objects, if self.is_notified { "told" } else { "untold" })
+        format!(
+            "recovery-{}-{}",
+            self.objects,
+            if self.is_notified { "removed" } else { "timeout" }
+        )
     }
 
     /// How long the group waits for the old member.

@@ -15,8 +15,10 @@ use super::{
     process::Process,
 };
 
-/// Path of the node's executable.
-const NODE: &str = env!("CARGO_BIN_EXE_nomad");
+/// Returns the node's executable: `NOMAD_BENCH_NODE`, or else the one of this build.
+pub fn node_binary() -> std::ffi::OsString {
+    std::env::var_os("NOMAD_BENCH_NODE").unwrap_or_else(|| env!("CARGO_BIN_EXE_nomad").into())
+}
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -95,7 +97,7 @@ impl Server {
     }
 
     fn start_node(dir: TempDir, counts_allocations: bool) -> Result<Server> {
-        let mut command = Command::new(NODE);
+        let mut command = Command::new(node_binary());
         command.arg("start").arg("--data-dir").arg(dir.path().join("data"));
         // Keep the caller's environment and working directory from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
