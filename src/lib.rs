@@ -54,6 +54,7 @@
 //! These crates are internal: they are exposed for the project's own tests and benchmarks, and may
 //! change at any time. Their invariants are at the top of their `lib.rs` files.
 //! `docs/internals/architecture.md` shows how they fit together and follows a request through them.
+#![deny(missing_docs)]
 
 pub use nomad_config::Config;
 pub use nomad_core::{

@@ -19,4 +19,5 @@ pub mod repair;
 mod sim;
 pub mod spatial;
 pub mod state_machine;
+#[deny(missing_docs, reason = "part of the library API")]
 pub mod world;

@@ -8,6 +8,7 @@
 mod advertise;
 mod boot;
 mod boot_marker;
+#[deny(missing_docs, reason = "part of the library API")]
 mod client_api;
 mod data_dir;
 mod fencing;

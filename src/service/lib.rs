@@ -12,12 +12,15 @@
 mod batch;
 mod call;
 mod conflicts;
+#[deny(missing_docs, reason = "part of the library API")]
 mod durability;
+#[deny(missing_docs, reason = "part of the library API")]
 mod error;
 mod homes;
 mod idempotency;
 pub mod latency;
 mod legacy_tier_migration;
+#[deny(missing_docs, reason = "part of the library API")]
 mod options;
 mod provenance;
 mod reads;

@@ -19,6 +19,7 @@ mod compaction;
 mod corruption;
 mod dir_check;
 mod disk_space;
+#[deny(missing_docs, reason = "part of the library API")]
 mod embedded;
 mod engine;
 mod fjall_store;

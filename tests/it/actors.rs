@@ -1,14 +1,14 @@
-//! `actors.md` against the live tree, and every actor of it killed by name.
+//! The live supervision tree: it matches `actors.md`, and survives the loss of each actor.
 
 use std::collections::BTreeMap;
 
 use crate::support::{RESPONSE_TIMEOUT, cli::nomad, eventually, json::objects_named, node::Node};
 use serde_json::Value;
 
-/// The first table of `actors.md`: actor and supervisor. A number in a live name is `N` there.
+/// Returns the supervisor of each actor in the table of `actors.md`.
 fn documented() -> BTreeMap<String, String> {
     let text = include_str!("../../actors.md");
-    let rows = text.lines().filter(|line| line.starts_with("| `")).take_while(|_| true);
+    let rows = text.lines().filter(|line| line.starts_with("| `"));
     let cell = |text: &str| text.trim().trim_matches('`').to_owned();
     rows.map(|row| {
         let cells: Vec<&str> = row.split('|').collect();
@@ -37,7 +37,7 @@ async fn actors_md_describes_the_live_tree() {
     let node = Node::builder().start();
     let overlay = node.running["overlay"].as_str().unwrap();
     let _other = Node::builder().arg("--bootstrap").arg(overlay).start();
-    // A link stands as soon as the two are a group.
+    // A link exists once the two nodes form a group.
     let live = eventually("a link", RESPONSE_TIMEOUT, async || {
         let live: BTreeMap<String, String> = tree(&node)
             .await
@@ -53,8 +53,8 @@ async fn actors_md_describes_the_live_tree() {
     assert_eq!(live, documented());
 }
 
-/// Goal: the node survives the loss of each of its actors. Method: each is killed once, and the node then takes a write and
-/// reads it back. A killed supervisor ends its children too.
+/// Kills each actor once; the node must then accept a write and read it back. A killed supervisor ends
+/// its children too.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_survives_kill_of_each_actor() {
     let node = Node::builder().env("DEBUG_ALLOWKILL", true).start();
@@ -62,7 +62,7 @@ async fn node_survives_kill_of_each_actor() {
         tree(&node).await.iter().map(|actor| actor["name"].as_str().unwrap().to_owned()).collect();
     names.retain(|name| name != "node");
     for (index, name) in names.iter().enumerate() {
-        // The edge that carries the order may take its answer with it.
+        // Killing the edge that serves the request may lose the response.
         let _ = nomad(["debug", "kill", name]).on(&node).run().await;
         let (id, http) = (format!("after-{name}-{index}"), node.http());
         eventually(&format!("the loss of {name} is repaired"), RESPONSE_TIMEOUT, async || {

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 
 use crate::support::{
     assert_mentions,
+    cli::nomad,
     cluster::{CONVERGE_TIMEOUT, Cluster, Role, status},
+    json::objects_named,
     node::Builder,
     report,
 };
@@ -99,6 +101,32 @@ async fn nodes_migrate_to_group_of_their_cell() {
     };
     cluster.eventually("the other group shows it", CONVERGE_TIMEOUT, shown).await;
     report(&cluster.assert_one_history());
+}
+
+/// The position is acknowledged, and then the actor that would act on it is killed.
+#[tokio::test]
+async fn node_migrates_although_position_updater_is_killed() {
+    let mut cluster = Cluster::new()
+        .env("NODE_GROUP_VORONOIGROUPING", true)
+        .env("NODE_GROUP_MIGRATION", true)
+        .env("SCHEDULE_UPDATEPOSITION", "1s")
+        .env("GROUP_MIGRATIONCOOLDOWN", "1s")
+        .env("DEBUG_ALLOWKILL", true);
+    cluster.add_all([with_position(cluster.builder(Role::SuperPeer), 1.0)]).await;
+    cluster.add_all([with_position(cluster.builder(Role::SuperPeer), 9.0)]).await;
+    cluster.add_all([with_position(cluster.builder(Role::Peer), 2.0)]).await;
+    cluster.wait_for_group([0, 2], CONVERGE_TIMEOUT).await;
+
+    set_position(&cluster, 2, 8.5).await;
+    let http = cluster.node(2).http();
+    nomad(["debug", "kill", "position_updater"]).on(cluster.node(2)).run().await;
+    let is_restarted = async || {
+        let actors = http.get("/nomad/debug/actors").await.ok();
+        (objects_named(&actors, "position_updater").first()?["restarts"] == 1).then_some(())
+    };
+    cluster.eventually("the actor is restarted", CONVERGE_TIMEOUT, is_restarted).await;
+    cluster.wait_for_group([1, 2], CONVERGE_TIMEOUT).await;
+    assert_eq!(http.get("/nomad/v1/position").await.ok()["x"], 8.5);
 }
 
 #[tokio::test]

@@ -7,6 +7,6 @@
 )]
 
 mod groups;
-mod readme;
+mod quickstart;
 #[path = "../support/mod.rs"]
 mod support;

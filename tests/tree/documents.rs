@@ -1,24 +1,14 @@
-//! The documents match the code and each other: the table of keys, the links, the map, the glossary.
+//! The documents match the code and each other: key table, links, architecture, actors and glossary.
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, fs};
 
 use nomad_config::key_table_markdown;
 
-use crate::root;
-
-/// The documents that people read: those at the root, and all in `docs/`.
-fn documents() -> Vec<PathBuf> {
-    let dirs = [root(), root().join("docs"), root().join("benches")];
-    let files = dirs.iter().flat_map(|dir| fs::read_dir(dir).unwrap());
-    let mut found: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
-    found.retain(|path| path.extension().is_some_and(|ending| ending == "md"));
-    found.sort();
-    found
-}
+use crate::{files, root, sources};
 
 #[test]
 fn documented_key_table_matches_code() {
-    let path = root().join("docs/configuration.md");
+    let path = root().join("docs/reference/configuration.md");
     let document = fs::read_to_string(&path).unwrap();
     let (before, rest) = document.split_once("<!-- keys -->\n").unwrap();
     let (table, after) = rest.split_once("<!-- /keys -->").unwrap();
@@ -31,7 +21,7 @@ fn documented_key_table_matches_code() {
     assert!(table == expected, "run NOMAD_UPDATE_DOCUMENTS=1 cargo test --test tree");
 }
 
-/// The anchors of a document's headings, as code hosts make them.
+/// Returns the anchors that code hosts derive from a document's headings.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| {
@@ -44,7 +34,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 #[test]
 fn document_links_resolve() {
     let mut wrong = Vec::new();
-    for path in documents() {
+    for path in files(&root(), &["md"]) {
         let text = fs::read_to_string(&path).unwrap();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             if link.contains("://") {
@@ -63,11 +53,11 @@ fn document_links_resolve() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// A file is named by its path from the root, and `name()` is a function of the file named last before it. `NAME` stands for
-/// what somebody is going to add.
+/// A file is named by its path from the root, and `name()` is a function of the file named last before it. `NAME` is a
+/// placeholder.
 #[test]
 fn architecture_references_existing_files_and_functions() {
-    let text = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let prose = text.split("```").step_by(2);
     let (mut file, mut count, mut wrong) = (("", String::new()), 0, Vec::new());
     for name in prose.flat_map(|part| part.split('`').skip(1).step_by(2)) {
@@ -87,17 +77,43 @@ fn architecture_references_existing_files_and_functions() {
         }
     }
     assert!(count > 100, "{count}");
+    assert!(text.len() <= 15_000, "the page has grown to {} bytes", text.len());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn glossary_has_no_duplicate_terms() {
-    let text = fs::read_to_string(root().join("actors.md")).unwrap();
-    let glossary = text.split_once("## Glossary").unwrap().1;
+fn glossary_is_short_and_has_no_duplicate_terms() {
+    let glossary = fs::read_to_string(root().join("docs/reference/glossary.md")).unwrap();
     let rows = glossary.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
-    let words: Vec<_> = rows.map(|(word, _)| word).filter(|word| *word != "word").collect();
-    assert!(words.len() > 30, "{words:?}");
+    let words: Vec<_> = rows.map(|(word, _)| word).filter(|word| *word != "term").collect();
+    assert!((31..=45).contains(&words.len()), "{words:?}");
     let mut seen = BTreeSet::new();
     let twice: Vec<_> = words.iter().filter(|word| !seen.insert(**word)).collect();
     assert!(twice.is_empty(), "{twice:?}");
+}
+
+/// Returns the variants of the enum `name`, if `code` declares it.
+fn enum_variants<'a>(code: &'a str, name: &str) -> Option<BTreeSet<&'a str>> {
+    let (_, declaration) = code.split_once(&format!(" enum {name} {{\n"))?;
+    let lines = declaration.lines().take_while(|line| *line != "}");
+    let items = lines.filter_map(|line| line.strip_prefix("    "));
+    let variants = items.filter(|item| item.starts_with(char::is_uppercase));
+    Some(variants.filter_map(|item| item.split(|c: char| !c.is_alphanumeric()).next()).collect())
+}
+
+/// `tests/it/actors.rs` compares the same table with the live tree.
+#[test]
+fn actors_md_lists_exactly_the_message_variants() {
+    let read = |path| fs::read_to_string(path).unwrap();
+    let code: Vec<_> = sources(&root().join("src")).into_iter().map(read).collect();
+    let text = read(root().join("actors.md"));
+    let rows: Vec<_> = text.lines().filter(|line| line.starts_with("| `")).collect();
+    assert!(rows.len() > 20, "{rows:?}");
+    for row in rows {
+        let cells: Vec<_> = row.split('|').map(str::trim).collect();
+        let (actor, name) = (cells[1], cells[3].trim_matches('`'));
+        let documented: BTreeSet<_> = cells[4].split('`').skip(1).step_by(2).collect();
+        let declared: Vec<_> = code.iter().filter_map(|code| enum_variants(code, name)).collect();
+        assert_eq!(declared, [documented], "the variants of {name}, the messages of {actor}");
+    }
 }

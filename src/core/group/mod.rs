@@ -8,6 +8,7 @@ pub mod credentials;
 pub mod directory;
 pub mod log_state;
 pub mod rejected_peers;
+#[deny(missing_docs, reason = "part of the library API")]
 mod settings;
 pub mod table;
 pub mod view;

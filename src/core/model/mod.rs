@@ -4,6 +4,7 @@
 
 pub mod address;
 pub mod backoff;
+#[deny(missing_docs, reason = "part of the library API")]
 pub mod change;
 pub mod checksum;
 pub mod durability;
@@ -11,8 +12,11 @@ mod hex;
 pub mod hlc;
 pub mod log_limiter;
 pub mod node_id;
+#[deny(missing_docs, reason = "part of the library API")]
 pub mod object;
+#[deny(missing_docs, reason = "part of the library API")]
 pub mod position;
+#[deny(missing_docs, reason = "part of the library API")]
 pub mod time;
 pub mod trace;
 pub mod truncate;

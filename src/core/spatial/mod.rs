@@ -7,6 +7,7 @@ mod density;
 mod fan_out;
 mod index;
 mod merge;
+#[deny(missing_docs, reason = "part of the library API")]
 mod query;
 
 pub use density::Density;

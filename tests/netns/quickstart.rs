@@ -1,7 +1,6 @@
-//! The commands of the README, typed as they stand there. They name ports, so they run in a network of their own.
+//! Runs the commands of the quickstart verbatim. They use fixed ports, so they get a network namespace.
 
 use std::{
-    fs,
     io::{BufRead as _, BufReader},
     os::unix::fs::symlink,
     path::Path,
@@ -13,34 +12,38 @@ use tempfile::TempDir;
 
 use crate::support::{host::NetNamespace, netns::Lab, report};
 
-/// The sections whose commands are for a machine with nothing but nomad and `curl`.
-const SECTIONS: [&str; 3] =
-    ["## Start in five minutes", "## Store and read an object", "## Look inside"];
+/// The sections whose commands need only nomad and `curl`.
+const SECTIONS: [&str; 4] = [
+    "## Start three nodes",
+    "## Store and read an object",
+    "## Find objects by position",
+    "## Inspect a node",
+];
 
-/// A command of the README, and what stands beside it.
 #[derive(Debug)]
-struct ReadmeCommand {
+struct DocumentedCommand {
     command: String,
     comment: String,
 }
 
-/// The commands of these sections, in their order.
-fn commands(readme: &str) -> Vec<ReadmeCommand> {
+/// Returns the commands of [`SECTIONS`], in order.
+fn commands(page: &str) -> Vec<DocumentedCommand> {
     let section = |heading: &&str| {
-        let start = readme.find(*heading).unwrap_or_else(|| panic!("README has no {heading:?}"));
-        let text = &readme[start + heading.len()..];
+        let start =
+            page.find(*heading).unwrap_or_else(|| panic!("the quickstart has no {heading:?}"));
+        let text = &page[start + heading.len()..];
         text.split("\n## ").next().unwrap()
     };
     let blocks = SECTIONS.iter().map(section).flat_map(|text| text.split("```").skip(1).step_by(2));
     let lines = blocks.filter_map(|block| block.strip_prefix("sh\n")).flat_map(str::lines);
     let typed = lines.map(|line| {
         let (command, comment) = line.split_once(" # ").unwrap_or((line, ""));
-        ReadmeCommand { command: command.trim().to_owned(), comment: comment.trim().to_owned() }
+        DocumentedCommand { command: command.trim().to_owned(), comment: comment.trim().to_owned() }
     });
     typed.filter(|typed| is_runnable(&typed.command)).collect()
 }
 
-/// Programs that a machine may lack, and what has been done already: these commands are left to people.
+/// Skips the build commands, and programs that a machine may lack.
 fn is_runnable(command: &str) -> bool {
     ["nomad ", "curl ", "watch nomad "].iter().any(|start| command.starts_with(start))
 }
@@ -62,7 +65,7 @@ impl Machine {
         Self { netns, home, nodes: Vec::new() }
     }
 
-    /// A shell that runs this.
+    /// Returns a shell that runs `line`.
     fn shell(&self, line: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_nomad")).parent().unwrap();
         let path = std::env::var("PATH").unwrap();
@@ -82,7 +85,7 @@ impl Machine {
         self.nodes.push(node);
         let serves = lines.any(|line| line.unwrap().contains("\"msg\":\"Node running\""));
         assert!(serves, "{command} has ended");
-        // It goes on to log.
+        // Its log must be drained.
         thread::spawn(move || lines.for_each(drop));
     }
 
@@ -105,8 +108,8 @@ impl Drop for Machine {
 }
 
 #[test]
-fn readme_commands_behave_as_documented() {
-    let test = "readme_commands_behave_as_documented";
+fn quickstart_commands_behave_as_documented() {
+    let test = "quickstart_commands_behave_as_documented";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
     let mut machine = Machine::new(lab.host(&switch, 1).netns);
@@ -114,14 +117,13 @@ fn readme_commands_behave_as_documented() {
     if !has_curl {
         report(&format!("{test}: there is no curl here, its commands are left out"));
     }
-    let readme = fs::read_to_string(machine.home.path().join("README.md")).unwrap();
-    let commands = commands(&readme);
+    let commands = commands(include_str!("../../docs/use/quickstart.md"));
     assert!(commands.len() > 15, "{commands:?}");
-    for ReadmeCommand { command, comment } in commands {
+    for DocumentedCommand { command, comment } in commands {
         if command.starts_with("nomad start") {
             machine.start(&command);
         } else if has_curl || !command.starts_with("curl ") {
-            // `watch` shows the same again and again.
+            // `watch` only repeats the command.
             let printed = machine.run(command.strip_prefix("watch ").unwrap_or(&command));
             let code: String = comment.chars().take_while(char::is_ascii_digit).collect();
             let has_status = printed.starts_with(&format!("HTTP/1.1 {code} "));
