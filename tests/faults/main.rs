@@ -3,7 +3,7 @@
 //! and their clocks jump. Every response is recorded and checked at the end.
 //!
 //! The suite takes about a minute. `NOMAD_SOAK` runs each test for ten minutes,
-//! `NOMAD_FIRE_SECONDS` for that many seconds. `NOMAD_SEED` repeats the random choices of a run,
+//! `NOMAD_FAULT_SECONDS` for that many seconds. `NOMAD_SEED` repeats the random choices of a run,
 //! but not its timing.
 #![allow(
     clippy::unwrap_used,
@@ -58,9 +58,9 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 
 /// How long faults are injected: `seconds` in the normal suite.
 fn run_time(seconds: u64) -> Duration {
-    let configured = std::env::var("NOMAD_FIRE_SECONDS").ok();
+    let configured = std::env::var("NOMAD_FAULT_SECONDS").ok();
     let configured =
-        configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is not a number"));
+        configured.map(|text| text.parse().expect("NOMAD_FAULT_SECONDS is not a number"));
     Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
 }
 

@@ -112,6 +112,17 @@ pub fn soak() -> bool {
     std::env::var_os("NOMAD_SOAK").is_some()
 }
 
+/// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or
+/// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`.
+pub fn skip_long() -> bool {
+    let is_skipped = std::env::var_os("NOMAD_LONG").is_none() && !soak();
+    if is_skipped {
+        let test = std::thread::current().name().unwrap_or("a test").to_owned();
+        report(&format!("{test} is SKIPPED without NOMAD_LONG=1"));
+    }
+    is_skipped
+}
+
 /// Prints a line even if the test passes: a measurement, or the reason for a skip.
 pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "\n    {line}");

@@ -21,3 +21,8 @@ pub fn count_step(steps: &mut u64) {
     *steps += 1;
     assert!(*steps < STEPS_MAX, "the run has not terminated after {steps} steps");
 }
+
+/// Returns how many of `all` seeds a test runs: all with `NOMAD_LONG`, otherwise a tenth.
+pub fn seed_count(all: u64) -> u64 {
+    if std::env::var_os("NOMAD_LONG").is_some() { all } else { all.div_ceil(10) }
+}

@@ -9,6 +9,7 @@ use rand::{TryRngCore, rngs::OsRng};
 
 use super::{PlantedBugs, World};
 use crate::home::HomeFaults;
+use crate::sim::seed_count;
 
 /// Size of the fixed range of seeds.
 const SEEDS: u64 = 4_000;
@@ -40,7 +41,7 @@ fn seeds() -> Vec<u64> {
     match (env_number("NOMAD_SEED"), env_number("NOMAD_SOAK")) {
         (Some(seed), _) => vec![seed],
         (None, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        (None, None) => (0..SEEDS).collect(),
+        (None, None) => (0..seed_count(SEEDS)).collect(),
     }
 }
 

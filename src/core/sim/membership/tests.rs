@@ -12,12 +12,13 @@ use super::{
     config,
 };
 use crate::membership::{MembershipConfig, MembershipFaults};
+use crate::sim::seed_count;
 use rand::{Rng, TryRngCore, rngs::OsRng};
 
 /// Size of the fixed seed range, shared by its tests.
 const SEEDS: u64 = 10_000;
 /// Number of those seeds that also run with clones and rollbacks.
-const CLONE_SEEDS: usize = 400;
+const CLONE_SEEDS: u64 = 400;
 /// Time allowed for convergence after the last fault. A forced change takes two grace periods.
 const CONVERGENCE_US: u64 = 300 * S;
 
@@ -80,7 +81,10 @@ fn seeds(part: u64, parts: u64) -> Vec<u64> {
     }
     match number("NOMAD_SOAK") {
         Some(count) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        None => (part * SEEDS / parts..(part + 1) * SEEDS / parts).collect(),
+        None => {
+            let count = seed_count(SEEDS);
+            (part * count / parts..(part + 1) * count / parts).collect()
+        }
     }
 }
 
@@ -115,7 +119,7 @@ fn invariants_hold_for_second_half_of_seeds() {
 fn invariants_hold_with_cloned_and_rolled_back_voters() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(CLONE_SEEDS);
+        seeds.truncate(seed_count(CLONE_SEEDS) as usize);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let (mut steps, mut back, mut copied, mut refused) = (0, 0, 0, 0);

@@ -9,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{PlantedBugs, World, clones::BootBugs};
 use crate::register::RegisterFaults;
+use crate::sim::seed_count;
 use rand::{TryRngCore, rngs::OsRng};
 
 /// Size of the fixed seed range, over all tests that share it.
@@ -16,11 +17,11 @@ const SEEDS: u64 = 20_000;
 /// Maximum number of failing seeds reported at once.
 const BROKEN_MAX: usize = 5;
 /// Number of seeds also run with rollbacks and clones.
-const CLONE_SEEDS: usize = 1_000;
+const CLONE_SEEDS: u64 = 1_000;
 /// Number of seeds also run with transfers.
-const TRANSFER_SEEDS: usize = 1_000;
+const TRANSFER_SEEDS: u64 = 1_000;
 /// Number of seeds also run with moves.
-const MOVE_SEEDS: usize = 1_000;
+const MOVE_SEEDS: u64 = 1_000;
 
 /// Runs one seed: first with faults, then without.
 fn run(seed: u64, bugs: PlantedBugs) -> World {
@@ -91,7 +92,10 @@ fn seeds(part: u64, parts: u64) -> Vec<u64> {
     }
     match number("NOMAD_SOAK") {
         Some(count) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        None => (part * SEEDS / parts..(part + 1) * SEEDS / parts).collect(),
+        None => {
+            let count = seed_count(SEEDS);
+            (part * count / parts..(part + 1) * count / parts).collect()
+        }
     }
 }
 
@@ -159,7 +163,7 @@ fn assert_seeds_pass(part: u64, parts: u64) {
 fn clones_and_rollbacks_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(CLONE_SEEDS);
+        seeds.truncate(seed_count(CLONE_SEEDS) as usize);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 7];
@@ -195,7 +199,7 @@ fn clones_and_rollbacks_preserve_linearizability() {
 fn transfers_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(TRANSFER_SEEDS);
+        seeds.truncate(seed_count(TRANSFER_SEEDS) as usize);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 4];
@@ -222,7 +226,7 @@ fn transfers_preserve_linearizability() {
 fn moves_are_durable_and_preserve_value() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(MOVE_SEEDS);
+        seeds.truncate(seed_count(MOVE_SEEDS) as usize);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let (mut responses, mut moves) = (0, 0);
