@@ -93,7 +93,8 @@ pub fn refusal(dir: &Path) -> Result<Option<String>, DataDirError> {
     }
     let node = Identity::load_or_create(dir)?.node;
     let is_clone = matches!(BootMarkerFile::acquire(node), Ok(None));
-    Ok(is_clone.then(|| format!("{node} is already running on this machine with another data directory")))
+    Ok(is_clone
+        .then(|| format!("{node} is already running on this machine with another data directory")))
 }
 
 /// Persists the membership state, and switches the boot history when the incarnation changes.

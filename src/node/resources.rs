@@ -258,9 +258,7 @@ fn open_boot_registry(
         reason: error.to_string(),
     };
     if accept_restored {
-        error!(
-            "--accept-restored: discarding the recorded progress of the other members"
-        );
+        error!("--accept-restored: discarding the recorded progress of the other members");
         store.clear_boot_records().map_err(unreadable)?;
     }
     let (node, records) = (view.load().this.node, store.boot_records().map_err(unreadable)?);

@@ -202,7 +202,6 @@ impl<C: StateMachine> Driver<C> {
         self.arm_timer(cx);
     }
 
-
     /// Returns a guard that delivers one completion to this generation; `failure` if it is dropped.
     pub fn completion_guard<M: DrivenMessage>(
         &self,
@@ -260,7 +259,6 @@ impl<C: StateMachine> Driver<C> {
         cx.tasks.spawn_blocking(move || guard.complete(to_completion(read())));
     }
 
-
     fn next_due(&self) -> Option<MonotonicUs> {
         self.machine.next_due().into_iter().chain(self.wake_at).min()
     }
@@ -314,7 +312,6 @@ impl<M: DrivenMessage> Drop for CompletionGuard<M> {
         }
     }
 }
-
 
 #[cfg(test)]
 mod tests {
@@ -492,7 +489,10 @@ mod tests {
         harness.tell(TimerMsg::Reset);
         tokio::time::sleep(2 * SECOND).await;
         assert_eq!(harness.state().await.0, []);
-        assert_eq!(harness.outcomes("late"), [Outcome::Dropped("it belongs to an earlier generation")]);
+        assert_eq!(
+            harness.outcomes("late"),
+            [Outcome::Dropped("it belongs to an earlier generation")]
+        );
         harness.root.stop().await;
     }
 

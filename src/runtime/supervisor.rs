@@ -95,7 +95,6 @@ impl DynamicChildren {
     }
 }
 
-
 /// The messages of a supervisor.
 #[derive(Debug)]
 pub enum SupervisorMsg {
@@ -107,7 +106,6 @@ pub enum SupervisorMsg {
     Stop(&'static str),
 }
 
-
 #[derive(Clone)]
 pub struct SupervisorArgs {
     system: ActorSystem,
@@ -118,7 +116,6 @@ pub struct SupervisorArgs {
     /// Receives the reason when the whole tree fails. Only the root has it.
     fatal: Option<Arc<OnceLock<String>>>,
 }
-
 
 struct Child {
     spec: ChildSpec,
@@ -230,7 +227,6 @@ impl SupervisorState {
         self.children.iter().find(is_it).map(|child| Arc::clone(&child.spec.stats.name))
     }
 }
-
 
 /// The supervisor actor, configured by [`SupervisorArgs`].
 #[derive(Debug)]
@@ -405,7 +401,6 @@ impl RootSupervisor {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use crate::{
@@ -527,7 +522,9 @@ mod tests {
                     tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("timed out");
+            tokio::time::timeout(std::time::Duration::from_secs(60), wait)
+                .await
+                .expect("timed out");
         }
 
         async fn until_running(&self, name: &str, restarts: u64) {

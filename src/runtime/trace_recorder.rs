@@ -404,6 +404,10 @@ mod tests {
         assert_eq!(records.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 3]);
         assert!(records.iter().all(|record| record.detail.is_some()));
         assert!(!recorder.wants_detail());
-        assert_eq!(recorder.start_capture(TraceFilter::default(), 1), Ok(()), "a completed capture is replaced");
+        assert_eq!(
+            recorder.start_capture(TraceFilter::default(), 1),
+            Ok(()),
+            "a completed capture is replaced"
+        );
     }
 }

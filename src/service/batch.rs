@@ -122,8 +122,7 @@ impl ServiceCall {
                     // Each operation derives its own idempotency key, which is the same in a retry
                     // of the batch.
                     let mut cx = self.cx;
-                    cx.trace.idempotency_key =
-                        cx.trace.idempotency_key.map(|key| key.part(index));
+                    cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
                     match self.change(cx, Tier::Group, &id, change, mode).await {
                         Ok(((Ok(written), _), scope)) => (Ok(BatchOutput::Written(written)), scope),
                         Ok(((Err(refusal), _), scope)) => (Err(refusal.into()), scope),

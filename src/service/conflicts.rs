@@ -290,7 +290,9 @@ impl ConflictResolver {
     /// Stores an object for a week, through the outbox: durable locally at once, and replicated
     /// later.
     async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
-        let Some(outbox) = self.outbox.get() else { return Err("the outbox is not ready yet".into()) };
+        let Some(outbox) = self.outbox.get() else {
+            return Err("the outbox is not ready yet".into());
+        };
         let expires_at = Some(Expiry::after(now, RETENTION_SECS));
         let (id, value) =
             (object.id.clone(), Value::Live(Object { expires_at, ..object }.with_checksum()));

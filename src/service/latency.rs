@@ -97,10 +97,8 @@ impl OperationLatencies {
 
     /// Encodes one histogram per operation and mode.
     pub fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let (name, help) = (
-            "operation_duration",
-            "Latency of object reads and writes, by operation and mode.",
-        );
+        let (name, help) =
+            ("operation_duration", "Latency of object reads and writes, by operation and mode.");
         let unit = Some(&Unit::Seconds);
         let mut histograms = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         let reads = Self::READS.iter().map(|mode| ("read", mode.as_str())).zip(&self.reads);

@@ -104,15 +104,12 @@ pub struct ListenerLimits {
     pub limits: LimitsConfig,
 }
 
-
 /// The messages of a listener actor.
 #[derive(Debug)]
 pub enum ListenerMsg {
     /// Ask: stop accepting and finish the requests in flight. Responds when all connections have
     /// closed.
-    Drain {
-        reply: Reply<()>,
-    },
+    Drain { reply: Reply<()> },
 }
 
 impl ActorMessage for ListenerMsg {}
@@ -122,7 +119,6 @@ impl Traceable for ListenerMsg {
         "Drain"
     }
 }
-
 
 /// Creates the accept loop of one socket.
 type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<BoxFuture<'static, ()>, String>
@@ -165,7 +161,6 @@ impl ListenerArgs {
     }
 }
 
-
 /// The listener actor; also used without an actor while the node starts. Dropping it stops
 /// accepting and lets the open connections finish.
 pub struct Listener {
@@ -189,7 +184,6 @@ impl Listener {
         Ok(Self { stop, connections, _guard: guard })
     }
 }
-
 
 impl Worker for Listener {
     type Msg = ListenerMsg;

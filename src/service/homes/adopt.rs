@@ -49,33 +49,25 @@ pub enum LossRefusal {
         "{group} is this node's own group, so it is not lost; ask a node of another group, or \
          remove members with `nomad leave`"
     )]
-    OwnGroup {
-        group: GroupName,
-    },
+    OwnGroup { group: GroupName },
     /// The group still responds.
     #[error(
         "{group} responds, so it is not lost: its objects can be read and changed through any node. \
          To give it up, first remove its members with `nomad leave`"
     )]
-    Reachable {
-        group: GroupName,
-    },
+    Reachable { group: GroupName },
     /// No node knows the group.
     #[error(
         "no node knows a group {group} or any object of it; `nomad locate ID` shows an object's \
          group, and the error of a failed request names the unreachable group"
     )]
-    Unknown {
-        group: GroupName,
-    },
+    Unknown { group: GroupName },
     /// There is no other group.
     #[error("this node knows no other group, and no object that lives in one")]
     Standalone,
     /// The declaration could not be persisted.
     #[error("the group is not declared lost: {reason}")]
-    NotDeclared {
-        reason: String,
-    },
+    NotDeclared { reason: String },
 }
 
 impl ServiceCall {

@@ -147,7 +147,11 @@ mod tests {
         assert_eq!(recent.position, Some(Box::new(position(&id, 7))));
         manual.advance_ms(PRESENCE_TTL_US / 1_000);
         assert_eq!(cache.recent(&id), None);
-        assert_eq!(cache.position(&id), Some(Box::new(position(&id, 7))), "the position outlives the ttl");
+        assert_eq!(
+            cache.position(&id),
+            Some(Box::new(position(&id, 7))),
+            "the position outlives the ttl"
+        );
         cache.forget(&id);
         assert!(cache.position(&id).is_none() && !cache.is_remote(&id, &"y".into()));
     }
