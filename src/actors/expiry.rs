@@ -1,4 +1,6 @@
-//! Sweeps expired objects off the disk, a bounded batch at a time. They are absent before it comes; it makes room.
+//! The `expiry` actor: periodically removes expired objects from disk, one bounded batch at a time.
+//!
+//! Reads already treat them as absent; the sweep only reclaims their space.
 
 use std::time::Duration;
 
@@ -10,20 +12,18 @@ use nomad_runtime::{
     ActorContext, ActorMessage, Address, HandlerResult, Outcome, Traceable, Worker,
 };
 
-/// The most objects that one batch removes, so that writes wait little behind it.
+/// Maximum objects removed per batch, so that writes are not held up behind it.
 const BATCH_MAX: usize = 500;
 
-/// A sweep that has not answered by this tick is taken for lost.
+/// Ticks after which a sweep without a result is considered lost.
 const SWEEP_TIMEOUT_TICKS: u32 = 2;
 
-// ---- messages ----
 
-/// What the sweep hears.
 #[derive(Debug, IntoStaticStr)]
 pub enum ExpiryMsg {
-    /// Timer of the incarnation that has this number: sweep now.
+    /// Timer of the given generation: starts a sweep.
     Tick(u64),
-    /// Tell: a batch has been removed.
+    /// Tell: the result of one batch.
     Swept(Result<SweepResult, StoreError>),
 }
 
@@ -35,25 +35,19 @@ impl Traceable for ExpiryMsg {
 
 impl ActorMessage for ExpiryMsg {}
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct ExpiryArgs {
-    /// The store's writer.
     pub store: Address<LocalStoreMsg>,
-    /// How often to sweep.
     pub interval: Duration,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct ExpiryActor {
     args: ExpiryArgs,
-    /// Tells the timers of this incarnation from those of one that failed.
+    /// Distinguishes this generation's timers from those of a failed one.
     generation: u64,
-    /// How many ticks have passed since the running sweep last had an answer; `None` = none is running.
+    /// Ticks since the running sweep last returned a result; `None` if no sweep is running.
     waiting_ticks: Option<u32>,
 }
 
@@ -65,7 +59,6 @@ impl ExpiryActor {
     }
 }
 
-// ---- handler ----
 
 impl Worker for ExpiryActor {
     type Msg = ExpiryMsg;
@@ -80,22 +73,22 @@ impl Worker for ExpiryActor {
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         match message {
             ExpiryMsg::Tick(tick_generation) if tick_generation != self.generation => {
-                Ok(Outcome::Dropped("a timer of an earlier incarnation"))
+                Ok(Outcome::Dropped("timer of an earlier generation"))
             }
             ExpiryMsg::Tick(_) => {
                 cx.tick_after(self.args.interval, ExpiryMsg::Tick(self.generation));
                 if !cx.system.clock.status().is_confirmed() {
                     return Ok(Outcome::Refused("this node's clock is not confirmed"));
                 }
-                // A sweep whose answer is lost, with a killed writer, is forgotten in time.
+                // A sweep whose result was lost with a killed `local_store` eventually times out.
                 if let Some(ticks) =
                     self.waiting_ticks.filter(|&ticks| ticks < SWEEP_TIMEOUT_TICKS - 1)
                 {
                     self.waiting_ticks = Some(ticks + 1);
-                    return Ok(Outcome::Done("the last sweep is still under way"));
+                    return Ok(Outcome::Done("previous sweep still running"));
                 }
                 self.sweep(cx);
-                Ok(Outcome::Done("sweep asked for"))
+                Ok(Outcome::Done("sweep requested"))
             }
             ExpiryMsg::Swept(Ok(SweepResult { removed, more })) => {
                 if removed > 0 {
@@ -115,7 +108,6 @@ impl Worker for ExpiryActor {
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -162,7 +154,7 @@ mod tests {
         };
         let before = handled(&tree).unwrap();
         tokio::time::sleep(Duration::from_secs(600)).await;
-        // One tick and one answer a minute.
+        // One tick and one result per minute.
         assert!(handled(&tree).unwrap() - before <= 22);
         tree.root.stop().await;
     }

@@ -1,6 +1,8 @@
-//! Owns this node's part in the group's log: carries out what membership decides about it, one task at a time per kind.
+//! The `group_table` actor: runs the operations that `membership` requests on the group's Raft log,
+//! one at a time per kind, and reopens the log after a failure.
 //!
-//! The table itself is what the log says; `core::table` applies it. Nothing is decided here.
+//! It makes no decisions. The group table is the log's state machine; `core::group::table` applies
+//! the entries.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -21,70 +23,56 @@ use nomad_runtime::{
     ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker, driver::CompletionGuard,
 };
 
-/// How soon a log whose store has failed is tried again.
+/// Interval between attempts to reopen a failed log.
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);
 
-// ---- messages ----
 
-/// A task whose end membership waits for.
+/// An operation on the log. Its completion carries the ticket back to `membership`.
 #[derive(Debug, IntoStaticStr)]
 pub enum LogTask {
-    /// Write an entry.
+    /// Appends an entry.
     Propose {
-        /// Named by the answer.
         ticket: Ticket,
-        /// The entry.
         command: TableCommand,
     },
-    /// Set who votes and who follows.
+    /// Changes the Raft membership.
     ChangeMembership {
-        /// Named by the answer.
         ticket: Ticket,
-        /// Who votes.
         voters: BTreeSet<NodeId>,
-        /// Who follows.
         learners: BTreeSet<NodeId>,
     },
-    /// Start the log of a new group.
+    /// Initializes the log of a new group.
     Found {
-        /// Named by the answer.
         ticket: Ticket,
-        /// Its table.
         table: Box<GroupTable>,
     },
-    /// Make ready to be fed.
+    /// Prepares the log to receive entries from the group's leader.
     Follow {
-        /// Named by the answer.
         ticket: Ticket,
-        /// The group.
         group: String,
-        /// The claim under which it took this node in.
+        /// The incarnation under which the group admitted this node.
         incarnation: u64,
-        /// The group's deed.
         credentials: Option<Box<GroupCredentials>>,
     },
-    /// Stop, and delete the log.
+    /// Stops the log and deletes it.
     Leave {
-        /// Named by the answer.
         ticket: Ticket,
     },
 }
 
-/// What the group table can be told.
 #[derive(Debug, IntoStaticStr)]
 pub enum GroupTableMsg {
-    /// Tell: carry this out.
+    /// Tell: runs a task.
     Log {
-        /// What.
         task: Box<LogTask>,
-        /// Who waits for its end.
+        /// Reports the result to `membership`.
         guard: Box<CompletionGuard<MembershipMsg>>,
     },
-    /// Tell: start an election.
+    /// Tell: starts an election.
     Campaign,
-    /// Tell: stop the heartbeats, or start them again.
+    /// Tell: pauses heartbeats for a leadership transfer to the given node; `None` resumes them.
     PauseHeartbeats(Option<NodeId>),
-    /// Timer: look whether the log's store has failed.
+    /// Timer: checks whether the log has failed.
     CheckLog,
 }
 
@@ -106,23 +94,19 @@ impl Traceable for GroupTableMsg {
 
 impl ActorMessage for GroupTableMsg {}
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct GroupTableArgs {
-    /// The log. It outlives the actor.
+    /// The Raft log, which outlives the actor.
     pub consensus: Arc<dyn Consensus>,
 }
 
-// ---- state ----
 
-/// The actor. Its tasks end with it, and with them what they owe.
+/// Its tasks end with it; their completion guards then report failure.
 pub struct GroupTableActor {
     consensus: Arc<dyn Consensus>,
 }
 
-// ---- handler ----
 
 impl Worker for GroupTableActor {
     type Msg = GroupTableMsg;
@@ -138,11 +122,11 @@ impl Worker for GroupTableActor {
             GroupTableMsg::Log { task, guard } => {
                 let consensus = Arc::clone(&self.consensus);
                 cx.tasks.spawn(async move { guard.complete(run(&*consensus, *task).await) });
-                Ok(Outcome::Done("begun"))
+                Ok(Outcome::Done("started"))
             }
             GroupTableMsg::Campaign => {
                 self.consensus.campaign();
-                Ok(Outcome::Done("begun"))
+                Ok(Outcome::Done("started"))
             }
             GroupTableMsg::PauseHeartbeats(transfer_target) => {
                 self.consensus.pause_heartbeats(transfer_target);
@@ -151,15 +135,15 @@ impl Worker for GroupTableActor {
             GroupTableMsg::CheckLog => {
                 cx.tick_after(RESUME_INTERVAL, GroupTableMsg::CheckLog);
                 if self.consensus.watch().borrow().failed.is_none() {
-                    return Ok(Outcome::Done("the log is well"));
+                    return Ok(Outcome::Done("log is healthy"));
                 }
                 let consensus = Arc::clone(&self.consensus);
                 cx.tasks.spawn(async move {
                     if let Err(error) = consensus.resume().await {
-                        tracing::error!(%error, "the group's log cannot be opened; trying again");
+                        tracing::error!(%error, "cannot open the group's log; retrying");
                     }
                 });
-                Ok(Outcome::Done("the log is opened again"))
+                Ok(Outcome::Done("reopening the log"))
             }
         }
     }

@@ -1,7 +1,9 @@
-//! Homes: the shell around `core::home`, which finds the group where an object lives, and moves objects between groups. Comes in
-//! where an object does not live in this node's group, or not yet, and where other groups ask.
+//! The `homes` actor: object location and transfer between groups.
 //!
-//! Alone, a group never speaks to it.
+//! Drives [`HomeCoordinator`], which looks up an object's home group, claims a home for a new
+//! object, forwards operations and transfers objects. It handles local requests for objects whose
+//! home is not (or not yet) this group, and requests from other groups. A standalone group never
+//! uses it.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -42,56 +44,46 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// How long a holder has to answer. It has to write a claim to its disk first.
+/// Timeout of a request to a holder, which must persist a claim before it responds.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long another group's question is of use; its sender waits no longer.
+/// Deadline of a request from another group; its sender waits no longer.
 const REQUEST_TIMEOUT_US: u64 = 5_000_000;
-/// How often it looks which groups there are, if it hears of none.
+/// Interval between refreshes of the known groups when no advertisement changes.
 const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
-/// How often a group is asked again whose answer was lost with a link.
+/// Maximum retries of a request to a group whose response was lost with a link.
 const RETRIES_MAX: u32 = 4;
-/// How often the actor looks whether somebody still waits for what it does.
+/// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
 
-// ---- messages ----
 
-/// What can be asked about homes.
 #[derive(Debug)]
 pub enum HomesMsg {
-    /// Ask: somebody here wants something of an object that does not live in this group, or not yet.
+    /// Ask: a local operation on an object whose home is not (or not yet) this group.
     Begin {
-        /// The object.
         id: ObjectId,
-        /// What is wanted.
         operation: ObjectOp,
-        /// What the object's register in this group has said, if it was asked.
+        /// The ownership in this group's register, if the caller has read it.
         ownership: Option<Box<Ownership>>,
-        /// Takes how it ended.
         reply: Reply<HomeOutcome>,
     },
-    /// Ask: another group wants something.
+    /// Ask: a request from another group.
     GroupRequest {
-        /// The group.
         from: GroupName,
-        /// What it wants.
         request: Box<GroupRequest>,
-        /// Takes the answer.
         reply: Reply<GroupResponse>,
     },
-    /// Tell: other groups have still to hear of these objects, which are on their way from here or have come from there, and perhaps nobody
-    /// sees to it.
+    /// Tell: resumes incoming and outgoing transfers that other groups have yet to learn of, and
+    /// that may have been interrupted.
     ResumeTransfers {
-        /// The objects: all that this node looks after.
+        /// All such objects for which this node is responsible.
         ids: Vec<ObjectId>,
     },
-    /// Tell: holders have a copy of this object from another home, which may live too.
+    /// Tell: holders have a copy of the object from another home, which may still be live.
     ForkSuspected {
-        /// The object.
         id: ObjectId,
-        /// That home.
         home: HomeClaim,
     },
-    /// Tell: what its own work has brought.
+    /// Tell: a completion, view change or tick.
     Driver(DriverMessage<HomeEvent>),
 }
 
@@ -99,21 +91,21 @@ impl Traceable for HomesMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Begin { operation, .. } => match operation {
-                ObjectOp::Change(_) => "WriteElsewhere",
-                ObjectOp::Read => "ReadElsewhere",
-                ObjectOp::Merge(_) => "MergeElsewhere",
-                ObjectOp::Salvage(_) => "CarryElsewhere",
-                ObjectOp::Transfer { .. } => "Move",
+                ObjectOp::Change(_) => "Change",
+                ObjectOp::Read => "Read",
+                ObjectOp::Merge(_) => "Merge",
+                ObjectOp::Salvage(_) => "Salvage",
+                ObjectOp::Transfer { .. } => "Transfer",
             },
             Self::GroupRequest { request, .. } => match &**request {
-                GroupRequest::Execute { .. } => "RunForGroup",
-                GroupRequest::ExecuteOrCreate { .. } => "Host",
-                GroupRequest::QueryOwnership { .. } => "Stand",
+                GroupRequest::Execute { .. } => "Execute",
+                GroupRequest::ExecuteOrCreate { .. } => "ExecuteOrCreate",
+                GroupRequest::QueryOwnership { .. } => "QueryOwnership",
                 GroupRequest::Install(_) => "Install",
                 GroupRequest::Release { .. } => "Release",
             },
-            Self::ResumeTransfers { .. } => "Unsettled",
-            Self::ForkSuspected { .. } => "Rival",
+            Self::ResumeTransfers { .. } => "ResumeTransfers",
+            Self::ForkSuspected { .. } => "ForkSuspected",
             Self::Driver(driver_message) => driver_message.kind(),
         }
     }
@@ -155,81 +147,66 @@ impl DrivenMessage for HomesMsg {
     }
 }
 
-// ---- arguments ----
 
-/// What is kept of an object that had two homes: the value that has to go, the one that stays, and the group that has it.
+/// The two sides of a resolved fork.
 pub struct ForkedObject {
-    /// The object.
     pub id: ObjectId,
-    /// What goes.
+    /// The losing value.
     pub value: Value,
-    /// What stays.
+    /// The value that is retained.
     pub winner: Value,
-    /// Where.
+    /// The group that has the winner.
     pub home: GroupName,
 }
 
-/// Keeps such a value. Says whether it is on disk.
+/// Stores the loser of a fork in the lost-and-found. Returns whether it is durable.
 pub type SaveForkLoser = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct HomesArgs {
-    /// The node's group, and its deed.
     pub own: LocalGroup,
-    /// The way to the registers of the group.
     pub router: ShardRouter,
-    /// The way to other groups.
     pub groups: GroupClient,
-    /// The way to the holders of objects.
     pub holders: Arc<dyn Holders>,
-    /// The groups that are known.
     pub overlay: Arc<dyn Overlay>,
-    /// Returns the groups' cells.
     pub cells: CellsProvider,
-    /// Which groups were declared lost.
     pub lost: watch::Receiver<Arc<LostGroups>>,
-    /// The way to the lost-and-found.
     pub save_fork_loser: SaveForkLoser,
-    /// Where others read what has come of it.
     pub status_cell: Arc<HomesStatusCell>,
 }
 
-/// What has come of it, since the node's start.
+/// Counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeStats {
-    /// How many requests are in hand.
     pub in_flight: u64,
-    /// Requests of this node that another group has done.
+    /// Local requests executed by another group.
     pub forwarded: u64,
-    /// Those that ended in this node's group, as births do, and those of objects that there are not.
+    /// Local requests that ended in this group, such as creates, or found that the object does not
+    /// exist.
     pub completed_locally: u64,
-    /// Requests that came to nothing: no home was found in time, say.
+    /// Local requests that failed, for example because no home was found in time.
     pub refused: u64,
-    /// Requests of other groups.
+    /// Requests from other groups.
     pub requests_received: u64,
-    /// Questions to holders.
+    /// Requests to holders.
     pub holder_requests: u64,
-    /// Questions to other groups.
+    /// Requests to other groups.
     pub group_requests: u64,
-    /// Those of them without an answer.
+    /// Requests to other groups that got no response.
     pub group_requests_failed: u64,
-    /// Objects that this group has taken over from lost ones.
+    /// Objects adopted from lost groups.
     pub adoptions: u64,
-    /// Those of them of which nobody had a copy.
+    /// Adopted objects of which no copy was found.
     pub adopted_without_copy: u64,
-    /// Objects that had a home in this group, and another one that goes before it.
+    /// Objects whose home in this group yielded to another home that takes precedence.
     pub forks: u64,
-    /// Look-ups, claims and moves.
+    /// Lookups, claims and transfers.
     pub operations: HomeOpStats,
 }
 
-/// Where they stand.
 pub type HomesStatusCell = StatusCell<HomeStats>;
 
-// ---- state ----
 
-/// Who waits.
 enum Waiter {
     Local(Reply<HomeOutcome>),
     Group(Reply<GroupResponse>),
@@ -244,7 +221,7 @@ impl Waiter {
     }
 }
 
-/// What the desk knows of the world.
+/// The coordinator's view of this group and the network.
 struct WorldEnv {
     credentials: Option<Arc<GroupCredentials>>,
     /// This node's group.
@@ -281,17 +258,17 @@ impl HomeEnv for WorldEnv {
     }
 }
 
-/// The groups that may be the home of any object, as they were known last.
+/// Cached list of the groups that have not published all their objects, and so may be the home of
+/// any object.
 struct UnpublishedGroups {
     entries: Arc<[HomeClaim]>,
     advert_changes: watch::Receiver<u64>,
     refreshed_at: MonotonicUs,
 }
 
-/// The actor.
 pub struct HomesActor {
     args: HomesArgs,
-    /// Has a desk while the node has a group.
+    /// Holds a coordinator while the node has a group.
     driver: Driver<Option<HomeCoordinator>>,
     group: Option<GroupName>,
     waiting: HashMap<OpId, Waiter>,
@@ -302,7 +279,6 @@ pub struct HomesActor {
     log_limiter: LogLimiter,
 }
 
-// ---- handler ----
 
 type HomesCx<'a> = ActorContext<'a, HomesMsg>;
 
@@ -383,7 +359,8 @@ impl Worker for HomesActor {
 }
 
 impl HomesActor {
-    /// Opens a desk for the group that the node has now. What was under way for an earlier one has an unknown outcome.
+    /// Replaces the coordinator if the node's group has changed. Operations in flight for the
+    /// former group have an unknown outcome.
     fn sync_group(&mut self, cx: &HomesCx<'_>) {
         let view = self.args.own.view.load_full();
         let group = view.group().map(|table| table.name.as_str());
@@ -391,7 +368,7 @@ impl HomesActor {
             return;
         }
         self.group = group.map(GroupName::from);
-        // Dropped, their askers learn that nothing is known.
+        // Dropping the replies tells the callers that the outcome is unknown.
         self.waiting.clear();
         let tag = cx.system.entropy.next_u64();
         let options = self.group.clone().map(|group| HomeOptions::new(group, tag));
@@ -405,7 +382,8 @@ impl HomesActor {
         self.next_op
     }
 
-    /// Looks which groups there are, if that may have changed: offers also end by silence.
+    /// Refreshes the list after a change, and periodically, because advertisements also expire
+    /// silently.
     fn refresh_unpublished(&mut self, now: MonotonicUs) {
         let UnpublishedGroups { advert_changes, refreshed_at, .. } = &mut self.unpublished;
         if now.since(*refreshed_at) < GROUP_REFRESH_INTERVAL_US
@@ -486,7 +464,7 @@ impl HomesActor {
                 self.stats.forks += 1;
                 let now = cx.system.clock.monotonic();
                 if let Some(count) = self.log_limiter.admit(now, &format!("fork {home}")) {
-                    warn!(object = %id, %home, count, "an object lived in two groups: from now on it lives in the other one");
+                    warn!(object = %id, %home, count, "an object had two homes; the other group is now its only home");
                 }
             }
             HomeEffect::Adopted { id, adopted } => {
@@ -495,14 +473,14 @@ impl HomesActor {
                 let has_copy = *epoch != HomeEpoch::NONE;
                 self.stats.adopted_without_copy += u64::from(!has_copy);
                 let (now, log_key) = (cx.system.clock.monotonic(), format!("{group} {has_copy}"));
-                // There may be thousands.
+                // Rate-limited: there may be thousands.
                 if let Some(count) = self.log_limiter.admit(now, &log_key) {
                     match has_copy {
                         true => {
-                            info!(object = %id, %group, %version, count, "an object of a lost group was taken over")
+                            info!(object = %id, %group, %version, count, "adopted an object of a lost group")
                         }
                         false => {
-                            warn!(object = %id, %group, count, "nobody has a copy of an object of a lost group: it counts as deleted")
+                            warn!(object = %id, %group, count, "found no copy of an object of a lost group; it is treated as deleted")
                         }
                     }
                 }
@@ -544,7 +522,7 @@ impl HomesActor {
                 })
             });
             checked.map_err(|reason| {
-                debug!(holder = %node, reason, "a holder has not answered");
+                debug!(holder = %node, reason, "request to a holder failed");
                 NoResponse
             })
         }
@@ -560,7 +538,8 @@ impl HomesActor {
         let request_cx = RequestContext { deadline: Some(deadline), ..cx.request };
         let asked = async move {
             let mut response = groups.ask(request_cx, &group, &*request).await;
-            // A node that has just come from that group still has links which its former members are closing.
+            // A node that has just left that group still has links that its former peers are
+            // closing.
             for _ in 0..RETRIES_MAX {
                 if !matches!(response, Err(GroupCallError::NoResponse(_)))
                     || !request.is_repeatable()
@@ -569,9 +548,9 @@ impl HomesActor {
                 }
                 response = groups.ask(request_cx, &group, &*request).await;
             }
-            Ok(response.map_err(|silence| {
-                debug!(%group, reason = %silence, "another group has not answered");
-                match silence {
+            Ok(response.map_err(|error| {
+                debug!(%group, reason = %error, "request to another group failed");
+                match error {
                     GroupCallError::Unreachable(_) => GroupRpcError::NotDelivered,
                     GroupCallError::NoResponse(_) => GroupRpcError::NoResponse,
                 }
@@ -584,7 +563,7 @@ impl HomesActor {
         self.driver.spawn(cx, asked, event);
     }
 
-    /// Gives up what nobody waits for any more.
+    /// Cancels the operations whose caller has gone.
     fn cancel_abandoned(&mut self, cx: &HomesCx<'_>) {
         let now = cx.system.clock.monotonic();
         if now.since(self.abandon_checked_at) < ABANDON_CHECK_INTERVAL_US {
@@ -599,7 +578,7 @@ impl HomesActor {
     }
 }
 
-/// Hands what other groups want to the actor.
+/// RPC handler that passes other groups' requests to the actor.
 pub struct HomesRpcHandler {
     system: ActorSystem,
     homes: Address<HomesMsg>,
@@ -607,7 +586,6 @@ pub struct HomesRpcHandler {
 }
 
 impl HomesRpcHandler {
-    /// Makes the way in.
     pub fn new(system: ActorSystem, homes: Address<HomesMsg>) -> Self {
         Self { system, homes, from: "link".into() }
     }

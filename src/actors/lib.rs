@@ -1,13 +1,17 @@
-//! The actors: thin ractor shells around `core`, one file per actor, all of one shape.
+//! The actors of a node, one module each. `actors.md` lists them with their messages.
 //!
-//! Invariants: an actor owns its state alone; actors tell, only `service`, `node` and tests ask; no handler awaits anything;
-//! every message is handled inside a span and leaves a record in the trace ring. Actors know ports, never an adapter. What
-//! several of them share and is no actor stands in `shared`; the ways to read and write, which run on the caller's task, are in
-//! the room `service`.
+//! Each implements [`Worker`](nomad_runtime::Worker), which `nomad_runtime` hosts as a ractor
+//! actor. The runtime applies the deadline, the span, the trace record and the counters to every
+//! message. Most actors are thin adapters around a state machine of `core`.
 //!
-//! Decision: every actor is a [`Worker`] run by one generic [`Shell`](nomad_runtime::worker::Shell), which is the only code
-//! that implements ractor's trait for a worker. What must hold for every message (deadline, span, record, counters)
-//! then stands once. Handlers are synchronous, so "no handler awaits another actor" is held by the compiler.
+//! Invariants:
+//! - An actor is the sole owner of its state.
+//! - Handlers only tell. They are synchronous, so the compiler ensures that none awaits another
+//!   actor. Tasks, RPC handlers, `service`, `node` and tests may ask.
+//! - Actors depend on ports, never on adapters.
+//!
+//! `rpc` and `shared` hold common code that is not an actor. The read and write paths run on the
+//! caller's task and are in the `service` crate.
 
 pub mod expiry;
 pub mod group_table;

@@ -1,8 +1,10 @@
-//! The way of the writes that stay on this node to the store's writer: takes them, hands them on, and lets the writer
-//! answer the callers. What is replicated goes to the writer from the actors that own it.
+//! The `local_store` actor: submits unreplicated writes to the store's writer thread.
 //!
-//! It decides nothing and waits for nothing. When it is killed, what it had handed on is still answered by the writer;
-//! what waited in its mailbox was not begun.
+//! These are the expiry sweep and the deletes of `legacy_migration`. Client writes do not pass
+//! through here: `replica_writer-N` and `outbox` submit their own jobs.
+//!
+//! The writer thread replies to the caller directly. If the actor is killed, submitted jobs
+//! therefore still complete; messages in its mailbox are never started.
 
 use std::sync::Arc;
 
@@ -21,27 +23,19 @@ use nomad_runtime::{
     commit_span::CommitSpan,
 };
 
-// ---- messages ----
 
-/// What the store's writer can be asked.
 #[derive(Debug)]
 pub enum LocalStoreMsg {
-    /// Ask: decide and keep a change; answered once it is durable.
+    /// Ask: applies a change if its condition holds, and replies once it is durable.
     Write {
-        /// The tier of the object.
         tier: Tier,
-        /// The object.
         id: ObjectId,
-        /// What to do.
         change: Change,
-        /// Takes how it ended.
         reply: Reply<WriteResult>,
     },
-    /// Tell: remove up to `limit` expired objects, then tell `to`.
+    /// Tell: removes up to `limit` expired objects and sends the result to `to`.
     Sweep {
-        /// The most to remove in one batch.
         limit: usize,
-        /// Who wants to know.
         to: Address<ExpiryMsg>,
     },
 }
@@ -80,23 +74,18 @@ impl ActorMessage for LocalStoreMsg {
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct LocalStoreArgs {
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct LocalStore {
     store: Arc<dyn ObjectStore>,
 }
 
-/// A caller waiting for its batch, with what the batch's record needs.
+/// A caller that waits for its batch, and the span that records the commit.
 struct PendingWrite {
     reply: Reply<WriteResult>,
     clock: Arc<dyn Clock>,
@@ -116,7 +105,7 @@ impl Completion for PendingWrite {
             Ok(Ok(Written::Stored { created: true, .. })) => Outcome::Done("created"),
             Ok(Ok(Written::Stored { created: false, .. })) => Outcome::Done("replaced"),
             Ok(Ok(Written::Removed)) => Outcome::Done("removed"),
-            Ok(Err(_)) => Outcome::Refused("its condition does not hold"),
+            Ok(Err(_)) => Outcome::Refused("precondition failed"),
             Err(StoreError::Abandoned) => Outcome::Dropped("its caller had gone"),
             Err(error) => Outcome::Failed(error.to_string().into()),
         };
@@ -125,7 +114,6 @@ impl Completion for PendingWrite {
     }
 }
 
-// ---- handler ----
 
 impl Worker for LocalStore {
     type Msg = LocalStoreMsg;
@@ -156,11 +144,12 @@ impl Worker for LocalStore {
                 self.store.submit(StoreJob::Sweep { limit, done: Box::new(done) });
             }
         }
-        Ok(Outcome::Done("handed to the writer"))
+        Ok(Outcome::Done("submitted to the writer"))
     }
 }
 
-/// A store without its writer is not mended by a restart of this actor: it fails until the process is given up.
+/// Fails if the store's writer thread has died. A restart of the actor cannot fix that, so the
+/// failures escalate until the process exits.
 fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
     match store.health() {
         StoreHealth::Failed { reason } => Err(reason),
@@ -168,7 +157,6 @@ fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -184,7 +172,7 @@ mod tests {
         let filter = TraceFilter { object: Some("a".into()), ..TraceFilter::default() };
         let records = tree.system.recorder.find(&filter, 10);
         let steps: Vec<_> = records.iter().map(|r| (&*r.from, &*r.to, r.kind)).collect();
-        // A memory store answers within the handler, so its batch ends first.
+        // The memory store completes within the handler, so the commit is recorded first.
         assert_eq!(steps, [("local_store", "writer", "Commit"), ("test", "local_store", "Write")]);
         assert_eq!(records[0].parent, records[1].span);
         tree.root.stop().await;
@@ -210,7 +198,7 @@ mod tests {
                 .await
         };
         assert!(matches!(late, Err(AskError::DeadlinePassed { .. })), "{late:?}");
-        // The message is taken after the ask has given up.
+        // The actor dequeues the message after the ask has timed out.
         tree.put("other", None).await.unwrap().unwrap().unwrap();
         let records = tree.system.recorder.find(&TraceFilter::default(), 100);
         assert!(records.iter().any(|r| matches!(r.outcome, Outcome::Dropped(_))), "{records:?}");
@@ -242,8 +230,8 @@ mod tests {
                 super::ObjectStore::get(&*tree.store, super::Tier::Group, &id, now).unwrap();
             assert!(stored.is_some(), "{id}");
         }
-        let restarts = tree.system.registry.read();
-        let actor = restarts.iter().find(|actor| &*actor.name == "local_store").unwrap();
+        let actors = tree.system.registry.read();
+        let actor = actors.iter().find(|actor| &*actor.name == "local_store").unwrap();
         assert_eq!(actor.restarts, 4);
         assert!(actor.causes.iter().all(|cause| cause.text.contains("kill")), "{actor:?}");
         assert!(!tree.root.ended.is_finished());

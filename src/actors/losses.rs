@@ -1,6 +1,8 @@
-//! Groups that are lost for good: what this node knows of them, and the actor that tells all other nodes.
+//! The `losses` actor: broadcasts declarations of lost groups to all nodes, and triggers the
+//! adoption of their objects.
 //!
-//! [`LostGroupStore`] is no actor: whatever another node says is on disk before that node gets its answer, and no message is in between.
+//! [`LostGroupStore`] holds the declarations. It is not an actor: a received declaration is
+//! persisted before the sender gets its response, with no message in between.
 
 use std::{
     io,
@@ -46,29 +48,32 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// How long a node has to answer. It looks whether that is so, and writes to its disk, first.
+/// Timeout of a notification. The recipient verifies and persists the declaration first.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How many pages of what this node holds are read at a time, how many objects are taken over at the same time, and how long one may take.
+/// Location records read per page, concurrent adoptions, and the timeout of one adoption.
 const PAGE_SIZE: usize = 256;
 const ADOPT_CONCURRENCY: usize = 4;
 const ADOPT_TIMEOUT_US: u64 = 10_000_000;
 
-/// How long a group has to answer that is said to be lost, and a node that is asked whether it holds it for lost.
+/// Timeout of a verification request, to the group declared lost or to a node asked to confirm the
+/// loss.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many nodes are asked that, how many groups are looked at at the same time, and for how many who tell of them. The others tell it again.
+/// Verification limits: nodes asked, declarations verified concurrently per sender, and concurrent
+/// senders. Senders beyond the limit retry.
 const VERIFY_PEERS_MAX: usize = 16;
 const VERIFY_CONCURRENCY: usize = 16;
 const VERIFICATIONS_MAX: usize = 8;
 
-/// Writes all that is known, durably.
+/// Durably writes the whole set of lost groups.
 pub type LossWriter = Box<dyn Fn(&LostGroups) -> io::Result<()> + Send + Sync>;
 
-/// Finds out whether a word that a group is lost can be true. `None` = that cannot be told now.
+/// Gathers evidence for or against a loss declaration; `None` if that is not possible now.
 pub type LossVerifier =
     Box<dyn Fn(Signed<LossDeclaration>) -> BoxFuture<'static, Option<LossEvidence>> + Send + Sync>;
 
-/// Tells whether a majority of a group answers. A member alone cannot: then the group may be given up.
+/// Returns whether a quorum of the group responds. A group that has only a minority left may be
+/// declared lost.
 pub async fn is_group_reachable(
     groups: &GroupClient,
     cx: RequestContext,
@@ -80,7 +85,8 @@ pub async fn is_group_reachable(
     matches!(response, Ok(GroupResponse::Ownership(_)))
 }
 
-/// Makes the witness of a node: it asks the group, or if that is its own, the nodes of other groups.
+/// Returns the node's verifier. It probes the group declared lost or, if that is the node's own
+/// group, polls nodes of other groups.
 pub fn verifier(
     (own, groups): (LocalGroup, GroupClient),
     holders: Arc<dyn Holders>,
@@ -101,7 +107,7 @@ pub fn verifier(
                 (table.configuration().participants(), Arc::clone(&holders.known_peers().borrow()));
             let others =
                 known_peers.others().filter(|node| !members.contains(node)).take(VERIFY_PEERS_MAX);
-            // Whoever holds the group for lost says that it has heard so.
+            // A node that considers the group lost acknowledges the declaration.
             let asked = others.map(|node| {
                 holders.ask(node, HolderRequest::Losses(vec![signed.clone()]), VERIFY_TIMEOUT)
             });
@@ -116,12 +122,12 @@ pub fn verifier(
     })
 }
 
-/// The lost groups that this node knows of.
+/// The persisted set of lost groups that this node knows of.
 pub struct LostGroupStore {
     known: watch::Sender<Arc<LostGroups>>,
-    /// Locked for as long as a write takes.
+    /// Locked for the duration of a write.
     write: Mutex<LossWriter>,
-    /// Set once, when the node has its network.
+    /// Set once, when the node's network is wired.
     verifier: OnceLock<LossVerifier>,
     verify_permits: Semaphore,
     log_limiter: Mutex<LogLimiter>,
@@ -130,12 +136,12 @@ pub struct LostGroupStore {
 
 impl std::fmt::Debug for LostGroupStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LossBook({} groups)", self.known.borrow().len())
+        write!(f, "LostGroupStore({} groups)", self.known.borrow().len())
     }
 }
 
 impl LostGroupStore {
-    /// Opens it with what is on disk.
+    /// Creates the store from the declarations loaded from disk.
     pub fn new(known: LostGroups, write: LossWriter, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (known, write) = (watch::Sender::new(Arc::new(known)), Mutex::new(write));
         let (verifier, verify_permits) = (OnceLock::new(), Semaphore::new(VERIFICATIONS_MAX));
@@ -143,30 +149,32 @@ impl LostGroupStore {
         Arc::new(Self { known, write, verifier, verify_permits, log_limiter, clock })
     }
 
-    /// Says how the node finds out whether what others say is true. The first one counts.
+    /// Sets the verifier for received declarations. Later calls are ignored.
     pub fn set_verifier(&self, verifier: LossVerifier) {
         let _ = self.verifier.set(verifier);
     }
 
-    /// Writes down that a group has ended of which this node was a member (home rule 19). All nodes are told. If the last members are killed
-    /// before that, an operator can still declare the group lost. May block.
+    /// Records that this node's group has ended (home rule 19), for broadcast to all nodes. If the
+    /// last members are killed before that, an operator can still declare the group lost. May
+    /// block.
     pub fn record_group_end(&self, credentials: &GroupCredentials, node: NodeId) {
         let group = GroupName::from(credentials.group());
         let declaration =
             LossDeclaration { lost: Arc::clone(&group), by: group, node, at: self.clock.wall() };
         let signed_result =
-            Signed::new(declaration, credentials).ok_or("the group's key cannot sign".to_owned());
+            Signed::new(declaration, credentials).ok_or("cannot sign with the group's key".to_owned());
         if let Err(reason) = signed_result.and_then(|signed| self.persist(vec![signed])) {
-            warn!(group = %credentials.group(), reason, "nobody hears that the group has ended");
+            warn!(group = %credentials.group(), reason, "cannot announce that the group has ended");
         }
     }
 
-    /// Returns the lost groups, and tells of changes.
+    /// Subscribes to the set of lost groups.
     pub fn watch(&self) -> watch::Receiver<Arc<LostGroups>> {
         self.known.subscribe()
     }
 
-    /// Returns which of these words can be true, and why one is not believed. May block.
+    /// Returns the declarations that pass verification, and an error if any was rejected. May
+    /// block.
     fn verify(
         &self,
         declarations: Vec<Signed<LossDeclaration>>,
@@ -179,7 +187,7 @@ impl LostGroupStore {
         let (Some(verifier), Ok(_permit)) =
             (self.verifier.get(), self.verify_permits.try_acquire())
         else {
-            return (verified, Err("it cannot be told now which groups are lost".to_owned()));
+            return (verified, Err("cannot verify loss declarations now; try again".to_owned()));
         };
         let checked =
             stream::iter(unverified).map(async |signed| (verifier(signed.clone()).await, signed));
@@ -194,13 +202,13 @@ impl LostGroupStore {
             let LossDeclaration { lost, node, by, .. } = &signed.payload;
             refused = Err(format!("{lost} is not lost, as far as this node can see"));
             if let Some(count) = self.log_limiter.lock().admit(self.clock.monotonic(), lost) {
-                warn!(group = %lost, said_by = %node, of_group = %by, seen = ?evidence, count, "a group is said to be lost, and is not believed to be");
+                warn!(group = %lost, declared_by = %node, of_group = %by, seen = ?evidence, count, "rejected a loss declaration that could not be verified");
             }
         }
         (verified, refused)
     }
 
-    /// Writes down what is true. May block.
+    /// Persists verified declarations, then publishes them. May block.
     fn persist(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String> {
         if declarations.is_empty() {
             return Ok(());
@@ -208,15 +216,15 @@ impl LostGroupStore {
         let write = self.write.lock();
         let mut known = LostGroups::clone(&self.known.borrow());
         let Some(new) = known.merge(declarations) else {
-            return Err(format!("{} lost groups are known, and there may be no more", known.len()));
+            return Err(format!("the limit of {} lost groups has been reached", known.len()));
         };
-        write(&known).map_err(|error| format!("it cannot be written down: {error}"))?;
+        write(&known).map_err(|error| format!("cannot persist the lost groups: {error}"))?;
         for LossDeclaration { lost, by, node, at } in new {
             if lost == by {
-                info!(group = %lost, "a group has ended: all that it had is elsewhere");
+                info!(group = %lost, "a group has ended; all its objects were transferred");
                 continue;
             }
-            warn!(group = %lost, said_by = %node, of_group = %by, said_at = %at, "a group is declared lost: its objects are taken over by others");
+            warn!(group = %lost, declared_by = %node, of_group = %by, declared_at = %at, "a group is declared lost; other groups adopt its objects");
         }
         self.known.send_replace(Arc::new(known));
         Ok(())
@@ -240,60 +248,58 @@ impl LostGroupSink for LostGroupStore {
     }
 }
 
-/// The way to declare a group lost. Cheap to clone.
+/// Handle for declaring a group lost. Cheap to clone.
 #[derive(Clone)]
 pub struct LostGroupHandle {
-    /// Where it is written down.
     pub store: Arc<LostGroupStore>,
-    /// Who says so.
+    /// The group that signs the declaration.
     pub own: LocalGroup,
-    /// How far the other nodes have heard of it.
+    /// Progress of the broadcast.
     pub status: watch::Receiver<BroadcasterStatus>,
 }
 
 impl LostGroupHandle {
-    /// Declares a group lost, and waits until each node has heard that which answers in time. Returns how many have not.
+    /// Declares a group lost and waits up to `limit` for the broadcast. Returns the number of nodes
+    /// not yet notified.
     ///
     /// # Errors
-    /// Says, for people, why it is not declared.
+    /// A human-readable reason why the declaration could not be signed or persisted.
     pub async fn declare(&self, lost: &GroupName, limit: Duration) -> Result<usize, String> {
         let credentials = self.own.log.borrow().credentials.clone();
         let credentials =
-            credentials.ok_or("this node is no member of a group that it can speak for")?;
+            credentials.ok_or("this node has no group credentials to sign the declaration with")?;
         let (by, node) = (credentials.group().into(), self.own.view.load().this.node);
         let declaration =
             LossDeclaration { lost: Arc::clone(lost), by, node, at: self.store.clock.wall() };
-        let signed = Signed::new(declaration, &credentials).ok_or("the group's key cannot sign")?;
+        let signed = Signed::new(declaration, &credentials).ok_or("cannot sign with the group's key")?;
         let store = Arc::clone(&self.store);
         let persisted = tokio::task::spawn_blocking(move || store.persist(vec![signed])).await;
         persisted.map_err(|error| error.to_string())??;
         let (count, mut status) = (self.store.known.borrow().len(), self.status.clone());
         let is_done = |now: &BroadcasterStatus| now.known >= count && now.in_flight == 0;
-        // Those that are late are told all the same.
+        // After a timeout the broadcast continues in the background.
         let _ = tokio::time::timeout(limit, status.wait_for(is_done)).await;
         let BroadcasterStatus { in_flight, unreachable, .. } = *status.borrow();
         Ok(in_flight + unreachable)
     }
 }
 
-// ---- messages ----
 
-/// What the actor is told.
 #[derive(Debug)]
 pub enum LossesMsg {
-    /// Tell: so many groups are lost.
+    /// Tell: the new number of lost groups.
     LostGroupsChanged(usize),
-    /// Tell: these nodes are there.
+    /// Tell: the new set of known nodes.
     PeersChanged(Arc<KnownPeers>),
-    /// Tell: what its own work has brought.
+    /// Tell: a completion or tick.
     Driver(DriverMessage<BroadcasterEvent>),
 }
 
 impl Traceable for LossesMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::LostGroupsChanged(_) => "Known",
-            Self::PeersChanged(_) => "Nodes",
+            Self::LostGroupsChanged(_) => "LostGroupsChanged",
+            Self::PeersChanged(_) => "PeersChanged",
             Self::Driver(driver_message) => driver_message.kind(),
         }
     }
@@ -317,34 +323,25 @@ impl DrivenMessage for LossesMsg {
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct LossesArgs {
-    /// What it tells of.
     pub store: Arc<LostGroupStore>,
-    /// The way to the other nodes.
     pub holders: Arc<dyn Holders>,
-    /// What this node keeps as a holder.
     pub location_store: Arc<dyn LocationStore>,
-    /// Who takes objects over.
+    /// Adopts the objects of lost groups.
     pub homes: Address<HomesMsg>,
-    /// This node.
     pub node: NodeId,
-    /// Where others see how far it is.
+    /// Publishes the progress of the broadcast.
     pub status: watch::Sender<BroadcasterStatus>,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct LossesActor {
     driver: Driver<LossBroadcaster>,
     args: LossesArgs,
 }
 
-// ---- handler ----
 
 type LossesCx<'a> = ActorContext<'a, LossesMsg>;
 
@@ -409,7 +406,7 @@ impl LossesActor {
     }
 }
 
-/// Tells a node of all lost groups.
+/// Sends all declarations to one node.
 async fn notify_peer(
     holders: Arc<dyn Holders>,
     node: NodeId,
@@ -420,7 +417,7 @@ async fn notify_peer(
         match holders.ask(node, HolderRequest::Losses(part.to_vec()), NOTIFY_TIMEOUT).await {
             Ok(HolderResponse::Done) => {}
             other => {
-                debug!(%node, answer = ?other, "a node has not heard yet that a group is lost");
+                debug!(%node, response = ?other, "cannot notify a node of the lost groups");
                 return Err(NoResponse);
             }
         }
@@ -428,7 +425,8 @@ async fn notify_peer(
     Ok(())
 }
 
-/// Has objects of lost groups taken over that this node holds, as one of the `among` nearest. Returns how many are left.
+/// Triggers the adoption of lost groups' objects for which this node is one of the `among` closest
+/// holders. Returns the number that failed.
 async fn adopt_orphans(
     args: LossesArgs,
     among: usize,
@@ -447,13 +445,13 @@ async fn adopt_orphans(
             location_store.location_records(last.as_ref(), PAGE_SIZE)
         })
         .await;
-        let Ok(Ok(pages)) = read else { return Err(NoResponse) };
-        let Some((last, _)) = pages.last() else { break };
+        let Ok(Ok(records)) = read else { return Err(NoResponse) };
+        let Some((last, _)) = records.last() else { break };
         after = Some(last.clone());
-        let orphans = pages
+        let orphans = records
             .into_iter()
-            .filter(|(id, page)| known.is_orphan((id, page), (args.node, among), &known_peers));
-        // Whoever reads it safely takes it over.
+            .filter(|(id, record)| known.is_orphan((id, record), (args.node, among), &known_peers));
+        // A safe read adopts the object.
         let asked = stream::iter(orphans).map(|(id, _)| {
             let deadline = Some(clock.monotonic().plus_us(ADOPT_TIMEOUT_US));
             let cx = RequestContext { deadline, ..RequestContext::default() };
@@ -469,12 +467,11 @@ async fn adopt_orphans(
             .count();
     }
     if count > 0 {
-        info!(count, left, "objects of lost groups were looked after, so that some group has them");
+        info!(count, left, "finished an adoption pass over the objects of lost groups");
     }
     Ok(left)
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -499,14 +496,14 @@ mod tests {
             .unwrap()
     }
 
-    /// Says the same of every group.
+    /// A verifier that returns the same evidence for every group.
     fn evidence(is_reachable: bool) -> LossVerifier {
         let evidence = Some(LossEvidence::Outside { responds: is_reachable });
         Box::new(move |_| Box::pin(std::future::ready(evidence)))
     }
 
-    /// Hears a word as it comes from another node.
-    async fn hear(
+    /// Delivers a declaration as if it came from another node.
+    async fn receive(
         store: &Arc<LostGroupStore>,
         declaration: Signed<LossDeclaration>,
     ) -> Result<(), String> {
@@ -522,15 +519,15 @@ mod tests {
             LostGroupStore::new(LostGroups::default(), Box::new(|_| Ok(())), test_system().clock)
         };
         let store = open();
-        assert!(hear(&store, declaration("group-x", now)).await.is_err(), "it cannot be told yet");
+        assert!(receive(&store, declaration("group-x", now)).await.is_err(), "no verifier is set yet");
         store.set_verifier(evidence(true));
         assert!(
-            hear(&store, declaration("group-x", now)).await.unwrap_err().contains("is not lost")
+            receive(&store, declaration("group-x", now)).await.unwrap_err().contains("is not lost")
         );
         assert!(store.watch().borrow().is_empty());
         let store = open();
         store.set_verifier(evidence(false));
-        assert_eq!(hear(&store, declaration("group-x", now)).await, Ok(()));
+        assert_eq!(receive(&store, declaration("group-x", now)).await, Ok(()));
         assert!(store.watch().borrow().contains("group-x"));
     }
 
@@ -550,11 +547,11 @@ mod tests {
         });
         let store = LostGroupStore::new(LostGroups::default(), write, clock);
         store.set_verifier(evidence(false));
-        assert_eq!(hear(&store, declaration("group-x", now)).await, Ok(()));
-        let full = hear(&store, declaration("group-y", now)).await;
+        assert_eq!(receive(&store, declaration("group-x", now)).await, Ok(()));
+        let full = receive(&store, declaration("group-y", now)).await;
         assert!(full.unwrap_err().contains("the disk is full"));
         let forged = Signed { signature: Vec::new(), ..declaration("group-z", now) };
-        assert!(hear(&store, forged).await.is_err());
+        assert!(receive(&store, forged).await.is_err());
         let known = store.watch();
         assert!(known.borrow().contains("group-x") && known.borrow().len() == 1);
         assert_eq!(disk.lock().as_ref(), Some(&**known.borrow()));

@@ -1,6 +1,8 @@
-//! Owns the run of the network: starts it, and starts it again when it ends or panics.
+//! The `overlay` actor: supervises the libp2p swarm's event loop, and restarts it when it ends or
+//! panics.
 //!
-//! What the network knows and announces is behind the port and outlives the run. Killing the actor ends the run.
+//! Known groups and this node's announcements are held behind the port and survive a restart.
+//! Killing the actor stops the event loop.
 
 use std::sync::Arc;
 
@@ -9,16 +11,12 @@ use futures::FutureExt as _;
 use nomad_ports::OverlayRun;
 use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
 
-// ---- messages ----
 
-/// What the overlay's owner hears.
 #[derive(Debug)]
 pub enum OverlayMsg {
-    /// Tell: the run of the incarnation that has this number has ended, and why.
+    /// Tell: the event loop of the given generation has ended.
     Ended {
-        /// The incarnation.
         run_generation: u64,
-        /// Why.
         reason: String,
     },
 }
@@ -36,24 +34,19 @@ impl Traceable for OverlayMsg {
 
 impl ActorMessage for OverlayMsg {}
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct OverlayArgs {
-    /// What it runs.
     pub run: Arc<dyn OverlayRun>,
 }
 
-// ---- state ----
 
-/// The actor. Dropping it ends the run.
+/// Dropping the actor stops the event loop.
 pub struct OverlayActor {
-    /// Tells the end of this incarnation's run from that of an earlier one.
+    /// Distinguishes this generation's event loop from an earlier one.
     generation: u64,
 }
 
-// ---- handler ----
 
 impl Worker for OverlayActor {
     type Msg = OverlayMsg;
@@ -69,13 +62,12 @@ impl Worker for OverlayActor {
     fn handle(&mut self, _: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         let OverlayMsg::Ended { run_generation, reason } = message;
         if run_generation != self.generation {
-            return Ok(Outcome::Dropped("the end of an earlier run"));
+            return Ok(Outcome::Dropped("event loop of an earlier generation"));
         }
         Err(format!("the overlay ended: {reason}"))
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -87,7 +79,6 @@ mod tests {
     use super::*;
     use nomad_runtime::{supervisor::RootSupervisor, testing::test_system, worker};
 
-    /// How a run ends.
     #[derive(Debug)]
     enum End {
         Returns,
@@ -95,7 +86,7 @@ mod tests {
         Never,
     }
 
-    /// Runs that end as they are told, and count how many go on at the same time.
+    /// Event loops that end as scripted, and count how many run concurrently.
     struct FakeRuns {
         ends: std::sync::Mutex<Vec<End>>,
         started: mpsc::Sender<()>,
@@ -119,8 +110,8 @@ mod tests {
                 let _alive = AliveGuard(alive);
                 started.send(()).await.unwrap();
                 match end {
-                    End::Returns => "the test says so".into(),
-                    End::Panics => panic!("the test says so"),
+                    End::Returns => "scripted by the test".into(),
+                    End::Panics => panic!("scripted by the test"),
                     End::Never => std::future::pending().await,
                 }
             })

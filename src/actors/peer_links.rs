@@ -1,8 +1,9 @@
-//! One child per node that a link is to be kept to. The child owns that link's life: it holds the link, and when the link
-//! is down it waits, longer each time, and holds again. The requests themselves do not pass through here.
+//! The `peer_links` supervisor and its `link:ID` actors, one per peer to which a link is
+//! maintained.
 //!
-//! [`PeerLinks`] is what others send through: it starts and stops the children as the membership says, and hands
-//! everything else on to the links.
+//! A `link:ID` actor holds its link open and reconnects with exponential backoff. Requests do not
+//! pass through it. [`PeerLinks`] is the transport that other actors use: it starts and stops the
+//! children as `membership` directs, and delegates everything else to the links.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,14 +28,14 @@ use nomad_runtime::{
 /// The name of the supervisor.
 pub const NAME: &str = "peer_links";
 
-/// The shortest and the longest pause before a link is made again.
+/// Bounds of the reconnect backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// How long a link must have stood for the pauses to begin anew.
+/// Uptime after which a link's backoff is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// The links of a node, kept by actors.
+/// A [`PeerTransport`] whose links are maintained by actors.
 pub struct PeerLinks {
     system: ActorSystem,
     name: Arc<str>,
@@ -44,14 +45,13 @@ pub struct PeerLinks {
     maintained: Mutex<BTreeMap<NodeId, MaintainedLink>>,
 }
 
-/// A node that a link is kept to.
 struct MaintainedLink {
     peer: String,
     link: Address<LinkMsg>,
 }
 
 impl PeerLinks {
-    /// Prepares the supervisor of the links of node `me`, and what others send through.
+    /// Returns the transport of node `me` and the spec of the `peer_links` supervisor.
     pub fn new(
         system: &ActorSystem,
         parent: &str,
@@ -84,7 +84,8 @@ impl PeerTransport for PeerLinks {
     fn maintain(&self, mut peers: BTreeMap<NodeId, String>) {
         peers.remove(&self.me);
         let mut maintained = self.maintained.lock();
-        // First the links: whoever is told of an address finds it there, and what is not kept is not closed by its child.
+        // Update the links first: a child must find a new address there, and stopping a child must
+        // not close a link that is no longer maintained.
         self.links.maintain(peers.clone());
         maintained.retain(|node, old| {
             let stays = peers.contains_key(node);
@@ -149,20 +150,17 @@ impl PeerTransport for PeerLinks {
     }
 }
 
-// ---- messages ----
 
-/// What one link's actor is told.
 #[derive(Debug, IntoStaticStr)]
 pub enum LinkMsg {
-    /// Timer: the pause is over.
+    /// Timer: the backoff has elapsed.
     Connect,
-    /// Tell: the node is somewhere else now.
+    /// Tell: the peer has a new address.
     AddressChanged,
-    /// From its own task: the link is down, or could not be made.
+    /// Tell, from the actor's own task: the link went down or could not be established.
     Ended {
-        /// Which holding has ended.
+        /// Identifies the connection attempt.
         attempt: u64,
-        /// How.
         end: LinkEnd,
     },
 }
@@ -176,29 +174,25 @@ impl Traceable for LinkMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Ended { end, .. } => format!("stood {:?}: {}", end.uptime, end.error),
+            Self::Ended { end, .. } => format!("uptime {:?}: {}", end.uptime, end.error),
             other => other.kind().to_owned(),
         }
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct LinkArgs {
-    /// The other node.
     pub node: NodeId,
-    /// What makes its link.
     pub links: Arc<dyn LinkConnector>,
 }
 
-// ---- state ----
 
-/// The actor: one link's life.
+/// Maintains the link to one peer.
 pub struct LinkActor {
     args: LinkArgs,
-    /// The number of the task that holds the link, which ends with this actor, and the link with it; `None` during a pause.
+    /// The id and task of the current attempt; `None` during the backoff. The task, and the link
+    /// with it, ends with this actor.
     attempt: Option<(u64, AbortOnDropHandle<()>)>,
     backoff: ExponentialBackoff,
 }
@@ -213,7 +207,7 @@ impl LinkActor {
     }
 }
 
-/// Pauses that double, each with up to as much again at random, so that many links do not come back at once.
+/// Exponential backoff with up to 100% jitter added, so that links do not all reconnect at once.
 fn backoff(cx: &ActorContext<'_, LinkMsg>) -> ExponentialBackoff {
     ExponentialBuilder::new()
         .with_min_delay(BACKOFF_MIN)
@@ -224,7 +218,6 @@ fn backoff(cx: &ActorContext<'_, LinkMsg>) -> ExponentialBackoff {
         .build()
 }
 
-// ---- handler ----
 
 impl Worker for LinkActor {
     type Msg = LinkMsg;
@@ -239,21 +232,21 @@ impl Worker for LinkActor {
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         match message {
             LinkMsg::Connect | LinkMsg::AddressChanged if self.attempt.is_some() => {
-                Ok(Outcome::Done("it is held already"))
+                Ok(Outcome::Done("already connecting or connected"))
             }
             LinkMsg::Connect => {
                 self.connect(cx);
-                Ok(Outcome::Done("held"))
+                Ok(Outcome::Done("connecting"))
             }
             LinkMsg::AddressChanged => {
                 self.backoff = backoff(cx);
                 self.connect(cx);
-                Ok(Outcome::Done("held at once"))
+                Ok(Outcome::Done("connecting to the new address"))
             }
             LinkMsg::Ended { attempt, .. }
                 if self.attempt.as_ref().is_none_or(|(attempt_id, _)| *attempt_id != attempt) =>
             {
-                Ok(Outcome::Dropped("it is of an earlier holding"))
+                Ok(Outcome::Dropped("result of an earlier attempt"))
             }
             LinkMsg::Ended { end, .. } => {
                 self.attempt = None;
@@ -262,13 +255,12 @@ impl Worker for LinkActor {
                 }
                 let delay = self.backoff.next().unwrap_or(BACKOFF_MAX).min(BACKOFF_MAX);
                 cx.tick_after(delay, LinkMsg::Connect);
-                Ok(Outcome::Done("waits for its next try"))
+                Ok(Outcome::Done("backing off"))
             }
         }
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -280,7 +272,7 @@ mod tests {
         testing::test_system,
     };
 
-    /// A holding that a test ends, and sees dropped.
+    /// A connection attempt that the test can end, or observe being dropped.
     struct Attempt {
         node: NodeId,
         at: tokio::time::Instant,
@@ -289,13 +281,13 @@ mod tests {
 
     impl Attempt {
         fn end(self, uptime: Option<Duration>) {
-            let reason = "the test said so".to_owned();
+            let reason = "ended by the test".to_owned();
             let error = LinkError::Unreachable { to: self.node.to_string(), reason };
-            self.end.send(LinkEnd { uptime, error }).expect("somebody holds");
+            self.end.send(LinkEnd { uptime, error }).expect("the attempt is still running");
         }
     }
 
-    /// Makes no links, but says which are held.
+    /// Reports connection attempts without making links.
     struct FakeLinks {
         seen: mpsc::Sender<Attempt>,
         maintained: Mutex<BTreeMap<NodeId, String>>,
@@ -306,8 +298,8 @@ mod tests {
         fn hold(&self, node: NodeId) -> BoxFuture<'static, LinkEnd> {
             let (end, ended) = oneshot::channel();
             let at = tokio::time::Instant::now();
-            assert!(self.seen.try_send(Attempt { node, at, end }).is_ok(), "room");
-            async move { ended.await.expect("an end") }.boxed()
+            assert!(self.seen.try_send(Attempt { node, at, end }).is_ok(), "the channel has capacity");
+            async move { ended.await.expect("the test ends the attempt") }.boxed()
         }
     }
 
@@ -377,7 +369,7 @@ mod tests {
 
         async fn next_attempt(&mut self) -> Attempt {
             let held = tokio::time::timeout(Duration::from_secs(60), self.seen.recv());
-            held.await.expect("in time").expect("a holding")
+            held.await.expect("in time").expect("a connection attempt")
         }
 
         fn names(&self) -> Vec<String> {
@@ -405,7 +397,7 @@ mod tests {
         let mut one = one;
         one.end.closed().await;
         assert_eq!(harness.next_attempt().await.node, node(3));
-        assert!(!two.end.is_closed(), "what is kept on stays as it is");
+        assert!(!two.end.is_closed(), "a link that is still maintained stays open");
         let (trace, body) = (TraceContext::default(), Bytes::from_static(b"x"));
         let ask = |n| harness.links.ask(node(n), Service::Log, trace, body.clone(), STABLE_AFTER);
         assert!(ask(2).await.is_ok() && ask(1).await.is_err());
@@ -421,7 +413,7 @@ mod tests {
         let mut backoff = Vec::new();
         for n in 0..14 {
             let at = last.at;
-            // A link that breaks as soon as it stands is as good as none.
+            // A link that breaks immediately counts as a failed attempt.
             last.end((n % 2 == 0).then_some(Duration::from_millis(1)));
             last = harness.next_attempt().await;
             backoff.push(last.at - at);
@@ -449,10 +441,10 @@ mod tests {
         tokio::time::sleep(Duration::from_millis(1)).await;
         harness.maintain(&[(1, "a")]);
         tokio::time::sleep(Duration::from_millis(1)).await;
-        assert!(harness.seen.try_recv().is_err(), "the same address is no news");
+        assert!(harness.seen.try_recv().is_err(), "an unchanged address does not skip the backoff");
         harness.maintain(&[(1, "b")]);
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let held = harness.seen.try_recv().expect("held at once");
+        let held = harness.seen.try_recv().expect("reconnects immediately");
         harness.maintain(&[(1, "c")]);
         tokio::time::sleep(2 * BACKOFF_MAX).await;
         assert!(harness.seen.try_recv().is_err() && !held.end.is_closed());

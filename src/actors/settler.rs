@@ -1,5 +1,8 @@
-//! The settler: the shell around `core::home::settling`, which decides which objects go to live in the group of the cell that they stand
-//! in, and when. It reads where they stand, and has them moved. Others get to know through it where objects of the group stand.
+//! The `settler` actor: rebalances objects by position.
+//!
+//! Drives [`Settler`], which decides when an object is transferred to the group of its cell. The
+//! actor scans the objects' positions, starts the transfers, and reports the extent of this node's
+//! objects to `membership`.
 
 use std::sync::Arc;
 
@@ -23,23 +26,31 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-// ---- messages ----
 
-/// What the settler is told, by its own work alone.
+/// The settler receives only its own completions and ticks.
 #[derive(Debug)]
-pub struct SettlerMsg(DriverMessage<SettlerEvent>);
+pub enum SettlerMsg {
+    Driver(DriverMessage<SettlerEvent>),
+}
+
+impl SettlerMsg {
+    fn driver_message(&self) -> &DriverMessage<SettlerEvent> {
+        let Self::Driver(driver_message) = self;
+        driver_message
+    }
+}
 
 impl Traceable for SettlerMsg {
     fn kind(&self) -> &'static str {
-        self.0.kind()
+        self.driver_message().kind()
     }
 
     fn object(&self) -> Option<&ObjectId> {
-        self.0.object()
+        self.driver_message().object()
     }
 
     fn detail(&self) -> String {
-        self.0.detail()
+        self.driver_message().detail()
     }
 }
 
@@ -49,45 +60,37 @@ impl DrivenMessage for SettlerMsg {
     type Completion = SettlerEvent;
 
     fn from_driver(driver_message: DriverMessage<SettlerEvent>) -> Self {
-        Self(driver_message)
+        Self::Driver(driver_message)
     }
 }
 
-// ---- arguments ----
 
-/// Has an object live in another group. Says whether it does.
+/// Transfers an object to another group. Returns whether it succeeded.
 pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Returns the groups' cells as this node knows them.
 pub type CellsProvider = Arc<dyn Fn() -> Arc<Cells> + Send + Sync>;
 
-/// Where objects of a group stand that this node keeps; `None` = it is not known.
+/// The extent of the group's objects on this node; `None` if unknown.
 pub type GroupExtent = Option<(GroupName, Extent)>;
 
-/// How it stands with the objects.
+/// The settler's published counters.
 pub type SettlerStatusCell = StatusCell<SettlerStats>;
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct SettlerArgs {
-    /// When objects move.
     pub options: SettlerOptions,
-    /// What this node keeps.
     pub store: Arc<dyn ObjectStore>,
-    /// The node's group.
     pub view: GroupView,
-    /// Returns the groups' cells.
     pub cells: CellsProvider,
-    /// Moves objects.
     pub transfer: TransferFn,
-    /// Takes where the objects stand.
+    /// Publishes the extent of this node's objects.
     pub extent_watch: Arc<watch::Sender<GroupExtent>>,
-    /// Where others read how it stands.
     pub status_cell: Arc<SettlerStatusCell>,
 }
 
 impl SettlerArgs {
-    /// Looks where the next objects stand that this node looks after.
+    /// Reads one page of positions of the objects for which this node is the primary.
     fn scan_positions(
         &self,
         after: Option<ObjectId>,
@@ -101,7 +104,7 @@ impl SettlerArgs {
             after: after.map(|id| Rank::new(0.0, id)),
             limit: SPATIAL_PAGE_MAX,
         };
-        // Just after the start it is not known yet where they stand: then there is nothing to see.
+        // Right after startup the spatial index is not loaded yet, and the scan finds nothing.
         let SpatialPage { items, next } = self.store.spatial_query(&query, now).unwrap_or_default();
         let view = self.view.load();
         let own = items.into_iter().filter(|positioned| is_primary(&view, &positioned.id));
@@ -109,15 +112,12 @@ impl SettlerArgs {
     }
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct SettlerActor {
     driver: Driver<Settler>,
     args: SettlerArgs,
 }
 
-// ---- handler ----
 
 type SettlerCx<'a> = ActorContext<'a, SettlerMsg>;
 
@@ -135,7 +135,7 @@ impl Worker for SettlerActor {
     fn handle(
         &mut self,
         cx: &SettlerCx<'_>,
-        SettlerMsg(driver_message): SettlerMsg,
+        SettlerMsg::Driver(driver_message): SettlerMsg,
     ) -> HandlerResult {
         let event = match self.driver.accept(cx, driver_message) {
             Err(outcome) => return Ok(outcome),
@@ -180,7 +180,7 @@ impl SettlerActor {
                 self.args.extent_watch.send_replace(Some((group, extent)));
             }
             SettlerEffect::Transfer { id, to } => {
-                debug!(%id, %to, "an object goes to the group of the cell that it stands in");
+                debug!(%id, %to, "transferring an object to the group of its cell");
                 let transferred = (self.args.transfer)(id.clone(), Arc::clone(&to));
                 self.driver.spawn(cx, async move { Ok(transferred.await) }, move |transferred| {
                     let (id, to) = (id.clone(), Arc::clone(&to));
@@ -191,7 +191,6 @@ impl SettlerActor {
     }
 }
 
-// ---- tests ----
 
 #[cfg(test)]
 mod tests {
@@ -217,7 +216,8 @@ mod tests {
         worker,
     };
 
-    /// An empty group has nothing to move, and goes on looking. What moves, `tests/it/world.rs` shows.
+    /// An empty group has nothing to transfer and keeps scanning. `tests/it/world.rs` covers
+    /// transfers.
     #[tokio::test(start_paused = true)]
     async fn settler_scans_periodically_and_survives_kill() {
         let system = test_system();

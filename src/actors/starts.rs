@@ -1,7 +1,9 @@
-//! The starts of this node and of the others (rules 16 to 20): what links, store, registers and log share, and the actor that
-//! looks after it.
+//! The `starts` actor: rollback and clone detection (rules 16 to 20).
 //!
-//! [`SharedBootRegistry`] is no actor: each batch of frames and each batch of the store look into it, and must not wait.
+//! [`SharedBootRegistry`] holds the boots of this node and its peers for the links, the store, the
+//! registers and the Raft log. It is not an actor, because every batch of frames and every store
+//! batch consults it and must not wait. The actor does its periodic work: it times out absent
+//! members and persists the boot history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,38 +33,38 @@ use nomad_ports::{
 };
 use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
 
-/// How often the actor looks who has to be given up, and whether there is something to write down.
+/// Interval of the member check and of persisting the boot history.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is told of the starts of members.
+/// A change in the boot registry that affects the registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootEvent {
-    /// Answers of this node that were counted do not count any more (rule 19).
+    /// Responses from this node that were already counted are now invalid (rule 19).
     Overtaken(NodeId),
-    /// These count as having taken note of this node's start.
+    /// The new set of members that have acknowledged this node's boot.
     AcksChanged(BootAcks),
 }
 
-/// Who counts as having taken note of this node's start; `None` = it is the node's first one, which has nothing that it could
-/// have lost, and waits for nobody.
+/// The members that count as having acknowledged this node's boot. `None` on the node's first boot,
+/// which cannot have lost state and needs no acknowledgement.
 pub type BootAcks = Option<Arc<BTreeSet<NodeId>>>;
 
-/// Takes each fact at once, in its order.
+/// Receives each event synchronously, in order.
 pub type BootListener = Box<dyn Fn(&BootEvent) + Send + Sync>;
 
-/// Writes a node's own record, durably.
+/// Durably writes this node's boot history.
 pub type BootHistoryWriter = Box<dyn Fn(&BootHistory) -> io::Result<()> + Send + Sync>;
 
-/// The node's own record on disk.
+/// The boot history as last written to disk.
 struct PersistedHistory {
     written: BootHistory,
     write: BootHistoryWriter,
 }
 
-/// What a node knows of starts, with what it is needed for.
+/// The boot registry, shared with the parts of the node that consult it.
 pub struct SharedBootRegistry {
     registry: Mutex<BootRegistry>,
-    /// Locked before `registry`, for as long as a write takes.
+    /// Locked before `registry`, for the duration of a write.
     record: Mutex<PersistedHistory>,
     durable_seq: Box<dyn Fn() -> DurableSeq + Send + Sync>,
     store: Weak<dyn ObjectStore>,
@@ -74,12 +76,13 @@ pub struct SharedBootRegistry {
 
 impl std::fmt::Debug for SharedBootRegistry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "StartBook({:?})", (self.durable_seq)())
+        write!(f, "SharedBootRegistry({:?})", (self.durable_seq)())
     }
 }
 
 impl SharedBootRegistry {
-    /// Opens it with what is on disk. `durable_seq` says how far the node's state has got. The record may block its caller.
+    /// Wraps the registry loaded from disk. `durable_seq` returns the node's durable sequence
+    /// numbers. `write` may block.
     pub fn new(
         registry: BootRegistry,
         write: BootHistoryWriter,
@@ -100,23 +103,24 @@ impl SharedBootRegistry {
         })
     }
 
-    /// Says who is told what becomes of starts. There is one.
+    /// Sets the only listener, and sends it the current acknowledgements.
     pub fn set_listener(&self, listener: BootListener) {
         let _ = self.listener.set(listener);
         self.emit(&BootEvent::AcksChanged(self.boot_acks.borrow().clone()));
     }
 
-    /// Who counts as having taken note of this node's start.
+    /// Subscribes to the acknowledgements of this node's boot.
     pub fn boot_acks(&self) -> watch::Receiver<BootAcks> {
         self.boot_acks.subscribe()
     }
 
-    /// Set, with the reason, once others have gone on from the state that this node has: it takes no part any more.
+    /// Subscribes to the reason for fencing. It is set once other members have moved on from this
+    /// node's state.
     pub fn superseded(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.superseded.subscribe()
     }
 
-    /// Says that this node takes no part any more. The first reason stays.
+    /// Marks this node as superseded, which fences it. The first reason is retained.
     pub fn supersede(&self, reason: &str) {
         self.superseded.send_if_modified(|old| {
             let is_first = old.is_none();
@@ -125,7 +129,7 @@ impl SharedBootRegistry {
         });
     }
 
-    /// Says why this node's state keeps it from taking part, if it does.
+    /// Returns the reason, if any, why this node's boot prevents it from taking part.
     pub fn ineligibility_reason(&self) -> Option<String> {
         if let Some(reason) = &*self.superseded.borrow() {
             return Some(reason.to_string());
@@ -140,12 +144,12 @@ impl SharedBootRegistry {
             .filter(|node| **node != view.this.node && !boot_acks.contains(node))
             .map(NodeId::to_string)
             .collect();
-        // The worst that an object can have drawn.
+        // Worst case: an object's replica set includes as many missing members as possible.
         let others = replicas.saturating_sub(1);
         let acked = others.saturating_sub(missing.len());
         (acked < acks_needed(replicas, others)).then(|| {
             format!(
-                "it was started on a state that may not be its newest, and waits until other members have taken note of that: {}",
+                "its state may be stale, so it waits for other members to acknowledge its restart: {}",
                 missing.join(", ")
             )
         })
@@ -161,7 +165,7 @@ impl SharedBootRegistry {
         }
     }
 
-    /// Publishes who counts, if that has changed.
+    /// Publishes the acknowledgements if they have changed.
     fn publish(&self, boot_acks: BootAcks) {
         let is_new = self.boot_acks.send_if_modified(|old| {
             let is_new = *old != boot_acks;
@@ -173,10 +177,11 @@ impl SharedBootRegistry {
         }
     }
 
-    /// Goes on under another claim, whose record is written first. Blocks. Returns false if it is the claim of before.
+    /// Switches to another incarnation, persisting its history first. Blocks. Returns `false` if
+    /// the incarnation is unchanged.
     ///
     /// # Errors
-    /// When it cannot be written. Then all is as before.
+    /// If the write fails. Nothing changes then.
     pub fn switch_incarnation(&self, incarnation: u64) -> io::Result<bool> {
         let mut record = self.record.lock();
         let own = self.registry().own().clone();
@@ -195,7 +200,7 @@ impl SharedBootRegistry {
         Ok(true)
     }
 
-    /// Writes the node's own record if it has changed. Blocks.
+    /// Persists the boot history if it has changed. Blocks.
     fn persist_history(&self) {
         let mut record = self.record.lock();
         let own = self.registry().own().clone();
@@ -204,12 +209,13 @@ impl SharedBootRegistry {
         }
         match (record.write)(&own) {
             Ok(()) => record.written = own,
-            // It is tried again. A restart before that waits for the other members, and loses nothing.
-            Err(error) => warn!(%error, "the node's own starts cannot be written down"),
+            // The next tick retries. A restart before then waits for the other members and loses
+            // nothing.
+            Err(error) => warn!(%error, "cannot persist the node's boot history"),
         }
     }
 
-    /// The members, each with its claim.
+    /// Returns the members with their incarnations.
     fn members(&self) -> BTreeMap<NodeId, u64> {
         let view = self.view.load();
         let members = view.group().map(|table| table.entries.iter());
@@ -254,7 +260,7 @@ impl BootTracker for SharedBootRegistry {
             match registry.verify(node, &introduction, None) {
                 BootVerdict::Same => (registry.is_persisted(node), false),
                 BootVerdict::Later(_) => (false, registry.acknowledge(node, &introduction)),
-                _ => return async { Err("another start was noted meanwhile".into()) }.boxed(),
+                _ => return async { Err("another boot was acknowledged in the meantime".into()) }.boxed(),
             }
         };
         if replaces {
@@ -268,7 +274,7 @@ impl BootTracker for SharedBootRegistry {
         let written = async move {
             match written.await {
                 Ok(result) => result.map_err(|error| error.to_string()),
-                Err(_) => Err("the store has ended".into()),
+                Err(_) => Err("the store is closed".into()),
             }
         };
         written.boxed()
@@ -284,21 +290,23 @@ impl BootTracker for SharedBootRegistry {
     }
 
     fn refused_by(&self, by: NodeId, known: BootRecord, why: BootRejection) -> bool {
-        // Whoever is no member may say what it likes. But the table of a copy may be from before the others came.
+        // Ignore non-members, unless this node's table lists no others: a clone's table may predate
+        // them.
         if !self.is_member(by) && self.members().len() > 1 {
             return false;
         }
         let durable_seq = (self.durable_seq)();
         if self.registry().refused_by(by, known, why, durable_seq) {
             let DurableSeq { store: store_seq, log: log_seq } = known.durable_seq;
-            // Under its own name it is refused by the node that it is a copy of, or that is a copy of it.
+            // A refusal under this node's own id comes from its clone or its original.
             let by = match by == known.node {
                 true => "the other node with its key".to_owned(),
                 false => by.to_string(),
             };
             self.supersede(&format!(
-                "superseded: {by} refuses this node, because {why}. There, its state had reached {store_seq}/{log_seq}; here it is at \
-                 {}/{}. Start it with --rejoin-as-new to set its data directory aside and come back as a new node",
+                "superseded: {by} refuses this node, because {why}. There, its state had reached \
+                 {store_seq}/{log_seq}; here it is at {}/{}. Start it with --rejoin-as-new to set \
+                 its data directory aside and rejoin as a new node",
                 durable_seq.store, durable_seq.log
             ));
         }
@@ -306,14 +314,14 @@ impl BootTracker for SharedBootRegistry {
     }
 
     fn update_since(&self, since: u64, is_heartbeat: bool) -> BootUpdate {
-        // Before the starts: nothing that leaves depends on more.
+        // Read before the boots: nothing that is being sent depends on later state.
         let durable_seq = (self.durable_seq)();
-        let of = if is_heartbeat { ChangeFilter::All } else { ChangeFilter::Boots };
+        let filter = if is_heartbeat { ChangeFilter::All } else { ChangeFilter::Boots };
         let registry = self.registry();
-        if registry.revision(of) <= since {
+        if registry.revision(filter) <= since {
             return BootUpdate { durable_seq, known: Vec::new(), revision: since };
         }
-        let BootChanges { known, revision, .. } = registry.changes(since, of);
+        let BootChanges { known, revision, .. } = registry.changes(since, filter);
         BootUpdate { durable_seq, known, revision }
     }
 
@@ -328,8 +336,8 @@ impl BootTracker for SharedBootRegistry {
         let (counts, overtaken) = {
             let mut registry = self.registry();
             let counts = registry.observe(from, incarnation, boot, durable_seq);
-            let of_others = if counts && accepts_gossip { known } else { &[] };
-            (counts, registry.observe_reports(from, of_others))
+            let reports = if counts && accepts_gossip { known } else { &[] };
+            (counts, registry.observe_reports(from, reports))
         };
         for node in overtaken {
             self.emit(&BootEvent::Overtaken(node));
@@ -349,12 +357,10 @@ impl BootChangeSource for SharedBootRegistry {
     }
 }
 
-// ---- messages ----
 
-/// What the actor hears.
 #[derive(Debug, IntoStaticStr)]
 pub enum BootsMsg {
-    /// Timer of the incarnation that has this number: look around.
+    /// Timer of the given generation: runs the periodic check.
     Tick(u64),
 }
 
@@ -366,32 +372,28 @@ impl Traceable for BootsMsg {
 
 impl ActorMessage for BootsMsg {}
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct BootsArgs {
-    /// What it looks after.
     pub boots: Arc<SharedBootRegistry>,
-    /// The way to the other members.
     pub transport: Arc<dyn PeerTransport>,
-    /// `group.quorumLossGrace`: after how long without a link a member counts as having taken note; 0 = never.
+    /// `group.quorumLossGrace`: time without a link after which a member counts as having
+    /// acknowledged the boot; 0 means never.
     pub grace: Duration,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct BootsActor {
     args: BootsArgs,
-    /// Tells the timers of this incarnation from those of one that failed.
+    /// Distinguishes this generation's timers from those of a failed one.
     generation: u64,
-    /// Since when members that have not taken note are out of reach.
+    /// For each member that has not acknowledged the boot, the time since which it is unreachable.
     missing: BTreeMap<NodeId, MonotonicUs>,
 }
 
 impl BootsActor {
-    /// Sees who has a seat, and who is away for so long that this node goes on without its note.
+    /// Updates the registry's members, and waives the acknowledgement of those unreachable for
+    /// longer than the grace period.
     fn check_members(&mut self, now: MonotonicUs) {
         let BootsArgs { boots, transport, grace } = &self.args;
         let (view, members) = (boots.view.load(), boots.members());
@@ -412,7 +414,7 @@ impl BootsActor {
             let is_late = !grace.is_zero() && now.since(since) >= grace.as_micros() as u64;
             if is_late && registry.acknowledged_by(node, own.incarnation, own.boot) && own.count > 0
             {
-                error!(member = %node, "a member is away and could not take note of this node's restart: the node goes on without that");
+                error!(member = %node, "an unreachable member has not acknowledged this node's restart; continuing without it");
             }
         }
         let boot_acks = current_acks(&registry);
@@ -424,7 +426,6 @@ impl BootsActor {
     }
 }
 
-// ---- handler ----
 
 impl Worker for BootsActor {
     type Msg = BootsMsg;
@@ -439,13 +440,13 @@ impl Worker for BootsActor {
     fn handle(&mut self, cx: &ActorContext<'_, BootsMsg>, message: BootsMsg) -> HandlerResult {
         let BootsMsg::Tick(tick_generation) = message;
         if tick_generation != self.generation {
-            return Ok(Outcome::Dropped("a timer of an earlier incarnation"));
+            return Ok(Outcome::Dropped("timer of an earlier generation"));
         }
         cx.tick_after(CHECK_INTERVAL, BootsMsg::Tick(self.generation));
         self.check_members(cx.system.clock.monotonic());
         let boots = Arc::clone(&self.args.boots);
-        // Nobody waits for it.
+        // Nothing waits for this write.
         cx.tasks.spawn_blocking(move || boots.persist_history());
-        Ok(Outcome::Done("looked"))
+        Ok(Outcome::Done("checked"))
     }
 }

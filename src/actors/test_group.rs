@@ -1,5 +1,6 @@
-//! A group in one process: each member with its ledger, its repair and its reader over links in memory. Rounds are played: one takes the
-//! highest ballot that it finds and writes it wherever it can.
+//! Test fixture: a group in one process. Each member runs `ledger`, `repair_sweeper` and
+//! `replica_reader` over in-memory links. Rounds are faked: one takes the highest ballot that it
+//! finds and writes it to every reachable replica.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,26 +55,26 @@ pub fn repair_options() -> RepairOptions {
     repair_sweeper::options(Duration::from_secs(600), CLEANUP)
 }
 
-/// A member's store, and its ledger.
+/// A member's store and ledger.
 type MemberStorage = (Arc<MemoryStore>, Address<LedgerMsg>);
 
-/// What the members' rounds find and change.
+/// Fake rounds over the members' stores.
 #[derive(Default)]
 pub struct FakeRegisters {
     members: Mutex<BTreeMap<NodeId, MemberStorage>>,
     counter: Mutex<u64>,
     /// Members that no round reaches.
     pub unreachable: Mutex<BTreeSet<NodeId>>,
-    /// What each member has promised; none = it does not.
+    /// Each member's watermark. A member without an entry reports none.
     pub watermarks: Mutex<BTreeMap<NodeId, Version>>,
-    /// How many rounds were run, reads left out.
+    /// The rounds that were run, except reads.
     pub rounds: Mutex<Vec<(ObjectId, RegisterOp)>>,
-    /// Objects that somebody was to see to, and at which member.
-    pub settled: Mutex<Vec<(NodeId, ObjectId)>>,
+    /// The `release_receipts` calls, by member and object.
+    pub released: Mutex<Vec<(NodeId, ObjectId)>>,
 }
 
 impl FakeRegisters {
-    /// Gives the next version and ballot.
+    /// Returns the next version and ballot.
     fn next(&self) -> (Version, Ballot) {
         let mut counter = self.counter.lock().unwrap();
         *counter += 1;
@@ -84,7 +85,7 @@ impl FakeRegisters {
         self.members.lock().unwrap().clone()
     }
 
-    /// Keeps a register at some members, who tell their ledgers.
+    /// Persists a register at the given members and notifies their ledgers.
     fn persist(&self, at: &[NodeId], id: &ObjectId, register: Option<&Register>) {
         let stores = self.stores();
         for (store, ledger) in at.iter().filter_map(|node| stores.get(node)) {
@@ -111,16 +112,16 @@ impl FakeRegisters {
     fn round(&self, now: UnixMs, id: &ObjectId, operation: RegisterOp) -> RegisterOutcome {
         let stores = self.stores();
         let members: BTreeSet<_> = stores.keys().copied().collect();
-        let of = replicas(id, &members, 3);
+        let replica_set = replicas(id, &members, 3);
         let unreachable = self.unreachable.lock().unwrap().clone();
-        let up: Vec<_> = of.iter().filter(|node| !unreachable.contains(node)).copied().collect();
+        let up: Vec<_> = replica_set.iter().filter(|node| !unreachable.contains(node)).copied().collect();
         if operation != RegisterOp::Read {
             self.rounds.lock().unwrap().push((id.clone(), operation.clone()));
         }
-        if up.len() <= of.len() / 2 {
+        if up.len() <= replica_set.len() / 2 {
             return RegisterOutcome::NoQuorum {
                 responded: up.len() as u32,
-                needed: of.len() as u32 / 2 + 1,
+                needed: replica_set.len() as u32 / 2 + 1,
             };
         }
         let found = up.iter().filter_map(|node| stores[node].0.register(id).unwrap());
@@ -140,7 +141,7 @@ impl FakeRegisters {
                 register.value = Value::Tombstone(Tombstone { version });
             }
             RegisterOp::PurgeTombstone(version) if register.value.version() == Some(version) => {
-                if up.len() < of.len() {
+                if up.len() < replica_set.len() {
                     return RegisterOutcome::Busy;
                 }
                 self.persist(&up, id, None);
@@ -154,7 +155,6 @@ impl FakeRegisters {
     }
 }
 
-/// Keeps a register in a store.
 pub fn persist(store: &MemoryStore, id: &ObjectId, register: Option<Register>) {
     store.submit(StoreJob::Registers(RegisterJob {
         shard: shard_of(id),
@@ -203,19 +203,18 @@ impl RegisterClient for FakeRegisterClient {
     }
 
     fn release_receipts(&self, ids: Vec<ObjectId>) {
-        self.registers.settled.lock().unwrap().extend(ids.into_iter().map(|id| (self.node, id)));
+        self.registers.released.lock().unwrap().extend(ids.into_iter().map(|id| (self.node, id)));
     }
 
     fn check_fork(&self, _: ObjectId, _: HomeClaim) {}
 }
 
-/// A member.
 pub struct TestMember {
     pub node: NodeId,
     pub system: ActorSystem,
     pub store: Arc<MemoryStore>,
     pub view: GroupView,
-    #[allow(dead_code, reason = "the tests of the room `service` read through it")]
+    #[allow(dead_code, reason = "the tests of the `service` crate read through it")]
     pub links: Arc<MemoryLinks>,
     pub ledger: Address<LedgerMsg>,
     pub ledger_status_cell: Arc<LedgerStatusCell>,
@@ -226,14 +225,13 @@ pub struct TestMember {
 }
 
 impl TestMember {
-    /// A request with a deadline in this many milliseconds.
+    /// Returns a request context with a deadline in `ms` milliseconds.
     pub fn context(&self, ms: u64) -> RequestContext {
         let deadline = Some(self.system.clock.monotonic().plus_us(ms * 1000));
         RequestContext { trace: self.system.recorder.new_trace(), deadline }
     }
 }
 
-/// A group.
 pub struct TestGroup {
     pub network: MemoryNetwork,
     pub registers: Arc<FakeRegisters>,
@@ -246,7 +244,8 @@ pub fn node(key: u8) -> NodeId {
 }
 
 impl TestGroup {
-    /// Starts a group of members with the keys from 1 on; the first of them votes and leads, as many as are to vote do.
+    /// Starts members with the keys 1 to `count`. The first `voters` of them vote, and the first
+    /// leads.
     pub async fn start(count: u8, voters: u8) -> Self {
         let (network, registers) = (MemoryNetwork::new(), Arc::new(FakeRegisters::default()));
         let mut members = Vec::new();
@@ -261,12 +260,11 @@ impl TestGroup {
         Self { network, registers, members, from: "test".into() }
     }
 
-    /// Returns the member with a key.
     pub fn member(&self, key: u8) -> &TestMember {
         &self.members[usize::from(key) - 1]
     }
 
-    /// Publishes another view of each member.
+    /// Applies a change to every member's view.
     pub fn change_views(&self, change: impl Fn(&mut View)) {
         for member in &self.members {
             let mut view = View::clone(&member.view.load());
@@ -275,7 +273,7 @@ impl TestGroup {
         }
     }
 
-    /// Says at all others how a member looks.
+    /// Sets a member's liveness in the views of all others.
     pub fn set_liveness(&self, key: u8, liveness: Liveness) {
         self.change_views(|view| {
             if view.this.node != node(key) {
@@ -285,13 +283,13 @@ impl TestGroup {
         });
     }
 
-    /// Returns the members that keep an object.
+    /// Returns an object's replica set.
     pub fn replicas(&self, id: &str) -> Vec<NodeId> {
         let members = self.members.iter().map(|member| member.node).collect();
         replicas(&ObjectId::parse(id).unwrap(), &members, 3)
     }
 
-    /// Writes an object at these of its replicas.
+    /// Writes an object to the given replicas only.
     pub fn write_at(&self, at: &[NodeId], id: &str, expires_at: Option<UnixSecs>) -> Version {
         let id = ObjectId::parse(id).unwrap();
         let (version, accepted) = self.registers.next();
@@ -316,7 +314,7 @@ impl TestGroup {
         version
     }
 
-    /// Writes an object at all of its replicas.
+    /// Writes an object to all its replicas.
     pub fn write(&self, id: &str, expires_at: Option<UnixSecs>) -> Version {
         self.write_at(&self.replicas(id), id, expires_at)
     }
@@ -328,7 +326,7 @@ impl TestGroup {
     }
 }
 
-/// How the group looks to one of its members.
+/// Returns one member's view of the group.
 pub fn member_view(key: u8, count: u8, voters: u8) -> View {
     let founder = Founder { capacity: 64, ..Founder::example(1) };
     let mut view = View::founded("group-x".into(), &founder);
@@ -412,12 +410,12 @@ async fn member(
     }
 }
 
-/// Lets virtual time pass.
+/// Advances the paused clock.
 pub async fn advance(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Waits until something is so.
+/// Waits until `condition` holds, and panics after `limit`.
 pub async fn until(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {

@@ -1,4 +1,5 @@
-//! What actor tests share: a kit whose clock is tokio's, so that paused time rules everything, and a tree to kill in.
+//! Test fixture: a supervision tree on tokio's clock, so that paused time controls everything, in
+//! which actors can be killed.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use nomad_runtime::{
 };
 use nomad_storage::MemoryStore;
 
-/// A tree with a memory store under it.
+/// `local_store` and `replica_reader` over a memory store.
 pub struct TestTree {
     pub system: ActorSystem,
     pub store: Arc<MemoryStore>,
@@ -53,7 +54,7 @@ impl TestTree {
         Self { system, store, writer, reader, root, from: "test".into() }
     }
 
-    /// A request with a deadline in this many milliseconds.
+    /// Returns a request context with a deadline in `ms` milliseconds.
     pub fn context(&self, ms: u64) -> RequestContext {
         let deadline = Some(self.system.clock.monotonic().plus_us(ms * 1000));
         RequestContext { trace: self.system.recorder.new_trace(), deadline }
@@ -78,7 +79,7 @@ impl TestTree {
         self.writer.ask(&self.from, self.context(1_000), make).await
     }
 
-    /// Waits until a killed actor has been started again.
+    /// Waits until a killed actor has been restarted `times` times.
     pub async fn until_restarted(&self, name: &str, times: u64) {
         until_restarted(&self.system, name, times).await;
     }

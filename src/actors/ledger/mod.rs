@@ -1,8 +1,8 @@
-//! The ledger: the shell around `machine::ledger`, which decides everything. Takes in what this node holds and what others say,
-//! asks them, and answers who holds what.
+//! The `ledger` actor: tracks which member stores which object.
 //!
-//! A node that keeps no ledger of its group asks the super-peer. Killed, it begins again: with this node's store, then with
-//! the other members.
+//! Drives [`LedgerSync`] with local changes and other members' notifications, sends its requests,
+//! and serves ledger queries. A node without the full ledger forwards queries to the super-peer.
+//! After a restart the ledger is rebuilt from the local store, then from the other members.
 
 mod requests;
 #[cfg(test)]
@@ -38,64 +38,57 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// The longest that another member waits for an answer.
+/// Timeout of a request between members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many registers are read at a time.
+/// Registers read per page.
 const SCAN_MAX: usize = 1_000;
-/// How long changes of this node wait for more, so that not each write has a step of the ledger.
+/// Delay for batching local changes, so that the ledger does not step for every write.
 const BATCH_DELAY_US: u64 = 10_000;
 
-// ---- messages ----
 
-/// What the ledger can be asked and told.
 #[derive(Debug, IntoStaticStr)]
 pub enum LedgerMsg {
-    /// Tell: what this node holds has changed, durably.
+    /// Tell: local replicas have changed durably.
     Changed(PendingChanges),
-    /// Tell: read what this node holds from its store again.
+    /// Tell: rereads the local inventory from the store.
     Recount,
-    /// Tell: another member says something.
+    /// Tell: a notification from another member.
     PeerNotification {
-        /// The member; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// What.
         notification: LedgerNotification,
     },
-    /// Ask: another member's question.
+    /// Ask: a request from another member.
     PeerRequest {
-        /// The member; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// Its question.
         request: LedgerRequest,
-        /// Takes the answer.
         reply: Reply<LedgerResponse>,
     },
-    /// Ask: a part of the ledger.
+    /// Ask: one page of the ledger.
     List {
-        /// Behind which id.
+        /// The page starts after this id.
         after: Option<String>,
-        /// The most holders, at most [`ENTRIES_MAX`](nomad_core::ledger::ENTRIES_MAX).
+        /// Maximum number of replicas, at most [`ENTRIES_MAX`](nomad_core::ledger::ENTRIES_MAX).
         limit: usize,
-        /// Takes the part.
         reply: Reply<Result<LedgerPage, ControlError>>,
     },
-    /// Ask: enter that a member holds an object.
+    /// Ask: records that a member stores an object.
     AddReference {
-        /// The object.
         id: ObjectId,
         /// The member's id, or one of its addresses.
         peer: String,
-        /// Takes whether it was entered: `false` = it was known.
+        /// `false` if it was already recorded.
         reply: ControlReply,
     },
-    /// Ask: forget all that a peer holds.
+    /// Ask: removes all entries of a peer.
     Forget {
         /// The peer's id, or one of its addresses.
         peer: String,
-        /// Takes whether there was something.
+        /// Whether it had any.
         reply: ControlReply,
     },
-    /// Tell: what its own work has brought.
+    /// Tell: a completion, view change or tick.
     Driver(DriverMessage<LedgerEvent>),
 }
 
@@ -122,7 +115,7 @@ impl Traceable for LedgerMsg {
                 from,
                 notification: LedgerNotification::Changed { seq, changes, .. },
             } => {
-                format!("{} changes in notice {seq} of {from}", changes.len())
+                format!("{} changes in notification {seq} from {from}", changes.len())
             }
             Self::PeerNotification {
                 from,
@@ -130,7 +123,7 @@ impl Traceable for LedgerMsg {
             } => {
                 format!("{from}: forget {member}")
             }
-            Self::PeerRequest { from, .. } => format!("{} of {from}", self.kind()),
+            Self::PeerRequest { from, .. } => format!("{} from {from}", self.kind()),
             Self::List { after, limit, .. } => format!("at most {limit} after {after:?}"),
             Self::AddReference { peer, .. } | Self::Forget { peer, .. } => format!("peer {peer:?}"),
             _ => self.kind().to_owned(),
@@ -162,7 +155,7 @@ impl PeerMessage for LedgerMsg {
     type Response = LedgerResponse;
     const SERVICE: Service = Service::Ledger;
     const VERSION: u8 = 1;
-    /// The most changes, with the longest ids.
+    /// Fits the largest batch of changes with the longest ids.
     const BODY_BYTES_MAX: usize = 2 << 20;
 
     fn timeout(_: &LedgerRequest) -> Duration {
@@ -173,27 +166,28 @@ impl PeerMessage for LedgerMsg {
         Self::PeerRequest { from, request, reply }
     }
 
-    /// One that is dropped because too many wait is missed by a comparison.
+    /// Anti-entropy recovers a notification that is dropped because the mailbox is too long.
     fn from_notification(from: NodeId, body: &[u8]) -> Result<Self, String> {
         Ok(Self::PeerNotification { from, notification: handler::decode::<Self, _>(body)? })
     }
 }
 
-/// Where other members' notices and questions about the ledger come in.
+/// RPC handler for other members' ledger requests and notifications.
 pub type LedgerRpcHandler = RpcHandler<LedgerMsg>;
 
-/// Is told how what a node holds has changed, once that is durable. With nothing named, registers went that nobody has named.
+/// Callback for durable changes of the local replicas. An empty list means that unspecified
+/// registers were removed.
 pub type InventoryListener = Arc<dyn Fn(Vec<LedgerChange>) + Send + Sync>;
 
-/// Changes that the ledger has not taken in yet, oldest first.
+/// Changes that the ledger has not applied yet, oldest first.
 #[derive(Debug, Default)]
 struct LedgerBacklog {
     changes: Vec<LedgerChange>,
-    /// Whether a message that leads here is on its way. Then more changes need none.
+    /// Whether a message that refers to this backlog is in flight. Further changes then need none.
     is_notified: bool,
 }
 
-/// Leads to what has changed of what this node holds by the time that the ledger looks.
+/// Handle to the backlog, which keeps growing until the ledger takes it.
 #[derive(Debug)]
 pub struct PendingChanges(Arc<Mutex<LedgerBacklog>>);
 
@@ -212,13 +206,13 @@ impl PendingChanges {
 }
 
 impl Drop for PendingChanges {
-    /// Also of a ledger that was killed: the next change leads it here again.
+    /// Also runs when the ledger is killed, so that the next change sends a new message.
     fn drop(&mut self) {
         self.0.lock().is_notified = false;
     }
 }
 
-/// Returns what those call who change what this node holds.
+/// Returns the callback that reports local changes to the ledger.
 pub fn inventory_listener(ledger: Address<LedgerMsg>) -> InventoryListener {
     let from: Arc<str> = "writer".into();
     let pending = Arc::<Mutex<LedgerBacklog>>::default();
@@ -234,44 +228,34 @@ pub fn inventory_listener(ledger: Address<LedgerMsg>) -> InventoryListener {
         };
         let message = || LedgerMsg::Changed(PendingChanges(Arc::clone(&pending)));
         if !was_notified && !ledger.tell(&from, RequestContext::default(), message()) {
-            // A ledger that is down reads the store when it is started again.
+            // A ledger that is down rereads the store when it restarts.
             pending.lock().changes.clear();
         }
     })
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct LedgerArgs {
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
-    /// The way to other members.
     pub transport: Arc<dyn PeerTransport>,
-    /// The node and its group.
     pub view: GroupView,
-    /// How often digests are compared, and expired entries removed.
+    /// Interval of anti-entropy and of the removal of expired entries.
     pub cleanup: Duration,
-    /// Where others read how the objects stand.
     pub status_cell: Arc<LedgerStatusCell>,
 }
 
-/// How the objects stand as the ledger has it, for whoever wants to see it.
+/// The ledger's published status.
 pub type LedgerStatusCell = StatusCell<LedgerSyncStatus>;
 
-// ---- state ----
 
-/// The actor.
 pub struct LedgerActor {
     driver: Driver<LedgerSync>,
     args: LedgerArgs,
     pending: Vec<PendingChanges>,
 }
 
-// ---- handler ----
 
-/// What a step of this actor has at hand.
 type LedgerCx<'a> = ActorContext<'a, LedgerMsg>;
 
 impl Worker for LedgerActor {
@@ -298,7 +282,7 @@ impl Worker for LedgerActor {
             LedgerMsg::Changed(pending) => {
                 self.pending.push(pending);
                 self.driver.wake_after(cx, BATCH_DELAY_US);
-                return Ok(Outcome::Done("waits for more"));
+                return Ok(Outcome::Done("batched"));
             }
             LedgerMsg::Recount => LedgerEvent::Recount,
             LedgerMsg::PeerNotification { from, notification } => {
@@ -318,7 +302,7 @@ impl Worker for LedgerActor {
                 Err(outcome) => return Ok(outcome),
                 Ok(DriverEvent::ViewChanged) => {
                     self.on_view_changed(cx);
-                    return Ok(Outcome::Done("looked"));
+                    return Ok(Outcome::Done("view applied"));
                 }
                 Ok(DriverEvent::Completed(event)) => event,
                 Ok(DriverEvent::Due) => LedgerEvent::Tick,
@@ -330,7 +314,7 @@ impl Worker for LedgerActor {
 }
 
 impl LedgerActor {
-    /// Takes in what this node holds by now: whoever asks for it does not wait.
+    /// Applies the local changes now, so that a request does not wait for the batch delay.
     fn apply_pending_changes(&mut self, cx: &LedgerCx<'_>) {
         let changes: Vec<_> = self.pending.drain(..).flat_map(PendingChanges::take).collect();
         if !changes.is_empty() {
@@ -361,12 +345,12 @@ impl LedgerActor {
         self.args.status_cell.set(self.driver.machine().status());
     }
 
-    /// Reads a part of the store on a thread that may wait.
+    /// Reads one page of the store on a blocking thread.
     fn scan(&self, cx: &LedgerCx<'_>, ticket: Ticket, shard: u8, after: Option<ObjectId>) {
         let store = Arc::clone(&self.args.store);
         let read = move || {
             scan_page(&*store, shard, after.as_ref()).map_err(|error| {
-                tracing::debug!(%error, "the ledger cannot read the store; it tries again");
+                tracing::debug!(%error, "the ledger cannot read the store; retrying");
                 NoResponse
             })
         };
@@ -374,7 +358,8 @@ impl LedgerActor {
     }
 }
 
-/// Reads the live objects of a part of a shard, and up to where; `None` = to its end.
+/// Reads the live objects in one page of a shard. Also returns the last id read; `None` at the end
+/// of the shard.
 fn scan_page(
     store: &dyn ObjectStore,
     shard: u8,

@@ -1,4 +1,4 @@
-//! What is asked of the ledger, and what it asks of other members.
+//! Ledger requests: serves those of clients and members, and sends the ledger's own.
 
 use std::time::Duration;
 
@@ -34,12 +34,12 @@ impl LedgerActor {
             sent.map_err(|error| error.to_string())
         });
         if let Err(reason) = sent {
-            // The other one finds by a comparison what it has missed.
-            tracing::trace!(%to, reason, "a notice was not sent");
+            // Anti-entropy recovers what the recipient missed.
+            tracing::trace!(%to, reason, "cannot send a ledger notification");
         }
     }
 
-    /// Asks another member, and then says so to the core.
+    /// Sends a request of the state machine and feeds the response back to it.
     pub(super) fn execute_request(
         &self,
         cx: &LedgerCx<'_>,
@@ -50,7 +50,7 @@ impl LedgerActor {
         let pending = self.ask(cx, to, request, REQUEST_TIMEOUT);
         let response = async move {
             pending.await.map_err(|reason| {
-                tracing::debug!(%to, reason, "a member does not say what it holds");
+                tracing::debug!(%to, reason, "ledger request to a member failed");
                 NoResponse
             })
         };
@@ -68,7 +68,7 @@ impl LedgerActor {
         handler::ask::<LedgerMsg>(&self.args.transport, to, cx.request.trace, request, limit)
     }
 
-    /// Asks another member because a client wants to know, for as long as that waits.
+    /// Sends a request on behalf of a client, within the client's deadline.
     fn ask_for_client(
         &self,
         cx: &LedgerCx<'_>,
@@ -82,7 +82,6 @@ impl LedgerActor {
         pending.map_err(move |reason| unreachable_error(to, &reason)).boxed()
     }
 
-    // ---- other members ----
 
     pub(super) fn on_peer_request(
         &mut self,
@@ -95,7 +94,7 @@ impl LedgerActor {
             (machine.handle_request(now, from, &request), machine.take_effects())
         });
         self.execute(cx, effects);
-        // Only the member itself knows whether a caller's word about it is true.
+        // Only the member itself can confirm a caller's statement about it.
         if let (LedgerRequest::Refer { id, member, .. }, LedgerResponse::NotHeld) =
             (&request, &response)
             && self.driver.machine().refer(*member, id) == ReferralVerdict::AskMember
@@ -110,10 +109,10 @@ impl LedgerActor {
             );
             return Outcome::Done("asked the member");
         }
-        reply.end(response, Outcome::Done("answered"))
+        reply.end(response, Outcome::Done("responded"))
     }
 
-    /// Asks a member whether it holds an object. If it does, that is entered.
+    /// Asks a member whether it stores an object, and records the replica if it does.
     fn verify_replica(
         &self,
         cx: &LedgerCx<'_>,
@@ -121,7 +120,7 @@ impl LedgerActor {
         id: ObjectId,
     ) -> BoxFuture<'static, Result<bool, ControlError>> {
         let group =
-            self.driver.machine().scope().map(|site| site.group.clone()).unwrap_or_default();
+            self.driver.machine().scope().map(|scope| scope.group.clone()).unwrap_or_default();
         let request = LedgerRequest::Holds { group, id: id.clone() };
         let pending = self.ask_for_client(cx, member, &request);
         let guard = self.driver.optional_guard(cx);
@@ -133,22 +132,21 @@ impl LedgerActor {
                     Ok(true)
                 }
                 LedgerResponse::Holds(_) => Ok(false),
-                _ => Err(unreachable_error(member, "it does not know yet what it holds")),
+                _ => Err(unreachable_error(member, "it has not finished scanning its store")),
             }
         })
     }
 
-    // ---- clients ----
 
-    /// Says where the ledger is to be had: here, or at another member.
+    /// Returns the group's name and the location of its full ledger: here or at another member.
     fn locate_ledger(&self) -> Result<(String, LedgerLocation), ControlError> {
         let view = self.args.view.load();
-        let Some(site) = self.driver.machine().scope().filter(|_| view.group().is_some()) else {
+        let Some(scope) = self.driver.machine().scope().filter(|_| view.group().is_some()) else {
             return Err(view.no_group());
         };
         match self.driver.machine().locate() {
-            LedgerLocation::Nowhere => Err(ControlError::Election { group: site.group.clone() }),
-            location => Ok((site.group.clone(), location)),
+            LedgerLocation::Nowhere => Err(ControlError::Election { group: scope.group.clone() }),
+            location => Ok((scope.group.clone(), location)),
         }
     }
 
@@ -165,7 +163,7 @@ impl LedgerActor {
                 let page = self
                     .driver
                     .with_machine(cx, |machine, now| machine.page(now, after.as_deref(), limit));
-                return reply.end(Ok(page), Outcome::Done("answered from here"));
+                return reply.end(Ok(page), Outcome::Done("served locally"));
             }
             Err(error) => return reply.end(Err(error), Outcome::Refused("no ledger")),
         };
@@ -174,10 +172,10 @@ impl LedgerActor {
         cx.reply_later(reply, async move {
             match pending.await? {
                 LedgerResponse::Page(page) => Ok(page),
-                _ => Err(unreachable_error(node, "it keeps no ledger of this group now")),
+                _ => Err(unreachable_error(node, "it does not currently have this group's ledger")),
             }
         });
-        Outcome::Done("asked the super-peer")
+        Outcome::Done("forwarded to the super-peer")
     }
 
     pub(super) fn on_add_reference(
@@ -191,7 +189,7 @@ impl LedgerActor {
         let (member, (group, location)) =
             match resolved.and_then(|node| Ok((node, self.locate_ledger()?))) {
                 Ok(resolved) => resolved,
-                Err(error) => return reply.end(Err(error), Outcome::Refused("not granted")),
+                Err(error) => return reply.end(Err(error), Outcome::Refused("rejected")),
             };
         let not_held = move |id: &ObjectId| {
             PeerError::NotHeld { node: member, id: id.as_str().to_owned() }.into()
@@ -203,13 +201,13 @@ impl LedgerActor {
             ReferralVerdict::NotYet => Err(not_held(&id)),
             ReferralVerdict::AskMember => {
                 self.forward_reference(cx, (group, location), (member, id), not_held, reply);
-                return Outcome::Done("asked another member");
+                return Outcome::Done("forwarded to another member");
             }
         };
-        reply.end(result, Outcome::Done("answered at once"))
+        reply.end(result, Outcome::Done("responded immediately"))
     }
 
-    /// Looks into the store whether this node holds an object, as long as the ledger is still reading it.
+    /// Checks the store for a live replica. Used while the ledger is still scanning the store.
     fn has_locally(&self, id: &ObjectId) -> bool {
         let register = self.args.store.register(id).ok().flatten();
         register.is_some_and(|register| matches!(register.value, Value::Live(_)))
@@ -239,7 +237,7 @@ impl LedgerActor {
             match pending.await? {
                 LedgerResponse::Done(entered) => Ok(entered),
                 LedgerResponse::NotHeld => Err(not_held(&id)),
-                _ => Err(unreachable_error(ledger_node, "it cannot ask the member now")),
+                _ => Err(unreachable_error(ledger_node, "it cannot verify this with the member now")),
             }
         });
     }
@@ -253,10 +251,10 @@ impl LedgerActor {
         let view = self.args.view.load_full();
         let member = match forgettable_member(&view, peer) {
             Ok(Some(member)) => member,
-            Ok(None) => return reply.end(Ok(false), Outcome::Done("no member")),
-            Err(error) => return reply.end(Err(error.into()), Outcome::Refused("it is there")),
+            Ok(None) => return reply.end(Ok(false), Outcome::Done("not a member")),
+            Err(error) => return reply.end(Err(error.into()), Outcome::Refused("the member is alive")),
         };
-        let super_peer = self.driver.machine().scope().and_then(|site| site.super_peer);
+        let super_peer = self.driver.machine().scope().and_then(|scope| scope.super_peer);
         let Some(super_peer) = super_peer else {
             let group = view.group().map(|table| table.name.clone()).unwrap_or_default();
             let election = ControlError::Election { group };
@@ -265,20 +263,20 @@ impl LedgerActor {
         let forgotten = move |response| match response {
             LedgerResponse::Done(existed) => Ok(existed),
             LedgerResponse::Alive => Err(PeerError::Alive { node: member }.into()),
-            _ => Err(unreachable_error(super_peer, "it does not lead this group now")),
+            _ => Err(unreachable_error(super_peer, "it is not currently this group's super-peer")),
         };
         if super_peer == view.this.node {
             let (response, effects) = self.driver.with_machine(cx, |machine, now| {
                 (machine.forget_if_gone(now, member), machine.take_effects())
             });
             self.execute(cx, effects);
-            return reply.end(forgotten(response), Outcome::Done("answered from here"));
+            return reply.end(forgotten(response), Outcome::Done("served locally"));
         }
         let group =
-            self.driver.machine().scope().map(|site| site.group.clone()).unwrap_or_default();
+            self.driver.machine().scope().map(|scope| scope.group.clone()).unwrap_or_default();
         let pending = self.ask_for_client(cx, super_peer, &LedgerRequest::Forget { group, member });
         cx.reply_later(reply, pending.map(move |response| response.and_then(forgotten)));
-        Outcome::Done("asked the super-peer")
+        Outcome::Done("forwarded to the super-peer")
     }
 }
 

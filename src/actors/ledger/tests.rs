@@ -1,4 +1,4 @@
-//! Ledgers of a group over links in memory, under paused time.
+//! Tests of a group's ledgers over in-memory links, with paused time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ async fn page(
     member.ledger.ask(&group.from, member.context(10_000), make).await.unwrap()
 }
 
-/// The whole ledger as a member shows it, page by page.
+/// Lists the whole ledger through one member, page by page.
 async fn list_ledger(group: &TestGroup, key: u8) -> Listing {
     let (mut after, mut listing) = (None, Listing::new());
     loop {
@@ -74,7 +74,7 @@ async fn every_member_lists_replicas_of_all_objects() {
     }
     let expires = UnixSecs(group.member(1).system.clock.wall().secs().0 + 5);
     group.write("brief", Some(expires));
-    // No round repairs it.
+    // Keep rounds from repairing the divergence.
     group
         .registers
         .unreachable
@@ -93,7 +93,7 @@ async fn every_member_lists_replicas_of_all_objects() {
     assert_eq!((differ.replicas.len(), versions.len()), (3, 2));
     advance(5 * SECOND).await;
     assert!(list_ledger(&group, 4).await == all);
-    // What is under-replicated for a while is counted.
+    // An object that stays under-replicated is counted.
     advance(10 * SECOND).await;
     let counted = ledger_status(group.member(2));
     assert_eq!(counted.totals.unwrap().under_replicated, 1);
@@ -112,12 +112,12 @@ async fn anti_entropy_recovers_dropped_notifications() {
     group.network.heal(node(1), node(3));
     advance(2 * CLEANUP).await;
     assert!(list_ledger(&group, 1).await == all);
-    // From then on the comparisons cost a few bytes each.
+    // Once in sync, each comparison costs a few bytes.
     group.network.take_sent(node(1), node(3));
     group.network.take_sent(node(3), node(1));
     advance(10 * CLEANUP).await;
     let [there, back] = [(1, 3), (3, 1)].map(|(a, b)| group.network.take_sent(node(a), node(b)));
-    // The sweepers' comparisons go over the same link.
+    // Includes the sweepers' anti-entropy, which uses the same link.
     assert!(there.bytes + back.bytes < 2_000, "{there:?} {back:?}");
     group.stop().await;
 }
@@ -149,7 +149,7 @@ async fn ledger_rebuilds_after_kill_under_load() {
 #[tokio::test(start_paused = true)]
 async fn ledger_rebuilds_from_store_and_new_voter_syncs() {
     let group = TestGroup::start(3, 1).await;
-    // Kept behind the ledgers' backs.
+    // Persisted without notifying the ledgers.
     for n in 0..2_500 {
         let id = object(&format!("o{n}"));
         let register = group.member(1).store.register(&id).unwrap();
@@ -178,9 +178,9 @@ async fn ledger_rebuilds_from_store_and_new_voter_syncs() {
     let is_synced = || {
         ledger_status(group.member(2)).has_full_ledger && ledger_status(group.member(2)).complete
     };
-    until("the new voter knows all", 10 * SECOND, is_synced).await;
+    until("the new voter has the full ledger", 10 * SECOND, is_synced).await;
     assert_eq!(ledger_status(group.member(2)).holdings, 3 * 2_200);
-    assert_eq!(ledger_status(group.member(1)).holdings, 2_200, "the old one forgets");
+    assert_eq!(ledger_status(group.member(1)).holdings, 2_200, "the former voter drops the full ledger");
     assert!(list_ledger(&group, 1).await == all);
     let store = &group.member(2).store;
     for n in 0..500 {
@@ -216,7 +216,7 @@ async fn add_reference_is_verified_with_the_member() {
     advance(SECOND).await;
     group.network.cut(node(1), node(3));
     group.network.cut(node(2), node(3));
-    group.write("unheard", None);
+    group.write("missed", None);
     advance(SECOND).await;
     group.network.heal_all();
     for at in 1..=3 {
@@ -229,14 +229,14 @@ async fn add_reference_is_verified_with_the_member() {
             add_reference(&group, at, "known", "a:91").await.unwrap_err().to_string();
         assert!(unknown_peer.contains("a:91"), "{unknown_peer}");
     }
-    // Through a member that keeps no ledger, about one whose notice was lost.
-    let replicas = group.replicas("unheard").into_iter().collect::<BTreeSet<_>>();
+    // A replica whose notification was lost, added through another member.
+    let replicas = group.replicas("missed").into_iter().collect::<BTreeSet<_>>();
     assert_eq!(replicas.len(), 3);
-    assert!(!list_ledger(&group, 1).await["unheard"].contains(&node(3)));
-    assert_eq!(add_reference(&group, 2, "unheard", "a:31").await, Ok(true));
-    assert_eq!(add_reference(&group, 2, "unheard", "a:31").await, Ok(false));
-    assert_eq!(add_reference(&group, 1, "unheard", "a:32").await, Ok(true));
-    assert_eq!(list_ledger(&group, 1).await["unheard"], replicas);
+    assert!(!list_ledger(&group, 1).await["missed"].contains(&node(3)));
+    assert_eq!(add_reference(&group, 2, "missed", "a:31").await, Ok(true));
+    assert_eq!(add_reference(&group, 2, "missed", "a:31").await, Ok(false));
+    assert_eq!(add_reference(&group, 1, "missed", "a:32").await, Ok(true));
+    assert_eq!(list_ledger(&group, 1).await["missed"], replicas);
     group.network.cut(node(1), node(3));
     let silent = add_reference(&group, 1, "else", "a:31").await;
     assert!(matches!(silent, Err(ControlError::Unreachable { .. })), "{silent:?}");
@@ -307,11 +307,11 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         assert!(handler.handle_request(node(2), trace, body.clone()).await.is_err());
         handler.handle_notification(node(2), trace, body);
     }
-    let unknown_peer = LedgerRequest::Pages { group: "group-x".into(), after: None, limit: 5 };
-    let asked = super::super::rpc::codec::encode(1, &unknown_peer).unwrap();
-    let response = handler.handle_request(node(9), trace, asked).await.unwrap();
+    let request = LedgerRequest::Pages { group: "group-x".into(), after: None, limit: 5 };
+    let body = super::super::rpc::codec::encode(1, &request).unwrap();
+    let response = handler.handle_request(node(9), trace, body).await.unwrap();
     assert_eq!(super::super::rpc::codec::decode(1, &response), Ok(LedgerResponse::WrongScope));
-    // More notices than it can take are dropped, and found again by the next comparison.
+    // Excess notifications are dropped; the next comparison recovers them.
     let changes = vec![LedgerChange::Dropped(object("a")); 10];
     let mut handled = first.ledger.stats().handled.load(std::sync::atomic::Ordering::Relaxed);
     for seq in 0..5_000 {

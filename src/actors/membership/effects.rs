@@ -1,4 +1,4 @@
-//! Carries out what the core wants done.
+//! Execution of the membership state machine's effects.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -25,24 +25,26 @@ use nomad_core::{
 use nomad_ports::{MembershipStore, peer_transport::LinkError};
 use nomad_runtime::{RequestContext, driver::CompletionGuard};
 
-/// The most states that wait to be kept. The core waits for each before it goes on, so that more are a defect.
+/// Maximum hard states queued for persisting. The state machine waits for each one, so exceeding
+/// this is a bug.
 const PERSIST_QUEUE_MAX: usize = 64;
 
-/// Logs a fact in one line. Changes of role, member and epoch are told, and counted, where the view is published.
+/// Logs a report. Changes of role, members and epoch are logged and counted where the view is
+/// published.
 fn log_report(report: &MembershipReport) {
     match report {
         MembershipReport::Liveness { node, liveness: Liveness::Alive } => {
-            info!(member = %node, "a member answers");
+            info!(member = %node, "a member is reachable");
         }
         MembershipReport::Liveness { node, liveness: Liveness::Suspect } => {
-            // It may have been stopped, or not be up yet.
-            info!(member = %node, state = "suspect", "a member does not answer");
+            // Not a warning: it may have been stopped, or not be up yet.
+            info!(member = %node, state = "suspect", "a member is unreachable");
         }
         MembershipReport::Liveness { node, liveness: Liveness::Dead } => {
-            warn!(member = %node, state = "dead", "a member does not answer");
+            warn!(member = %node, state = "dead", "a member is unreachable");
         }
         MembershipReport::PairFault { from, to, is_active: true } => {
-            warn!(%from, %to, "one member cannot reach another, which the super-peer reaches");
+            warn!(%from, %to, "one member cannot reach another, although the super-peer can");
         }
         MembershipReport::PairFault { from, to, is_active: false } => {
             info!(%from, %to, "one member reaches another again");
@@ -54,56 +56,56 @@ fn log_report(report: &MembershipReport) {
             warn!(
                 group,
                 claim = incarnation,
-                "the group says that this node is no member any more"
+                "this node was removed from its group"
             );
         }
         MembershipReport::GaveUp { group } => {
-            warn!(group, "no majority came back in time: this node leaves the group");
+            warn!(group, "the group did not regain its majority in time; leaving it");
         }
         MembershipReport::DeclaredLost { group } => {
             warn!(
                 group,
-                "the group was declared lost while it was away: this node leaves it, and offers what it has of it to the present homes"
+                "the group was declared lost while it was unreachable; leaving it and salvaging its objects to their current homes"
             );
         }
         MembershipReport::ChangeBlocked { epoch, waits_for, is_long: false } => {
-            info!(epoch, waits_for = %format_nodes(waits_for), "a change of the members waits");
+            info!(epoch, waits_for = %format_nodes(waits_for), "a membership change is blocked");
         }
         MembershipReport::ChangeBlocked { epoch, waits_for, is_long: true } => {
-            warn!(epoch, waits_for = %format_nodes(waits_for), "a change of the members waits for long");
+            warn!(epoch, waits_for = %format_nodes(waits_for), "a membership change has been blocked for a long time");
         }
         MembershipReport::Forced { epoch, lost, loses_majorities } => {
             warn!(
                 epoch,
                 lost = %format_nodes(lost),
                 objects_lose_majorities = loses_majorities,
-                "a change of the group went on by force, without the members that are lost"
+                "forced a membership change without the lost members"
             );
         }
         MembershipReport::MergeCandidate { group, other } => {
             warn!(
                 group,
                 other,
-                "there are two groups, and the other one has places for all: this one goes there"
+                "another group has capacity for all members of this one; merging into it"
             );
         }
         MembershipReport::WorldMismatch { group, node } => {
             warn!(
                 %group, %node,
-                "`node.world` is not the size of the group's world, which counts: correct it"
+                "`node.world` differs from the group's world size, which takes precedence; correct it"
             );
         }
         MembershipReport::NeighborWorldMismatch { group, theirs, own } => {
             warn!(
                 group, %theirs, %own,
-                "a group of this network stands in a world of another size: give both the same `node.world`, or another `network.name`"
+                "another group in this network has a different world size; give both the same `node.world`, or use another `network.name`"
             );
         }
         MembershipReport::Migrated { group } => {
-            info!(group, "the node has moved to the group of the cell that it stands in");
+            info!(group, "the node has migrated to the group of its cell");
         }
         MembershipReport::Discovering => {
-            info!("waiting to hear of a group; without one this node founds its own");
+            info!("discovering groups; if none is found, this node founds its own");
         }
         MembershipReport::WaitingToJoin(wait) => info!("{wait}"),
         MembershipReport::JoinRefused { group, reason } => {
@@ -116,7 +118,7 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// Keeps durable states, one after the other, in the order in which they came.
+/// Persists hard states one at a time, in order.
 pub(super) struct Persister {
     queue: mpsc::Sender<(MembershipHardState, CompletionGuard<MembershipMsg>, Ticket)>,
 }
@@ -135,7 +137,7 @@ impl Persister {
                 match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
                     Ok(()) => guard.complete(MembershipEvent::Persisted(ticket)),
                     Err(error) => {
-                        let reason = format!("the membership cannot be kept: {error}");
+                        let reason = format!("cannot persist the membership state: {error}");
                         let from = Arc::clone(actor.name());
                         actor.tell(
                             &from,
@@ -242,7 +244,8 @@ impl MembershipActor {
         }
     }
 
-    /// Has all nodes of the network hear that an open group has ended: what still names it stands for nothing (home rule 19).
+    /// Announces to all nodes that a federated group has ended, so that claims which still name it
+    /// are void (home rule 19).
     fn announce_group_end(&self, cx: &MembershipCx<'_>, group: &str) {
         let is_federated =
             |table: &&Arc<GroupTable>| table.name == group && table.configuration().is_federated();
@@ -255,7 +258,7 @@ impl MembershipActor {
         }
     }
 
-    /// Waits until the workers have done the rescan. A later one takes the place of an earlier one.
+    /// Waits until all shards have finished the rescan, replacing any earlier wait.
     fn rescan(&mut self, cx: &MembershipCx<'_>, epoch: u64) {
         let group = self.log.table.as_ref().map(|table| table.name.clone()).unwrap_or_default();
         let (rescans, guard) = (Arc::clone(&self.args.rescans), self.driver.optional_guard(cx));
@@ -267,10 +270,10 @@ impl MembershipActor {
     }
 
     fn persist(&mut self, cx: &MembershipCx<'_>, ticket: Ticket, hard_state: MembershipHardState) {
-        // Nothing is owed when it fails: the failure ends this life of the actor.
+        // No failure completion is needed: a failure ends this generation of the actor.
         let guard = self.driver.optional_guard(cx);
         if self.persister.queue.try_send((hard_state, guard, ticket)).is_err() {
-            let reason = "too many states wait to be kept".to_owned();
+            let reason = "too many membership states are waiting to be persisted".to_owned();
             cx.tell(cx.me, MembershipMsg::PersistFailed { reason });
         }
     }

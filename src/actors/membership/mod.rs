@@ -1,7 +1,9 @@
-//! Membership: the shell around `machine::membership`, which decides everything. Turns messages into events and effects into
-//! sends, timers and a published view.
+//! The `membership` actor: group discovery, joining and leaving, failure detection, and the
+//! super-peer's changes to the members.
 //!
-//! Every effect that wants an answer gets exactly one, also when the actor that was to give it is killed: see
+//! Drives [`Membership`], translating messages into its events and its effects into requests,
+//! timers and the published view. An effect that expects a result gets exactly one, even if the
+//! actor that was to deliver it is killed: see
 //! [`CompletionGuard`](nomad_runtime::driver::CompletionGuard).
 
 mod effects;
@@ -50,68 +52,60 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// The longest that a question waits for the core's answer: as long as its sender does.
+/// Timeout of a request between nodes, on both the sending and the receiving side.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for an order that is passed on, which the super-peer may have to ask others about.
+/// Timeout of a forwarded admin command, for which the super-peer may have to ask other nodes.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// The most questions that wait for an answer of the core.
+/// Maximum pending requests and admin commands, in total.
 const IN_FLIGHT_MAX: usize = 1_024;
 
-// ---- messages ----
 
-/// Takes whether a change was made; `false` = there was nothing to do.
+/// The result of a control request: `true` if something changed, `false` if there was nothing to
+/// do.
 pub type ControlReply = Reply<Result<bool, ControlError>>;
 
-/// What membership can be asked and told.
 #[derive(Debug, IntoStaticStr)]
 pub enum MembershipMsg {
-    /// Ask: what a client or an older node wants of the group.
+    /// Ask: a control request from a client or an older node.
     Control {
-        /// What it wants.
         request: ControlRequest,
-        /// Takes what became of it: `true` = done, `false` = there was nothing to do.
         reply: ControlReply,
     },
-    /// Ask: change a setting, of this node or of its group.
+    /// Ask: changes a setting of this node or its group.
     Set {
-        /// The change.
         change: SettingChange,
-        /// Takes whether it was done.
         reply: ControlReply,
     },
-    /// Ask: another node's question.
+    /// Ask: a request from another node.
     PeerRequest {
-        /// The node; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// Its question.
         request: MembershipRequest,
-        /// Takes the answer.
         reply: Reply<MembershipResponse>,
     },
-    /// Tell: a link stands, or stands no more.
+    /// Tell: a link went up or down, or the clock status changed.
     Link(LinkEvent),
-    /// Tell: the log has changed.
+    /// Tell: the state of the Raft log has changed.
     LogChanged(LogState),
-    /// Tell: other groups are known than before.
+    /// Tell: the set of known groups has changed.
     AdvertsChanged,
-    /// Tell: these groups were declared lost.
+    /// Tell: the new set of lost groups.
     LostGroupsChanged(Arc<LostGroups>),
-    /// Tell: of this group the holders know all that this node has to tell them, since this epoch began.
+    /// Tell: the group and epoch since which this node has published everything to the holders.
     Published(Option<(String, u64)>),
-    /// Where the objects stand that this node keeps.
+    /// Tell: the extent of this node's objects.
     ExtentReported(GroupExtent),
-    /// Tell: what its own work has brought.
+    /// Tell: a completion or tick.
     Driver(DriverMessage<MembershipEvent>),
-    /// Tell: the durable state cannot be kept.
+    /// Tell: the hard state could not be persisted. Fails the actor.
     PersistFailed {
-        /// Why.
         reason: String,
     },
-    /// Tell: what this node keeps of its group is too old to go on from.
+    /// Tell: the local registers are too far behind the group to catch up.
     LeftBehind,
     /// Tell: a decision of `position_updater`.
     Position(PositionUpdate),
-    /// Tell: the process stops.
+    /// Tell: the process is stopping.
     Stop,
 }
 
@@ -119,7 +113,7 @@ impl Traceable for MembershipMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Control { request, .. } => request.kind(),
-            Self::PeerRequest { request: req, .. } => req.kind(),
+            Self::PeerRequest { request, .. } => request.kind(),
             Self::Link(LinkEvent::Up(_)) => "LinkUp",
             Self::Link(LinkEvent::Down { .. }) => "LinkDown",
             Self::Link(LinkEvent::Clock) => "ClockChanged",
@@ -132,14 +126,14 @@ impl Traceable for MembershipMsg {
         match self {
             Self::Control { request, .. } => format!("{request:?}"),
             Self::Set { change, .. } => format!("{change:?}"),
-            Self::PeerRequest { from, request: req, .. } => format!("{from}: {req:?}"),
+            Self::PeerRequest { from, request, .. } => format!("{from}: {request:?}"),
             Self::Position(update) => format!("{update:?}"),
             Self::Link(event) => format!("{event:?}"),
             Self::Driver(driver_message) => driver_message.detail(),
             Self::PersistFailed { reason } => reason.clone(),
             Self::LogChanged(log) => format!("term {}, applied {}", log.term, log.applied),
             Self::Published(what) => format!("{what:?}"),
-            Self::ExtentReported(of) => format!("{:?}", of.as_ref().map(|(group, _)| group)),
+            Self::ExtentReported(extent) => format!("{:?}", extent.as_ref().map(|(group, _)| group)),
             Self::LostGroupsChanged(groups) => format!("{} groups", groups.len()),
             Self::AdvertsChanged | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
         }
@@ -169,7 +163,7 @@ impl PeerMessage for MembershipMsg {
     type Response = MembershipResponse;
     const SERVICE: Service = Service::Membership;
     const VERSION: u8 = 6;
-    /// As much as a link carries.
+    /// Limited only by the link.
     const BODY_BYTES_MAX: usize = usize::MAX;
 
     fn timeout(request: &MembershipRequest) -> Duration {
@@ -188,69 +182,59 @@ impl PeerMessage for MembershipMsg {
     }
 }
 
-/// Where other nodes' questions about membership come in.
+/// RPC handler for other nodes' membership requests.
 pub type MembershipRpcHandler = RpcHandler<MembershipMsg>;
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct MembershipArgs {
-    /// The core's configuration.
     pub config: MembershipConfig,
-    /// The view that it publishes; what it says of the node itself is what it starts from, also after a failure.
+    /// The view that this actor publishes. Each generation starts from the view's data about this
+    /// node.
     pub view: GroupView,
-    /// What the node has kept of its membership.
+    /// Persists the hard state.
     pub store: Arc<dyn MembershipStore>,
-    /// The log.
+    /// State of the Raft log.
     pub log: watch::Receiver<LogState>,
-    /// Who writes to the log.
+    /// Runs operations on the Raft log.
     pub group_table: Address<GroupTableMsg>,
-    /// The way to other nodes.
     pub transport: Arc<dyn PeerTransport>,
-    /// The network.
     pub overlay: Arc<dyn Overlay>,
-    /// Says which rescans of the node's objects are done.
+    /// Reports finished rescans.
     pub rescans: Arc<RescanProgress>,
-    /// Is told which groups are no more.
+    /// Updated when a group ends or continues without this node.
     pub former_groups: Arc<FormerGroups>,
-    /// Of which group the holders know all that this node has to tell them, and since the beginning of which epoch.
+    /// The group and epoch since which this node has published everything to the holders.
     pub published: watch::Receiver<Option<(String, u64)>>,
-    /// Where the objects stand that this node keeps.
+    /// The extent of this node's objects.
     pub extent_watch: watch::Receiver<GroupExtent>,
-    /// Which groups were declared lost, or have ended.
+    /// Groups that were declared lost or have ended.
     pub lost_groups: Arc<LostGroupStore>,
     /// The input of `position_updater`, which this actor publishes.
     pub surroundings: watch::Sender<Option<Surroundings>>,
 }
 
-// ---- state ----
 
-/// A client that waits for what it ordered.
+/// A client that waits for the result of an admin command.
 struct PendingAdmin {
-    /// The address or the node that the order is about.
+    /// The address or node that the command refers to.
     subject: String,
     reply: ControlReply,
 }
 
-/// The actor.
 pub struct MembershipActor {
     driver: Driver<Membership>,
     args: MembershipArgs,
     log: LogState,
     persister: effects::Persister,
-    /// Clients that wait for what they ordered.
     pending_admin: BTreeMap<RequestId, PendingAdmin>,
-    /// Nodes that wait for an answer.
     pending_requests: BTreeMap<RequestId, Reply<MembershipResponse>>,
     next_request_id: u64,
-    /// Waits for the end of the running rescan.
+    /// The task that waits for the current rescan.
     rescan: Option<AbortOnDropHandle<()>>,
 }
 
-// ---- handler ----
 
-/// What a step of this actor has at hand.
 type MembershipCx<'a> = ActorContext<'a, MembershipMsg>;
 
 impl Worker for MembershipActor {
@@ -296,7 +280,7 @@ impl Worker for MembershipActor {
         actor.step(cx, MembershipEvent::MigrationSet(migration));
         actor.step(cx, MembershipEvent::AdvertsReceived(actor.known_adverts()));
         actor.step(cx, MembershipEvent::Started { log });
-        // Links outlive this actor, and what stands is not told again.
+        // Links outlive this actor, and those that are already up are not reported again.
         let links_up =
             args.transport.link_stats().into_iter().filter(|link| link.up_since.is_some());
         for link in links_up {
@@ -307,8 +291,8 @@ impl Worker for MembershipActor {
 
     fn handle(&mut self, cx: &MembershipCx<'_>, message: MembershipMsg) -> HandlerResult {
         let event = match message {
-            MembershipMsg::Control { request: request_id, reply } => {
-                return Ok(self.on_control(cx, request_id, reply));
+            MembershipMsg::Control { request, reply } => {
+                return Ok(self.on_control(cx, request, reply));
             }
             MembershipMsg::Set { change, reply } => {
                 let decision = decide_setting(change, &self.args.view.load());
@@ -317,14 +301,14 @@ impl Worker for MembershipActor {
             MembershipMsg::PeerRequest { from, request, reply } => {
                 let Some(request_id) = self.next_id_if_capacity() else {
                     reply.send(MembershipResponse::Later { after_ms: 1_000 });
-                    return Ok(Outcome::Refused("too many questions wait"));
+                    return Ok(Outcome::Refused("too many pending requests"));
                 };
                 self.pending_requests.insert(request_id, reply);
                 MembershipEvent::Request { from, request_id, request }
             }
             MembershipMsg::Link(LinkEvent::Up(node)) => MembershipEvent::LinkUp(node),
             MembershipMsg::Link(LinkEvent::Down { node, .. }) => MembershipEvent::LinkDown(node),
-            // It stands in the view.
+            // The step publishes the new clock status in the view.
             MembershipMsg::Link(LinkEvent::Clock) => MembershipEvent::Tick,
             MembershipMsg::LogChanged(log) => {
                 self.log = log.clone();
@@ -341,7 +325,7 @@ impl Worker for MembershipActor {
             MembershipMsg::AdvertsChanged => MembershipEvent::AdvertsReceived(self.known_adverts()),
             MembershipMsg::LostGroupsChanged(groups) => MembershipEvent::Lost(groups),
             MembershipMsg::Published(None) | MembershipMsg::ExtentReported(None) => {
-                return Ok(Outcome::Done("nothing to be told"));
+                return Ok(Outcome::Done("nothing to report"));
             }
             MembershipMsg::ExtentReported(Some((group, extent))) => {
                 MembershipEvent::ExtentReported { group: group.as_ref().to_owned(), extent }
@@ -360,7 +344,7 @@ impl Worker for MembershipActor {
 }
 
 impl MembershipActor {
-    /// Takes in what the log says by now, which the result of a task may rest on.
+    /// Applies the log's current state, on which a task's result may depend.
     fn sync_log_state(&mut self, cx: &MembershipCx<'_>) {
         let log = self.args.log.borrow().clone();
         if log != self.log {
@@ -369,7 +353,6 @@ impl MembershipActor {
         }
     }
 
-    /// Returns the groups that this node has heard of.
     fn known_adverts(&self) -> Vec<GroupAdvert> {
         self.args.overlay.known(self.args.view.load().this.position)
     }
@@ -391,9 +374,9 @@ impl MembershipActor {
         reply: ControlReply,
     ) -> Outcome {
         let command = match decision {
-            Err(error) => return reply.end(Err(error), Outcome::Refused("not granted")),
+            Err(error) => return reply.end(Err(error), Outcome::Refused("rejected")),
             Ok(ControlDecision::Respond(response)) => {
-                return reply.end(Ok(response), Outcome::Done("answered at once"));
+                return reply.end(Ok(response), Outcome::Done("responded immediately"));
             }
             Ok(ControlDecision::Settings(settings)) => {
                 self.update_view(|view| view.settings = settings);
@@ -412,8 +395,8 @@ impl MembershipActor {
         reply: ControlReply,
     ) -> Outcome {
         let Some(request_id) = self.next_id_if_capacity() else {
-            let busy = ControlError::Busy { what: "much else".to_owned() };
-            return reply.end(Err(busy), Outcome::Refused("too many orders wait"));
+            let busy = ControlError::Busy { what: "too much other work".to_owned() };
+            return reply.end(Err(busy), Outcome::Refused("too many pending admin commands"));
         };
         let subject = match &command {
             AdminCommand::AddPeer { address } => address.clone(),
@@ -431,9 +414,9 @@ impl MembershipActor {
         Outcome::Done("stepped")
     }
 
-    /// Draws the number of a question, unless too many wait already.
+    /// Allocates a request id, unless too many requests are pending.
     fn next_id_if_capacity(&mut self) -> Option<RequestId> {
-        self.pending_admin.retain(|_, command| !command.reply.is_closed());
+        self.pending_admin.retain(|_, pending| !pending.reply.is_closed());
         self.pending_requests.retain(|_, reply| !reply.is_closed());
         if self.pending_admin.len() + self.pending_requests.len() >= IN_FLIGHT_MAX {
             return None;
@@ -454,14 +437,14 @@ impl MembershipActor {
         }
     }
 
-    /// Changes what the node says of itself, which outlives this actor in the view.
+    /// Updates this node's own data in the view, where it survives a restart of the actor.
     fn update_view(&self, change: impl FnOnce(&mut View)) {
         let mut view = View::clone(&self.args.view.load());
         change(&mut view);
         self.args.view.publish(view);
     }
 
-    /// Returns the world that its group is in; without a group, the one of this node's configuration.
+    /// Returns the group's world, or the configured one if the node has no group.
     fn world(&self) -> World {
         let has_group = self.driver.machine().hard_state().group.is_some();
         let table = self.log.table.as_ref().filter(|_| has_group);

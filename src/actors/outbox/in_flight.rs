@@ -1,4 +1,5 @@
-//! Merges under way: at most one of each object, whichever life of the outbox has begun it. The end of each comes once.
+//! Merges in flight: at most one per object across all generations of the outbox. Each completes
+//! exactly once.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -12,11 +13,11 @@ use nomad_core::{
 };
 use nomad_runtime::{RequestContext, TaskScope, driver::CompletionGuard};
 
-/// The way to the registers.
+/// Merges outbox entries into their registers.
 pub trait MergeSink: Send + Sync + 'static {
-    /// Lets the register of an object keep the newer of what it holds and `value`, until the deadline of `cx`, and says how
-    /// that ended. Once that is said, nothing of it may begin any more: a round that is still under way then must not outlive
-    /// the next one for the same object.
+    /// Merges `value` into the object's register, last writer wins, within the deadline of `cx`,
+    /// and reports the outcome through `pending_merge`. No round may start for it after that, and a
+    /// round still in flight must not outlive the next merge of the same object.
     fn merge(
         &self,
         tasks: &TaskScope,
@@ -27,7 +28,7 @@ pub trait MergeSink: Send + Sync + 'static {
     );
 }
 
-/// The objects that are being merged, whichever life of the outbox has begun it.
+/// The objects with a merge in flight, shared by all generations of the outbox.
 #[derive(Debug, Clone, Default)]
 pub struct ActiveMerges(Arc<Mutex<HashSet<ObjectId>>>);
 
@@ -37,14 +38,15 @@ impl ActiveMerges {
     }
 }
 
-/// A merge under way. Dropped without a word it has failed, as when the worker that had it was killed.
+/// A merge in flight. Dropping it reports a failure, for example when the worker that held it is
+/// killed.
 pub struct PendingMerge {
-    // In this order: whoever learns of the end may begin the next one at once.
+    // Drop order matters: the recipient of the completion may start the next merge immediately.
     slot: MergeSlot,
     guard: CompletionGuard<OutboxMsg>,
 }
 
-/// The only merge of an object.
+/// The exclusive right to merge one object.
 struct MergeSlot {
     active_merges: ActiveMerges,
     id: ObjectId,
@@ -57,7 +59,8 @@ impl Drop for MergeSlot {
 }
 
 impl PendingMerge {
-    /// Begins one, unless an earlier life has begun one of the same object: then it is to be tried again.
+    /// Begins a merge. If an earlier generation still has one in flight for the object, reports a
+    /// failure instead, so that it is retried.
     pub(super) fn begin(
         active_merges: &ActiveMerges,
         guard: CompletionGuard<OutboxMsg>,
@@ -70,7 +73,7 @@ impl PendingMerge {
         Some(Self { slot: MergeSlot { active_merges: active_merges.clone(), id }, guard })
     }
 
-    /// Says how it ended.
+    /// Releases the slot, then reports the outcome.
     pub fn end(self, end: MergeOutcome) {
         let completion = merge_completion(&self.slot.id, end);
         drop(self.slot);
@@ -78,7 +81,6 @@ impl PendingMerge {
     }
 }
 
-/// The news of the end of a merge.
 pub(super) fn merge_completion(id: &ObjectId, end: MergeOutcome) -> OutboxCompletion {
     OutboxCompletion {
         object_id: Some(id.clone()),

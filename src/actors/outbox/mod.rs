@@ -1,8 +1,9 @@
-//! The outbox: the shell around `machine::outbox`, which decides everything. Fast writes are durable here before they are
-//! acknowledged, and go from here to their registers.
+//! The `outbox` actor: the durable queue of this node's fast writes.
 //!
-//! The store keeps the entries; the actor knows them by version and reads them back for their merge. A caller is answered by
-//! the store's writer, also when the actor is killed meanwhile.
+//! Drives [`outbox::Outbox`]. A fast write is persisted here before it is acknowledged, and merged
+//! into its register in the background. The entries are in the store; the actor tracks their
+//! versions and reads them back to merge them. The store's writer thread replies to the caller,
+//! even if the actor is killed in the meantime.
 
 mod in_flight;
 #[cfg(test)]
@@ -39,76 +40,65 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// How long a merge may take before it counts as failed.
+/// Timeout of one merge.
 const MERGE_TIMEOUT_US: u64 = 10_000_000;
-/// How long merges wait for others to begin with, while some are under way.
+/// Delay for batching new merges while others are in flight.
 const BATCH_DELAY_US: u64 = 5_000;
-/// The most entries of an earlier life that are read at a time.
+/// Entries loaded per page after a restart.
 const PAGE_SIZE: usize = 256;
 
-// ---- messages ----
 
-/// Why the outbox did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum OutboxError {
-    /// It does not take it.
     #[error(transparent)]
     Refused(OutboxRefusal),
-    /// The store does not.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// How a fast write ended.
 pub type PutResult = Result<Result<Written, WriteRefusal>, OutboxError>;
 
-/// What the outbox can be asked and told.
 #[derive(Debug, IntoStaticStr)]
 pub enum OutboxMsg {
-    /// Ask: write; answered once it is durable here.
+    /// Ask: a fast write. Replies once it is durable on this node.
     Put {
-        /// The object.
         id: ObjectId,
-        /// What to do.
         change: Change,
-        /// The newest value of the object that the caller can read, deleted and expired ones too.
+        /// The newest value that the caller could read, including deleted and expired ones.
         current: Value,
-        /// Takes how it ended.
         reply: Reply<PutResult>,
     },
-    /// Ask: take over what this node kept of a group that is no more; answered once it is durable here, or something newer.
+    /// Ask: queues a value from a former group. Replies once it, or a newer one, is durable on this
+    /// node.
     Salvage {
-        /// The object.
         id: ObjectId,
-        /// What was kept.
         value: Value,
-        /// What its line has in it: what that group had, and earlier ones.
+        /// The writes that the value includes, from that group and earlier ones.
         version_vector: GroupVersionVector,
-        /// Takes how it ended.
         reply: Reply<PutResult>,
     },
-    /// Ask: up to which version will this node never submit anything again? (rule 12)
+    /// Ask: the version up to which this node will never submit another write (rule 12).
     Watermark {
-        /// Takes the version. It is durable: it holds across restarts.
+        /// The watermark is durable and holds across restarts.
         reply: Reply<Result<Version, OutboxError>>,
     },
-    /// Ask: drop what is not newer than `up_to`, which others have gone on without (rule 12).
+    /// Ask: drops the entries not newer than `up_to`, which the group has moved on without (rule
+    /// 12).
     Discard {
-        /// The version.
         up_to: Version,
-        /// Takes that nothing is left of it.
+        /// Sent once none of them is left.
         reply: Reply<Result<(), OutboxError>>,
     },
-    /// Tell: merges may succeed again, so that none should wait for its time.
+    /// Tell: merges may succeed again, so their backoff is skipped.
     RetryNow,
-    /// Tell: what its own work has brought.
+    /// Tell: a completion or tick.
     Driver(DriverMessage<OutboxCompletion>),
 }
 
-/// What the outbox's own work brings.
+/// The result of an effect.
 #[derive(Debug)]
 pub struct OutboxCompletion {
-    /// The object that it is about, if it is about one.
+    /// The object concerned, for the trace.
     object_id: Option<ObjectId>,
     event: OutboxEvent,
 }
@@ -124,6 +114,7 @@ impl Traceable for OutboxCompletion {
         match self.event {
             OutboxEvent::Merged { .. } => "Merged",
             OutboxEvent::Stored { .. } => "Stored",
+            OutboxEvent::LoadFailed => "LoadFailed",
             _ => "Loaded",
         }
     }
@@ -177,7 +168,7 @@ impl ActorMessage for OutboxMsg {
         match self {
             Self::Put { reply, .. } | Self::Salvage { reply, .. } => reply.is_closed(),
             Self::Watermark { reply } => reply.is_closed(),
-            // What is to be discarded is, whether somebody waits for it or not.
+            // A discard is executed even if its caller has gone.
             _ => false,
         }
     }
@@ -191,48 +182,39 @@ impl DrivenMessage for OutboxMsg {
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct OutboxArgs {
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
-    /// The way to the registers.
     pub drain: Arc<dyn MergeSink>,
-    /// What the outbox may hold.
     pub limits: OutboxLimits,
-    /// The tag of this node in the versions that it gives.
+    /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
-    /// Where others read what it holds.
     pub status_cell: Arc<OutboxStatusCell>,
-    /// What is being merged, by any life of the actor.
+    /// Shared by all generations of the actor.
     pub active_merges: ActiveMerges,
 }
 
-/// What the outbox holds and has done since the node started, for whoever wants to see it.
+/// The outbox's size, and its counters since the node started.
 pub type OutboxStatusCell = StatusCell<OutboxStats>;
 
-// ---- state ----
 
-/// Who waits for an answer of the core.
+/// A caller that waits for the state machine.
 enum Caller {
     Put(Reply<PutResult>, RequestContext),
     Watermark(Reply<Result<Version, OutboxError>>),
     Discard(Reply<Result<(), OutboxError>>),
 }
 
-/// The actor.
 pub struct OutboxActor {
     driver: Driver<outbox::Outbox>,
     args: OutboxArgs,
-    /// What the lives before this one have done.
+    /// Counters of earlier generations.
     stats_before: OutboxStats,
     callers: HashMap<OpId, Caller>,
     next_op: OpId,
 }
 
-/// What the core reads of the store.
 struct StoreEnv<'a>(&'a dyn ObjectStore);
 
 impl OutboxEnv for StoreEnv<'_> {
@@ -250,9 +232,7 @@ impl OutboxEnv for StoreEnv<'_> {
     }
 }
 
-// ---- handler ----
 
-/// What a step of this actor has at hand.
 type OutboxCx<'a> = ActorContext<'a, OutboxMsg>;
 
 impl Worker for OutboxActor {
@@ -325,8 +305,8 @@ impl OutboxActor {
 
     fn execute(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
         match effect {
-            OutboxEffect::Persist { ticket, reply: asked, id, value, version_vector, replaces } => {
-                let done = match asked {
+            OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces } => {
+                let done = match reply {
                     Some((op, written)) => self.put_callback(cx, (ticket, op), id.clone(), written),
                     None => self.persist_callback(cx, Some(id.clone()), ticket),
                 };
@@ -393,7 +373,7 @@ impl OutboxActor {
         }
     }
 
-    /// Answers a put from the store's writer, and leaves a record of the batch.
+    /// Returns the callback with which the store's writer replies to a put and records its commit.
     fn put_callback(
         &mut self,
         cx: &OutboxCx<'_>,
@@ -402,16 +382,16 @@ impl OutboxActor {
         written: Written,
     ) -> JobDone {
         let caller = self.callers.remove(&op);
-        let asked = match &caller {
-            Some(Caller::Put(_, asked)) => *asked,
+        let request = match &caller {
+            Some(Caller::Put(_, request)) => *request,
             _ => RequestContext::default(),
         };
-        let cx = cx.with_request(asked);
+        let cx = cx.with_request(request);
         let commit = CommitSpan::begin(&cx, Some(id.clone()));
         let stored = self.persist_callback(&cx, Some(id), ticket);
         Box::new(move |result| {
             if let Some(Caller::Put(reply, _)) = caller {
-                commit.end(0, Outcome::from_result(&result, "kept in the outbox"));
+                commit.end(0, Outcome::from_result(&result, "queued in the outbox"));
                 reply.send(result.clone().map(|()| Ok(written)).map_err(OutboxError::Store));
             }
             stored(result);
@@ -432,7 +412,7 @@ impl OutboxActor {
         Box::new(move |result| guard.complete(completion(result.is_ok())))
     }
 
-    /// Reads a page of what an earlier life has kept.
+    /// Loads one page of the persisted entries.
     fn load(&self, cx: &OutboxCx<'_>, after: Option<ObjectId>) {
         let store = Arc::clone(&self.args.store);
         let read = move || {

@@ -1,4 +1,4 @@
-//! The outbox over the memory store under paused time, with registers that the test plays.
+//! Tests of the outbox over the memory store and fake registers, with paused time.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -15,7 +15,7 @@ use nomad_runtime::{
 };
 use nomad_storage::MemoryStore;
 
-/// Registers: what they hold, and how merges end.
+/// Registers whose merge outcomes the test controls.
 #[derive(Default)]
 struct FakeRegisters {
     state: Mutex<State>,
@@ -24,7 +24,7 @@ struct FakeRegisters {
 #[derive(Default)]
 struct State {
     held: BTreeMap<ObjectId, Value>,
-    /// `None` = a merge is kept in `waiting` until the test ends it.
+    /// With `None`, merges stay in `waiting` until the test ends them.
     end: Option<MergeOutcome>,
     waiting: Vec<(ObjectId, Value, PendingMerge)>,
     begun: usize,
@@ -121,7 +121,7 @@ impl Harness {
         self.outbox.ask(&self.from, self.context(), make).await.unwrap().unwrap()
     }
 
-    /// Lets time pass until the outbox holds this many entries.
+    /// Waits until the outbox has exactly this many entries.
     async fn wait_for_entries(&self, entries: u64) {
         let held = async {
             while self.status_cell.read().entries != entries {
@@ -165,7 +165,7 @@ async fn fast_write_is_readable_until_merged() {
     harness.wait_for_entries(0).await;
     assert_eq!(harness.store.outbox_entry(&object("a")).unwrap(), None);
     assert_eq!(harness.status_cell.read().drained, 1);
-    // The request's trace has the write, its batch, and its merge.
+    // The request's trace includes the write, its commit and its merge.
     let filter = TraceFilter { object: Some("a".into()), ..TraceFilter::default() };
     let records = harness.system.recorder.find(&filter, 10);
     let kinds: Vec<_> = records.iter().map(|record| record.kind).collect();
@@ -201,7 +201,8 @@ async fn failed_merge_backs_off_until_retry_now() {
     version(harness.put("a").await);
     tokio::time::sleep(Duration::from_secs(600)).await;
     let begun = harness.registers.with(|state| state.begun);
-    // Pauses of 100 ms doubled to 30 s, at least half of each: 8 to 16 of the short ones, then one in 15 to 30 s.
+    // The backoff doubles from 100 ms to 30 s, with jitter down to half: 8 to 16 short delays, then
+    // one retry every 15 to 30 s.
     assert!((25..=60).contains(&begun), "{begun}");
     harness.registers.with(|state| state.end = Some(MergeOutcome::Done));
     assert!(harness.outbox.tell(&harness.from, RequestContext::default(), OutboxMsg::RetryNow));
@@ -222,7 +223,8 @@ async fn merge_is_retried_after_worker_is_killed() {
     harness.root.stop().await;
 }
 
-/// Goal: killed at any moment, it loses no acknowledged write, and merges no object twice at a time.
+/// However it is killed, the outbox loses no acknowledged write and never merges an object twice
+/// concurrently.
 #[tokio::test(start_paused = true)]
 async fn kill_under_load_loses_no_acknowledged_write() {
     let harness = Harness::start(Some(MergeOutcome::Done), LIMITS).await;
@@ -230,7 +232,7 @@ async fn kill_under_load_loses_no_acknowledged_write() {
     let mut watermark = Version::default();
     for index in 0..200_u64 {
         if index % 50 == 25 {
-            // Some are on their way, some wait.
+            // Leave some merges in flight and some queued.
             harness.registers.with(|state| state.end = None);
             for waiting in 0..3 {
                 let id = format!("w{waiting}");
@@ -253,7 +255,7 @@ async fn kill_under_load_loses_no_acknowledged_write() {
         if index % 10 == 0 {
             watermark = harness.watermark().await;
         }
-        // What an earlier life has begun ends some time.
+        // Merges started by an earlier generation eventually end.
         let waiting = harness.registers.with(|state| std::mem::take(&mut state.waiting));
         for (id, value, pending_merge) in waiting {
             harness.registers.with(|state| state.held.insert(id, value));
@@ -290,7 +292,7 @@ async fn persisted_entries_are_merged_after_restart() {
     for index in 0..600 {
         version(harness.put(&format!("k{index}")).await);
     }
-    // Another actor over the same store stands for another process.
+    // A new actor over the same store simulates a process restart.
     let registers = Arc::new(FakeRegisters::default());
     registers.with(|state| state.end = Some(MergeOutcome::Done));
     let args = OutboxArgs {

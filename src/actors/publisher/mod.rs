@@ -1,5 +1,9 @@
-//! The publisher: the shell around `core::home::publisher`, which decides what is sent to the holders of objects, and when. It reads
-//! what is to be published from a quorum of the group, signs it in the group's name, and looks through what this node holds for others.
+//! The `publisher` actor: publishes the group's objects to their DHT holders, and hands off this
+//! node's location records when the holders change.
+//!
+//! Drives [`Publisher`], which decides what is sent and when. The actor reads each object from a
+//! quorum of the group, signs it with the group's key, and scans the records that this node stores
+//! as a holder.
 
 mod requests;
 #[cfg(test)]
@@ -39,26 +43,22 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// The most objects, or pages of objects, that are read at a time.
+/// Objects or location records read per page.
 const PAGE_SIZE: usize = 256;
 
-// ---- messages ----
 
-/// What the publisher is told.
 #[derive(Debug)]
 pub enum PublisherMsg {
-    /// Tell: this node has changed an object of its group, or may have.
+    /// Tell: this node has, or may have, changed an object of its group.
     Changed(ObjectId),
-    /// Ask: publish an object now. Answered with whether enough of its holders have it as it is.
+    /// Ask: publishes an object now. Replies whether enough holders have its current state.
     Confirm {
-        /// The object.
         id: ObjectId,
-        /// Takes the answer.
         reply: Reply<bool>,
     },
-    /// Tell: these nodes are there.
+    /// Tell: the new set of known nodes.
     PeersChanged(Arc<KnownPeers>),
-    /// Tell: what its own work has brought.
+    /// Tell: a completion, view change or tick.
     Driver(DriverMessage<PublisherEvent>),
 }
 
@@ -67,7 +67,7 @@ impl Traceable for PublisherMsg {
         match self {
             Self::Changed(_) => "Changed",
             Self::Confirm { .. } => "Confirm",
-            Self::PeersChanged(_) => "Nodes",
+            Self::PeersChanged(_) => "PeersChanged",
             Self::Driver(driver_message) => driver_message.kind(),
         }
     }
@@ -103,30 +103,32 @@ impl DrivenMessage for PublisherMsg {
     }
 }
 
-/// The way to the publisher, for those who change objects. While the group is alone, or there is no publisher, it costs a look.
+/// Handle through which writers notify the publisher. If the group is standalone or no publisher is
+/// bound, a call costs only a check.
 #[derive(Clone, Default)]
 pub struct PublisherHandle(Arc<OnceLock<(Address<PublisherMsg>, GroupView)>>);
 
 impl PublisherHandle {
-    /// Says who publishes. The first one does.
+    /// Binds the publisher. Later calls are ignored.
     pub fn bind(&self, publisher: Address<PublisherMsg>, view: GroupView) {
         let _ = self.0.set((publisher, view));
     }
 
-    /// Returns the publisher if an object is to be published at all.
+    /// Returns the publisher if the object is to be published.
     fn publisher(&self, id: &ObjectId) -> Option<&Address<PublisherMsg>> {
         let (publisher, view) = self.0.get()?;
         (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
     }
 
-    /// Takes note that this node has changed an object, or may have.
+    /// Reports that this node has, or may have, changed an object.
     pub fn changed(&self, from: &Arc<str>, id: &ObjectId) {
         if let Some(publisher) = self.publisher(id) {
             publisher.tell(from, RequestContext::default(), PublisherMsg::Changed(id.clone()));
         }
     }
 
-    /// Publishes an object now. Returns whether enough of its holders have it as it is, or need not.
+    /// Publishes an object now. Returns whether enough holders have its current state, or it needs
+    /// no publishing.
     pub async fn confirm(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
         let Some(publisher) = self.publisher(id) else { return true };
         let make = |reply| PublisherMsg::Confirm { id: id.clone(), reply };
@@ -134,48 +136,38 @@ impl PublisherHandle {
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct PublisherArgs {
-    /// The store, with what this node keeps as a holder.
+    /// The store, including the records that this node has as a holder.
     pub store: Arc<dyn LocationStore>,
-    /// The holders of all objects.
     pub holders: Arc<dyn Holders>,
-    /// The way to the registers of the group.
     pub registers: Arc<dyn RegisterClient>,
-    /// The node, its group, and the deed to sign with.
+    /// The group, and its credentials for signing.
     pub own: LocalGroup,
-    /// What is published.
     pub mode: OverlayMode,
-    /// The longest value that is.
+    /// Size of the largest value that is published inline.
     pub inline_bytes: u64,
-    /// The most bytes that may be sent in a second.
+    /// Send limit in bytes per second.
     pub bandwidth: u64,
-    /// Where others read what it has done.
     pub status: Arc<PublisherStatus>,
 }
 
-/// What the publisher shows of itself.
+/// The publisher's status, shared with other parts of the node.
 #[derive(Debug, Default)]
 pub struct PublisherStatus {
-    /// What it has done.
     pub stats: StatusCell<PublisherStats>,
-    /// The group and the epoch since which all that this node publishes of it has been published.
+    /// The group and epoch since which this node has published everything.
     pub complete: watch::Sender<Option<(String, u64)>>,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct PublisherActor {
     driver: Driver<Publisher>,
     args: PublisherArgs,
     stats_before: PublisherStats,
 }
 
-// ---- handler ----
 
 type PublisherCx<'a> = ActorContext<'a, PublisherMsg>;
 
@@ -207,7 +199,7 @@ impl Worker for PublisherActor {
                     guard.complete(PublisherEvent::BytesSent { bytes });
                     reply.send(is_done);
                 });
-                return Ok(Outcome::Done("begun"));
+                return Ok(Outcome::Done("started"));
             }
             PublisherMsg::Changed(id) => PublisherEvent::Changed(id),
             PublisherMsg::PeersChanged(nodes) => PublisherEvent::Nodes(nodes),
@@ -280,9 +272,9 @@ impl PublisherActor {
             PublisherEffect::List { sweep, after } => {
                 let failed = PublisherEvent::ListFailed { sweep };
                 let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
-                cx.tasks.spawn_blocking(move || match args.own(after) {
+                cx.tasks.spawn_blocking(move || match args.scan_primary(after) {
                     Ok((ids, next)) => guard.complete(PublisherEvent::Listed { sweep, ids, next }),
-                    Err(error) => warn!(%error, "the objects to publish cannot be read"),
+                    Err(error) => warn!(%error, "cannot read the objects to publish"),
                 });
             }
             PublisherEffect::Search { backlog, after } => {
@@ -290,7 +282,7 @@ impl PublisherActor {
                 let args = self.args.clone();
                 cx.tasks.spawn_blocking(move || match args.scan_backlog(&backlog, after) {
                     Ok((ids, next)) => guard.complete(PublisherEvent::Searched { ids, next }),
-                    Err(error) => warn!(%error, "the objects to publish cannot be read"),
+                    Err(error) => warn!(%error, "cannot read the objects to publish"),
                 });
             }
             PublisherEffect::HolderScan { after, before, now } => {
@@ -303,7 +295,7 @@ impl PublisherActor {
                             guard.complete(PublisherEvent::HolderScanned { handoffs, next })
                         }
                         Err(error) => {
-                            warn!(%error, "what this node holds for others cannot be read");
+                            warn!(%error, "cannot read this node's location records");
                         }
                     }
                 });
@@ -317,31 +309,32 @@ impl PublisherActor {
             PublisherEffect::Lagging { behind_us, waiting } => warn!(
                 behind_s = behind_us / 1_000_000,
                 waiting,
-                "other groups do not have what has changed in this one: overlay.bandwidth is too low, or too few nodes answer"
+                "publishing to other groups is lagging: overlay.bandwidth is too low, or too few nodes respond"
             ),
         }
     }
 }
 
 impl PublisherArgs {
-    /// Reads a page of the objects that this node publishes, and where the next one begins.
-    fn own(
+    /// Reads one page of the ids that this node publishes, and the cursor of the next page.
+    fn scan_primary(
         &self,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
         let view = self.own.view.load();
-        let is_closing = view.group().is_some_and(|table| table.draining_into.is_some());
+        let is_draining = view.group().is_some_and(|table| table.draining_into.is_some());
         let (heads, next) = primary_page(&*self.store, &view, after)?;
-        // Of those that have gone, others may have still to hear.
+        // Other groups may still have to learn of objects that were transferred away.
         let needs_publishing = |head: &RegisterHead| {
-            let is_unsettled = head.forgotten_from.is_none() && !head.is_damaged;
-            head.version.is_some() || (is_closing && is_unsettled)
+            let has_pending_transfer = head.forgotten_from.is_none() && !head.is_damaged;
+            head.version.is_some() || (is_draining && has_pending_transfer)
         };
         let own = heads.into_iter().filter(needs_publishing);
         Ok((own.map(|head| head.id).collect(), next))
     }
 
-    /// Reads a page of what a member that has gone may have left, and where the next one begins.
+    /// Reads one page of the ids that a departed member may have left unpublished, and the cursor
+    /// of the next page.
     fn scan_backlog(
         &self,
         backlog: &Backlog,
@@ -355,7 +348,8 @@ impl PublisherArgs {
         Ok((heads.into_iter().map(|head| head.id).collect(), next))
     }
 
-    /// Looks through a part of what this node holds for others. Drops what need not stay.
+    /// Scans one page of location records for handoffs, and cleans up those that are expired or
+    /// evictable.
     fn scan_location_records(
         &self,
         at: UnixMs,
@@ -364,15 +358,15 @@ impl PublisherArgs {
         now: &KnownPeers,
     ) -> Result<(Vec<HandoffRecord>, Option<ObjectId>), StoreError> {
         let me = self.own.view.load().this.node;
-        let pages = self.store.location_records(after, PAGE_SIZE)?;
+        let records = self.store.location_records(after, PAGE_SIZE)?;
         let (held, max_bytes) = self.store.location_usage();
-        // With an eighth of the room left there is time to make some.
+        // Start evicting early, while an eighth of the space is still free.
         let is_low_on_space = held.bytes > max_bytes - max_bytes / 8;
         let (mut expired, mut evictable, mut handoffs) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, page) in &pages {
-            if page.without_expired(at).is_some() {
+        for (id, location) in &records {
+            if location.without_expired(at).is_some() {
                 expired.push(id.clone());
-            } else if is_low_on_space && page.record.is_some() && !now.holders(id).contains(&me) {
+            } else if is_low_on_space && location.record.is_some() && !now.holders(id).contains(&me) {
                 evictable.push(id.clone());
             }
             handoffs.extend(HandoffRecord::compute(id, me, before, now));
@@ -386,6 +380,6 @@ impl PublisherArgs {
                 }));
             }
         }
-        Ok((handoffs, pages.last().map(|(id, _)| id.clone())))
+        Ok((handoffs, records.last().map(|(id, _)| id.clone())))
     }
 }

@@ -1,4 +1,5 @@
-//! What the publisher sends: records of the group's objects, and what this node holds to nodes that hold from now on.
+//! The publisher's requests to holders: publication of the group's objects, and handoff of location
+//! records to new holders.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,17 +17,19 @@ use nomad_core::{
 };
 use nomad_ports::{Clock, holders::estimated_size_bytes};
 
-/// How long the group may take to say what an object is.
+/// Timeout of the quorum read of an object.
 const READ_TIMEOUT_US: u64 = 2_000_000;
-/// How long a move to another group may take.
+/// Timeout of a transfer to another group.
 const TRANSFER_TIMEOUT_US: u64 = 30_000_000;
-/// How long a holder may take.
+/// Timeout of a request to a holder.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl PublisherArgs {
-    /// Publishes an object as a quorum of the group has it. Returns the bytes that it took, and whether nothing is left to be done.
+    /// Publishes an object as a quorum of the group has it. Returns the bytes sent, and whether the
+    /// object needs no further work.
     pub(super) async fn publish(&self, clock: &dyn Clock, id: &ObjectId) -> (u64, bool) {
-        // A step that changes nothing: what it answers is true, also of what no client can read here.
+        // A no-op ownership change: it returns the true state, even of an object that clients
+        // cannot read here.
         let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
         let deadline = clock.monotonic().plus_us(READ_TIMEOUT_US);
         let trace = TraceContext::default();
@@ -40,7 +43,8 @@ impl PublisherArgs {
             );
         }
         if matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) {
-            // On its way it is nobody's to publish, and its holders may not know of it yet.
+            // No group publishes an object during its transfer, and its holders may not know of it
+            // yet.
             return (0, false);
         }
         let credentials = self.own.log.borrow().credentials.clone();
@@ -50,7 +54,7 @@ impl PublisherArgs {
         else {
             return (0, true);
         };
-        let (home, shorter) = (record.claim.clone(), record.without_value());
+        let (home, pointer) = (record.claim.clone(), record.without_value());
         let request = |record: PublishedObject| {
             let claim = ObjectClaim { id: id.clone(), claim: record.claim.clone() };
             let (claim, record) =
@@ -58,11 +62,11 @@ impl PublisherArgs {
             Some(HolderRequest::Publish { claim, record: Box::new(record) })
         };
         let Some(whole) = request(record) else { return (0, false) };
-        let (holders, reserves) = (self.holders.closest(id).await, self.reserves(id));
-        let nodes = [&holders[..], &reserves].concat();
+        let (holders, extra) = (self.holders.closest(id).await, self.extra_holders(id));
+        let nodes = [&holders[..], &extra].concat();
         let (mut responses, mut bytes) =
             (self.send_to_all(&nodes, &whole).await, self.cost_bytes(&nodes, &whole));
-        // Whoever has no room for the value remembers where it is.
+        // A holder without space for the value stores only its location.
         let is_refused = |(_, response): &(_, _)| {
             matches!(response, HolderResponse::Refused { fault: None, .. })
         };
@@ -72,13 +76,13 @@ impl PublisherArgs {
             .map(|(node, _)| *node)
             .collect();
         if !full.is_empty()
-            && let Some(shorter) = shorter.and_then(request)
+            && let Some(pointer) = pointer.and_then(request)
         {
             responses.retain(|response| !is_refused(response));
-            responses.extend(self.send_to_all(&full, &shorter).await);
-            bytes += self.cost_bytes(&full, &shorter);
+            responses.extend(self.send_to_all(&full, &pointer).await);
+            bytes += self.cost_bytes(&full, &pointer);
         }
-        // A reserve that is away is not waited for: claims ask the holders alone.
+        // Only the regular holders have to acknowledge: claims never consult the extra ones.
         let responses = responses.iter().filter(|(node, _)| holders.contains(node));
         let responses = responses.map(|(_, response)| response);
         let PublishOutcome { is_done, rival } =
@@ -89,15 +93,17 @@ impl PublisherArgs {
         (bytes, is_done)
     }
 
-    /// Returns who is to have a copy of an object besides its holders, for these may all go with this group.
-    fn reserves(&self, id: &ObjectId) -> Vec<NodeId> {
+    /// Returns the nodes that get a copy besides the object's holders, which might all be lost
+    /// together with this group.
+    fn extra_holders(&self, id: &ObjectId) -> Vec<NodeId> {
         let (view, known_peers) = (self.own.view.load(), self.holders.known_peers());
         let known_peers = Arc::clone(&known_peers.borrow());
         let is_member = |node: &NodeId| view.members().any(|member| member.node == *node);
         known_peers.extra_holders(id, is_member)
     }
 
-    /// Gives an object away, for the group ends (home rule 19). Returns whether nothing is left to be done about it.
+    /// Transfers an object out of a draining group (home rule 19). Returns whether it needs no
+    /// further work.
     async fn transfer_out(
         &self,
         clock: &dyn Clock,
@@ -119,20 +125,20 @@ impl PublisherArgs {
         !task.has_receipts
     }
 
-    /// Hands over what this node holds of an object. Returns what is left to be done, and the bytes that it took.
+    /// Hands off an object's location record. Returns the remaining handoff and the bytes sent.
     pub(super) async fn hand_off(&self, mut handoff: HandoffRecord) -> (HandoffRecord, u64) {
         let (store, id) = (self.store.clone(), handoff.id.clone());
-        let page = match tokio::task::spawn_blocking(move || store.location_record(&id)).await {
-            Ok(Ok(Some(page))) => page,
-            // There is nothing any more.
+        let location = match tokio::task::spawn_blocking(move || store.location_record(&id)).await {
+            Ok(Ok(Some(location))) => location,
+            // The record no longer exists.
             Ok(Ok(None)) => return (HandoffRecord { to: Vec::new(), ..handoff }, 0),
             _ => return (handoff, 0),
         };
-        let record = page.record.filter(|_| handoff.with_record);
-        let request = HolderRequest::Handoff { claims: page.claims, record };
+        let record = location.record.filter(|_| handoff.with_record);
+        let request = HolderRequest::Handoff { claims: location.claims, record };
         let bytes = self.cost_bytes(&handoff.to, &request);
         let responses = self.send_to_all(&handoff.to, &request).await;
-        // One that refuses would do so again.
+        // A refusal is not retried: it would be repeated.
         handoff.to.retain(|node| responses.iter().all(|(responder, _)| responder != node));
         (handoff, bytes)
     }
@@ -145,14 +151,14 @@ impl PublisherArgs {
         let send = async |node: NodeId| {
             let response = self.holders.ask(node, request.clone(), HOLDER_TIMEOUT).await;
             if let Err(reason) | Ok(HolderResponse::Refused { reason, .. }) = &response {
-                tracing::debug!(holder = %node, object = ?request.id(), reason, "a holder does not take it");
+                tracing::debug!(holder = %node, object = ?request.id(), reason, "a holder did not accept a record");
             }
             Some((node, response.ok()?))
         };
         join_all(nodes.iter().map(|node| send(*node))).await.into_iter().flatten().collect()
     }
 
-    /// What it takes to tell this to nodes; nothing for this one.
+    /// Estimates the bytes needed to send a request to `nodes`. This node is not counted.
     fn cost_bytes(&self, nodes: &[NodeId], request: &HolderRequest) -> u64 {
         let me = self.own.view.load().this.node;
         let others = nodes.iter().filter(|node| **node != me).count();

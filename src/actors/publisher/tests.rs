@@ -1,4 +1,4 @@
-//! The publisher with holders that remember what they are told, and registers that say the same of every object.
+//! Tests of the publisher with fake holders and fake registers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -64,10 +64,10 @@ fn id(text: &str) -> ObjectId {
     ObjectId::parse(text).unwrap()
 }
 
-/// All holders of the network. Each keeps its pages.
+/// All holders of the network, each with its own location records.
 struct FakeHolders {
     nodes: Vec<NodeId>,
-    pages: Mutex<BTreeMap<(NodeId, ObjectId), LocationRecord>>,
+    records: Mutex<BTreeMap<(NodeId, ObjectId), LocationRecord>>,
     silent: Mutex<BTreeSet<NodeId>>,
     known_peers: watch::Sender<Arc<KnownPeers>>,
     clock: Arc<dyn Clock>,
@@ -78,11 +78,11 @@ impl FakeHolders {
         holders_among(id, self.nodes.iter().copied())
     }
 
-    /// Returns the copies that there are.
+    /// Returns the published copies of an object at all holders.
     fn copies(&self, id: &ObjectId) -> Vec<PublishedValue> {
-        let pages = self.pages.lock();
-        let pages = pages.iter().filter(|((_, of), _)| of == id);
-        pages.filter_map(|(_, page)| Some(page.record.as_ref()?.payload.copy.clone())).collect()
+        let records = self.records.lock();
+        let records = records.iter().filter(|((_, of), _)| of == id);
+        records.filter_map(|(_, page)| Some(page.record.as_ref()?.payload.copy.clone())).collect()
     }
 }
 
@@ -96,7 +96,7 @@ impl Holders for FakeHolders {
     }
 
     fn copy_holders(&self, _: &ObjectId) -> BoxFuture<'static, HolderReadSet> {
-        unreachable!("who publishes reads nothing")
+        unreachable!("the publisher does not read copies")
     }
 
     fn ask(
@@ -107,10 +107,10 @@ impl Holders for FakeHolders {
     ) -> BoxFuture<'static, Result<HolderResponse, String>> {
         assert_eq!(request.check(), Ok(()));
         let result = if self.silent.lock().contains(&node) {
-            Err("it is silent".to_owned())
+            Err("no response".to_owned())
         } else {
-            let mut pages = self.pages.lock();
-            let page = pages.entry((node, request.id().unwrap().clone())).or_default();
+            let mut records = self.records.lock();
+            let page = records.entry((node, request.id().unwrap().clone())).or_default();
             let (response, next) = handle_request(self.clock.wall(), page, &request, &[]);
             if let Some(next) = next {
                 *page = next;
@@ -133,7 +133,7 @@ impl Holders for FakeHolders {
     }
 }
 
-/// Says of every object that it is here, under the first number.
+/// Reports every object as live in this group, with implicit ownership.
 struct FakeRegisters;
 
 impl RegisterClient for FakeRegisters {
@@ -196,7 +196,7 @@ impl Harness {
         let network = Arc::new(FakeHolders {
             known_peers: watch::Sender::new(Arc::new(KnownPeers::new(node(1), nodes.clone()))),
             nodes,
-            pages: Mutex::default(),
+            records: Mutex::default(),
             silent: Mutex::default(),
             clock: Arc::clone(&system.clock),
         });
@@ -278,9 +278,9 @@ async fn holder_hands_off_when_another_holder_leaves() {
     let held = (0..).map(|n| id(&format!("o{n}")));
     let mut held = held.filter(|id| harness.network.holders_of(id)[0] == node(1));
     let (object_id, gone) = (held.next().unwrap(), harness.network.nodes.clone());
-    // What this node holds of an object of its own group, as any other holder would.
+    // Store the record of one of the group's own objects, as any other holder would.
     assert!(harness.confirm(&object_id).await);
-    let page = harness.network.pages.lock()[&(node(1), object_id.clone())].clone();
+    let page = harness.network.records.lock()[&(node(1), object_id.clone())].clone();
     let request = HolderRequest::Handoff { claims: page.claims, record: page.record };
     let job = nomad_ports::holders::HolderJob {
         request,
@@ -292,10 +292,10 @@ async fn holder_hands_off_when_another_holder_leaves() {
     let last = harness.network.holders_of(&object_id)[4];
     let left: Vec<_> = gone.into_iter().filter(|node| *node != last).collect();
     let new_holder = holders_among(&object_id, left.iter().copied())[4];
-    assert!(!harness.network.pages.lock().contains_key(&(new_holder, object_id.clone())));
+    assert!(!harness.network.records.lock().contains_key(&(new_holder, object_id.clone())));
     harness.network.known_peers.send_replace(Arc::new(KnownPeers::new(node(1), left)));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let page = harness.network.pages.lock().get(&(new_holder, object_id)).cloned();
+    let page = harness.network.records.lock().get(&(new_holder, object_id)).cloned();
     assert!(page.is_some_and(|page| page.record.is_some()));
     harness.root.stop().await;
 }

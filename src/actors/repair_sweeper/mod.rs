@@ -1,7 +1,9 @@
-//! Repair: the shell around `machine::repair`, which decides everything. Passes over the registers, asks other members, has
-//! rounds run, and answers what other members ask to find out whether their replicas differ.
+//! The `repair_sweeper` actor: anti-entropy, repair of corrupt replicas, expiry, and tombstone
+//! garbage collection.
 //!
-//! Killed, it begins again, with a comparison of all soon; nothing that it knows has to be kept.
+//! Drives [`Sweeper`]: scans the registers, compares digests with other members and runs repair
+//! rounds. It also serves their comparison requests. It has no persistent state; after a restart it
+//! soon compares with all members.
 
 mod on_demand;
 mod scan_cache;
@@ -37,66 +39,63 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// How long a round of a repair may take.
+/// Timeout of a repair round.
 const ROUND_TIMEOUT_US: u64 = 10_000_000;
-/// The longest that another member waits for an answer. A pass over all registers has to fit.
+/// Timeout of a request between members. It must allow for a scan of all registers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many readings of the store for other members run at a time.
+/// Maximum concurrent store reads for other members.
 const READS_RUNNING_MAX: usize = 2;
-/// How many of them wait.
+/// Maximum such reads, running or queued.
 const READS_QUEUED_MAX: usize = 64;
 
-// ---- messages ----
 
-/// What the sweeper can be asked and told.
 #[derive(Debug)]
 pub enum RepairSweeperMsg {
-    /// Ask: repair these objects now.
+    /// Ask: repairs these objects now.
     Repair {
-        /// The objects.
         ids: Vec<ObjectId>,
-        /// Takes whether all of them are there, and complete; `false` = there is one that no replica knows.
+        /// `true` if all of them exist and are now fully replicated; `false` if no replica has one
+        /// of them.
         reply: Reply<Result<bool, ReplicationError>>,
     },
-    /// Ask: compare with all members that answer, and look for what can be cleared away, now.
+    /// Ask: starts anti-entropy with all reachable members, and garbage collection, now.
     Sweep {
-        /// Takes with how many members.
+        /// The number of members to be compared with.
         reply: Reply<u64>,
     },
-    /// Ask: another member's question.
+    /// Ask: a request from another member.
     PeerRequest {
-        /// The member; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// Its question.
         request: RepairRequest,
-        /// Takes the answer.
         reply: Reply<RepairResponse>,
     },
-    /// Tell: what its own work has brought.
+    /// Tell: a completion, view change or tick.
     Driver(DriverMessage<RepairCompletion>),
 }
 
-/// What the sweeper's own work brings.
+/// The result of an effect.
 #[derive(Debug)]
 pub enum RepairCompletion {
-    /// What the core wants to know.
     Event(RepairEvent),
-    /// A pass over the registers has ended.
+    /// A scan of the registers has finished.
     Scanned(Box<CompletedScan>),
 }
 
 impl Traceable for RepairCompletion {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Event(RepairEvent::Response(..)) => "Answered",
+            Self::Event(RepairEvent::Response(..)) => "Response",
             Self::Event(RepairEvent::Walked(..)) => "Walked",
-            Self::Event(RepairEvent::HeadsRead(..)) => "Looked",
-            Self::Event(RepairEvent::ExpiredListed(..)) => "Outlived",
-            Self::Event(RepairEvent::DamagedListed(..)) => "Checked",
-            Self::Event(RepairEvent::Watermark(..)) => "Promised",
+            Self::Event(RepairEvent::HeadsRead(..)) => "HeadsRead",
+            Self::Event(RepairEvent::ExpiredListed(..)) => "ExpiredListed",
+            Self::Event(RepairEvent::DamagedListed(..)) => "DamagedListed",
+            Self::Event(RepairEvent::Watermark(..)) => "Watermark",
             Self::Event(RepairEvent::Ended(..)) => "Ended",
-            Self::Event(_) => "Happened",
-            Self::Scanned(_) => "Surveyed",
+            Self::Event(RepairEvent::Matched(..)) => "Matched",
+            Self::Event(RepairEvent::ViewChanged(_)) => "ViewChanged",
+            Self::Event(RepairEvent::Tick) => "Tick",
+            Self::Event(RepairEvent::Scanned(..)) | Self::Scanned(_) => "Scanned",
         }
     }
 
@@ -121,7 +120,7 @@ impl Traceable for RepairSweeperMsg {
     fn detail(&self) -> String {
         match self {
             Self::Repair { ids, .. } => format!("{} objects", ids.len()),
-            Self::PeerRequest { from, .. } => format!("{} of {from}", self.kind()),
+            Self::PeerRequest { from, .. } => format!("{} from {from}", self.kind()),
             Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
@@ -152,7 +151,7 @@ impl PeerMessage for RepairSweeperMsg {
     type Response = RepairResponse;
     const SERVICE: Service = Service::Repair;
     const VERSION: u8 = 2;
-    /// The most ids, each as long as one may be.
+    /// Fits the maximum number of ids of maximum length.
     const BODY_BYTES_MAX: usize = 256 << 10;
 
     fn timeout(_: &RepairRequest) -> Duration {
@@ -164,30 +163,23 @@ impl PeerMessage for RepairSweeperMsg {
     }
 }
 
-/// Where other members' questions about replicas come in.
+/// RPC handler for other members' anti-entropy requests.
 pub type RepairRpcHandler = RpcHandler<RepairSweeperMsg>;
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct RepairSweeperArgs {
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
-    /// The way to other members.
     pub transport: Arc<dyn PeerTransport>,
-    /// The node and its group.
     pub view: GroupView,
-    /// Who runs rounds.
     pub registers: Arc<dyn RegisterClient>,
-    /// How much, and how often.
     pub options: RepairOptions,
-    /// Where others read what has been done.
     pub status_cell: Arc<RepairStatusCell>,
 }
 
-/// Returns how much and how often: comparisons every `repair` (`schedule.repair`), and expired objects every `cleanup`
-/// (`schedule.dbCleanup`). Tombstones are looked for as often as differences, and at least every ten minutes.
+/// Returns the options for anti-entropy every `repair` (`schedule.repair`) and expiry every
+/// `cleanup` (`schedule.dbCleanup`). Tombstone collection runs as often as anti-entropy, and at
+/// least every ten minutes.
 pub fn options(repair: Duration, cleanup: Duration) -> RepairOptions {
     let us = |duration: Duration| duration.as_micros() as u64;
     RepairOptions {
@@ -200,23 +192,19 @@ pub fn options(repair: Duration, cleanup: Duration) -> RepairOptions {
     }
 }
 
-/// What repair has done since the node was started, for whoever wants to see it.
+/// Repair status and counters since the node started.
 pub type RepairStatusCell = StatusCell<RepairStatus>;
 
-// ---- state ----
 
-/// The actor.
 pub struct RepairSweeper {
     driver: Driver<Sweeper>,
     args: RepairSweeperArgs,
     scans: ScanCache,
-    /// For other members.
+    /// Store reads on behalf of other members.
     reads: BlockingReads,
 }
 
-// ---- handler ----
 
-/// What a step of this actor has at hand.
 type SweeperCx<'a> = ActorContext<'a, RepairSweeperMsg>;
 
 impl Worker for RepairSweeper {
@@ -245,8 +233,8 @@ impl Worker for RepairSweeper {
                 self.driver.with_machine(cx, |machine, now| machine.expedite(now.monotonic));
                 let members = self.driver.machine().status().requested;
                 self.step(cx, RepairEvent::Tick);
-                // The gauge shows it by now, to whoever looks after the answer.
-                return Ok(reply.end(members, Outcome::Done("begun")));
+                // Reply after the step, so that the caller sees the updated status.
+                return Ok(reply.end(members, Outcome::Done("started")));
             }
             RepairSweeperMsg::PeerRequest { from, request, reply } => {
                 return Ok(self.on_peer_request(cx, from, request, reply));
@@ -256,11 +244,11 @@ impl Worker for RepairSweeper {
                     Err(outcome) => return Ok(outcome),
                     Ok(DriverEvent::ViewChanged) => {
                         self.on_view_changed(cx);
-                        return Ok(Outcome::Done("looked"));
+                        return Ok(Outcome::Done("view applied"));
                     }
                     Ok(DriverEvent::Completed(RepairCompletion::Scanned(scan))) => {
                         self.on_scanned(cx, *scan);
-                        return Ok(Outcome::Done("surveyed"));
+                        return Ok(Outcome::Done("scanned"));
                     }
                     Ok(DriverEvent::Completed(RepairCompletion::Event(event))) => event,
                     Ok(DriverEvent::Due) => RepairEvent::Tick,
@@ -328,7 +316,7 @@ impl RepairSweeper {
         }
     }
 
-    /// Reads the store on a thread that may wait, and then says so to the core.
+    /// Reads the store on a blocking thread and feeds the result to the state machine.
     fn read<T>(
         &self,
         cx: &SweeperCx<'_>,
@@ -349,7 +337,7 @@ impl RepairSweeper {
             handler::ask::<RepairSweeperMsg>(transport, to, trace, request, REQUEST_TIMEOUT);
         let response = async move {
             asked.await.map_err(|reason| {
-                tracing::debug!(%to, reason, "a member does not compare its replicas");
+                tracing::debug!(%to, reason, "anti-entropy request to a member failed");
                 NoResponse
             })
         };
@@ -359,7 +347,7 @@ impl RepairSweeper {
     }
 
     fn run_round(&self, cx: &SweeperCx<'_>, ticket: Ticket, id: ObjectId, operation: RegisterOp) {
-        // Each object's round is a request of its own, to be followed.
+        // Each round gets a trace of its own.
         let trace = cx.system.recorder.new_trace();
         let deadline = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
         let run = self.args.registers.run(id, operation, trace, deadline);
@@ -370,7 +358,6 @@ impl RepairSweeper {
         self.driver.spawn(cx, async move { Ok(run.await) }, event);
     }
 
-    // ---- other members ----
 
     fn on_peer_request(
         &mut self,
@@ -387,7 +374,7 @@ impl RepairSweeper {
         let Some((scope, alive)) = view.filter(|(scope, _)| fits(scope) && from != scope.this)
         else {
             return reply
-                .end(RepairResponse::WrongScope, Outcome::Refused("another group or epoch"));
+                .end(RepairResponse::WrongScope, Outcome::Refused("wrong group or epoch"));
         };
         match request {
             RepairRequest::Compare { root, .. } => {
@@ -414,10 +401,10 @@ impl RepairSweeper {
                 cx.reply_later(reply, self.args.registers.watermark().map(response));
             }
         }
-        Outcome::Done("taken on")
+        Outcome::Done("accepted")
     }
 
-    /// Answers another member with what is read from the store, on a thread that may wait.
+    /// Responds to another member with the result of a store read on a blocking thread.
     fn respond_from_store(
         &self,
         reply: Reply<RepairResponse>,
@@ -430,7 +417,6 @@ impl RepairSweeper {
         }
     }
 
-    // ---- clients ----
 
     fn on_repair(
         &self,
@@ -440,8 +426,8 @@ impl RepairSweeper {
     ) -> Outcome {
         let latest = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
         let deadline = cx.request.deadline.unwrap_or(latest);
-        let by = (Arc::clone(&self.args.registers), Arc::clone(&self.args.store));
-        cx.reply_later(reply, on_demand::repair(by, ids, cx.request.trace, deadline));
-        Outcome::Done("begun")
+        let ports = (Arc::clone(&self.args.registers), Arc::clone(&self.args.store));
+        cx.reply_later(reply, on_demand::repair(ports, ids, cx.request.trace, deadline));
+        Outcome::Done("started")
     }
 }

@@ -1,4 +1,4 @@
-//! Repairs named objects because a caller wants it.
+//! On-demand repair of objects that a caller names.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,14 +10,14 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, RegisterClient};
 
-/// How many of a caller's objects are repaired at a time.
+/// Objects of one request that are repaired concurrently.
 const CONCURRENCY: usize = 16;
 
-/// Repairs objects. `false` = there is one that no replica knows; the others are repaired all the same. A fast write of this
-/// node that is still on its way to the replicas goes there first.
+/// Repairs objects, first merging any fast write of this node that is still in the outbox. Returns
+/// `false` if no replica has one of them; the others are still repaired.
 ///
 /// # Errors
-/// When one of them could not be repaired.
+/// If any of them could not be repaired.
 pub(super) async fn repair(
     (registers, store): (Arc<dyn RegisterClient>, Arc<dyn ObjectStore>),
     ids: Vec<ObjectId>,
@@ -46,7 +46,7 @@ async fn repair_one(
     trace: TraceContext,
     deadline: MonotonicUs,
 ) -> Result<bool, ReplicationError> {
-    // What comes from an earlier group goes its own way.
+    // Entries salvaged from a former group need conflict detection and are left to the outbox.
     if store.outbox_version_vector(&id).is_ok_and(|version_vector| version_vector.is_empty())
         && let Ok(Some(value)) = store.outbox_entry(&id)
     {

@@ -1,4 +1,5 @@
-//! One pass over the registers at a time, for everybody who needs one. As long as nothing is written, the last one holds.
+//! Scan cache: one scan of the registers runs at a time and is shared by all who need it. It stays
+//! valid until the next write.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,32 +12,30 @@ use nomad_core::{
 use nomad_ports::ObjectStore;
 use nomad_runtime::Reply;
 
-/// For how long a pass is good enough while objects are written: each difference is looked at again before it is repaired.
+/// Maximum age of a scan that is reused despite writes. This is safe because each difference is
+/// rechecked before its repair.
 const MAX_AGE_US: u64 = 5_000_000;
-/// The most that wait for a pass.
+/// Maximum waiters for a scan.
 const WAITING_MAX: usize = 256;
 
-/// A pass.
 #[derive(Debug, Clone)]
 pub struct CompletedScan {
     scope: RepairScope,
     alive: BTreeSet<NodeId>,
-    /// How much had been written when it began.
+    /// The store's write count when the scan started.
     writes: u64,
     started_at: MonotonicUs,
     scan: Result<RegisterScan, NoResponse>,
 }
 
-/// Who waits for a pass.
 #[derive(Debug)]
 pub(super) enum ScanWaiter {
-    /// This node's own repair.
+    /// This node's own sweeper.
     Local(Ticket),
-    /// Another member, which compares. It asked at this time.
+    /// Another member's comparison request.
     Member { from: NodeId, requested_at: MonotonicUs, root: Sum, reply: Reply<RepairResponse> },
 }
 
-/// The passes.
 #[derive(Debug, Default)]
 pub(super) struct ScanCache {
     last: Option<CompletedScan>,
@@ -50,7 +49,7 @@ fn writes(store: &dyn ObjectStore) -> u64 {
 }
 
 impl RepairSweeper {
-    /// Has somebody get a pass: the last one, if that holds.
+    /// Delivers the last scan to `waiter` if it is still valid; otherwise queues it for a new one.
     pub(super) fn request_scan(
         &mut self,
         cx: &SweeperCx<'_>,
@@ -124,7 +123,7 @@ impl RepairSweeper {
     ) {
         match waiter {
             ScanWaiter::Local(ticket) => {
-                // As a message: the core is in the middle of a step.
+                // Sent as a message, because the state machine is in the middle of a step.
                 let event = RepairCompletion::Event(RepairEvent::Scanned(ticket, scan));
                 self.driver.complete_now(cx, event);
             }

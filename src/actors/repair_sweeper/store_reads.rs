@@ -1,4 +1,4 @@
-//! What repair reads from the store. All of it may wait, and is called on threads that may.
+//! The sweeper's store reads. All of them may block and run on blocking threads.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,12 @@ use nomad_ports::{
 };
 
 fn log_read_error(error: &StoreError) -> NoResponse {
-    tracing::debug!(%error, "repair cannot read the store; it tries again");
+    tracing::debug!(%error, "repair cannot read the store; retrying");
     NoResponse
 }
 
-/// Reads registers. One that does not read back is as if it were not here: then the others have something to repair.
+/// Reads register heads. A corrupt one is reported without a version, so that anti-entropy sees a
+/// difference and repairs it.
 fn shard_heads(
     store: &dyn ObjectStore,
     shard: u8,
@@ -39,7 +40,7 @@ fn shard_heads(
     Ok(heads.into_iter().map(head).collect())
 }
 
-/// Passes over all registers.
+/// Scans all registers.
 pub(super) fn scan(
     store: &dyn ObjectStore,
     scope: &RepairScope,
@@ -48,7 +49,7 @@ pub(super) fn scan(
     RegisterScan::run(scope, alive, |shard, after, limit| shard_heads(store, shard, after, limit))
 }
 
-/// Reads a part of what this node and another one share.
+/// Reads one page of the registers that this node shares with `other`.
 pub(super) fn walk(
     store: &dyn ObjectStore,
     scope: &RepairScope,
@@ -60,7 +61,7 @@ pub(super) fn walk(
     repair::walk(scope, other, buckets, from, read)
 }
 
-/// Looks at some registers.
+/// Reads the heads of the given registers.
 pub(super) fn heads(
     store: &dyn ObjectStore,
     ids: &[ObjectId],
@@ -77,7 +78,7 @@ pub(super) fn heads(
     ids.iter().map(read_head).collect()
 }
 
-/// Lists objects that have expired, oldest first.
+/// Lists expired objects, oldest first.
 pub(super) fn expired(
     store: &dyn ObjectStore,
     now: UnixSecs,
@@ -87,7 +88,7 @@ pub(super) fn expired(
     store.expired(now, after, limit).map_err(|error| log_read_error(&error))
 }
 
-/// Lists the objects that do not read back.
+/// Lists corrupt objects.
 pub(super) fn damaged(store: &dyn ObjectStore) -> Result<Vec<ObjectId>, NoResponse> {
     store.damaged().map_err(|error| log_read_error(&error))
 }

@@ -1,4 +1,4 @@
-//! Sweepers of a group over links in memory, under paused time. Rounds are played by the test group.
+//! Tests of a group's sweepers over in-memory links, with paused time and fake rounds.
 
 use super::*;
 use crate::{
@@ -27,7 +27,7 @@ fn total(group: &TestGroup, of: impl Fn(&RepairStatus) -> u64) -> u64 {
     group.members.iter().map(|member| of(&member.repair_status_cell.read())).sum()
 }
 
-/// Checks that the replicas of these objects are equal, and there.
+/// Asserts that all replicas of these objects exist and are equal.
 fn assert_replicas_equal(group: &TestGroup, ids: impl Iterator<Item = String>) {
     for id in ids {
         let held = group.replicas(&id).into_iter().map(|node| {
@@ -79,7 +79,7 @@ async fn lagging_replica_is_repaired_on_return() {
     assert_replicas_equal(&group, (0..1_500).map(|n| format!("o{n}")));
     advance(CLEANUP).await;
     assert_eq!(total(&group, |status| status.left), 0);
-    // Some differences are seen by two members before one has repaired them; not many.
+    // Two members may find the same difference before either repairs it, but not often.
     assert!(round_count(&group) < 2 * lags, "{} rounds for {lags}", round_count(&group));
     let before = round_count(&group);
     advance(Duration::from_secs(1_300)).await;
@@ -96,7 +96,7 @@ async fn corrupt_replica_is_rewritten() {
     let store = &group.member(2).store;
     store.corrupt(&object("a"));
     let get = || store.get(Tier::Group, &object("a"), UnixMs(1));
-    assert!(get().is_err(), "it is not served");
+    assert!(get().is_err(), "a corrupt replica is not served");
     assert_eq!((store.stats().damaged, store.stats().damaged_left), (1, 1));
     advance(10 * SECOND).await;
     assert!(get().unwrap().is_some());
@@ -145,7 +145,7 @@ async fn tombstones_are_purged_once_all_watermarks_pass() {
     assert_eq!(total(&group, |status| status.retained_tombstones), 50);
     let high = Version { time: 1 << 40, node: 0 };
     group.registers.watermarks.lock().unwrap().extend([(node(1), high), (node(2), high)]);
-    // The third says nothing: nothing goes.
+    // The third member reports no watermark, so nothing is purged.
     group.registers.watermarks.lock().unwrap().remove(&node(3));
     advance(Duration::from_secs(700)).await;
     assert_eq!(total(&group, |status| status.purged), 0);
@@ -194,7 +194,7 @@ async fn empty_register_does_not_interrupt_anti_entropy() {
     group.write("a", None);
     advance(CLEANUP).await;
     let before = total(&group, |status| status.interrupted);
-    // Another member has what this one has not, and one has a register of an object that never was.
+    // One member has an empty register of an object that never existed.
     let register = nomad_core::register::Register::default();
     persist(&group.member(1).store, &object("b"), Some(register));
     for member in &group.members {

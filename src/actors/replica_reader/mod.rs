@@ -1,8 +1,9 @@
-//! Reads what this node keeps of objects.
+//! The `replica_reader` actor: reads, listings and spatial queries on this node's replicas.
 //!
-//! What can be read at once is read on the caller's own task, as a step of this actor: see [`LocalRead`]. Only what has to
-//! wait, or reads much, goes through the mailbox. No read waits for the writer. How other members are asked, and what a
-//! request makes of their answers, is in the room `service`.
+//! A read that can complete immediately runs on the caller's task and is traced as a step of this
+//! actor: see [`LocalRead`]. Only reads that must wait, or that scan many records, pass through the
+//! mailbox. No read waits for the store's writer. Reading from other members and merging their
+//! responses is in the `service` crate.
 
 mod rpc;
 #[cfg(test)]
@@ -33,58 +34,45 @@ use nomad_runtime::{
     RequestContext, StepGuard, Traceable, Worker,
 };
 
-/// The most listings that run at a time, each of which may read a hundred thousand records, and the most that run or wait.
+/// Maximum listings that run concurrently, each of up to 100,000 records, and maximum listings
+/// running or queued.
 const LISTINGS_MAX: usize = 16;
 const LISTINGS_WAITING_MAX: usize = 256;
-/// How long a read waits before it looks again whether the store has been reopened.
+/// Delay before a read is retried while the store is reopening.
 const REOPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-// ---- messages ----
 
-/// What a reader can be asked.
 #[derive(Debug, IntoStaticStr)]
 pub enum ReplicaReaderMsg {
-    /// Ask: an object.
+    /// Ask: reads one object.
     Get {
-        /// The tier of the object.
         tier: Tier,
-        /// The object.
         id: ObjectId,
-        /// How to read it.
         mode: RetrievalMode,
-        /// Takes what this node has of it.
         reply: Reply<Result<Fetched, StoreError>>,
     },
-    /// Ask: a page of what this node keeps.
+    /// Ask: lists one page of the local replicas.
     List {
-        /// The tier to list.
         tier: Tier,
-        /// Which page.
         listing_query: ListingQuery,
-        /// Whether the fast writes that wait here are wanted too.
+        /// Whether to include the fast writes in the outbox.
         with_queued: bool,
-        /// Takes the page.
         reply: Reply<Result<(QueuedWrites, ListingPage), StoreError>>,
     },
-    /// Ask: what this node knows of objects of the group.
+    /// Ask: the local state of the given objects of the group.
     Lookup {
-        /// The objects.
         ids: Vec<ObjectId>,
-        /// Takes what is known, in their order.
+        /// One entry per id, in the same order.
         reply: Reply<Result<Vec<ListingEntry>, StoreError>>,
     },
-    /// Ask: which of the objects kept here are wanted by their places.
+    /// Ask: a spatial query over the local replicas.
     Spatial {
-        /// The question.
         query: SpatialQuery,
-        /// Takes the page.
         reply: Reply<Result<SpatialResponse, StoreError>>,
     },
-    /// Ask: how many of the objects kept here stand where.
+    /// Ask: counts the local replicas by area.
     Density {
-        /// The world that they stand in.
         world: World,
-        /// Takes the numbers.
         reply: Reply<Result<Density, StoreError>>,
     },
 }
@@ -131,7 +119,6 @@ impl ActorMessage for ReplicaReaderMsg {
     }
 }
 
-/// Looks up what this node has.
 fn fetch(
     store: &dyn ObjectStore,
     tier: Tier,
@@ -144,13 +131,10 @@ fn fetch(
     }
 }
 
-/// A read on the caller's task, described as the message that it stands for.
+/// A read on the caller's task, traced like the equivalent `Get` message.
 pub struct LocalRead<'a> {
-    /// The tier of the object.
     pub tier: Tier,
-    /// The object.
     pub id: &'a ObjectId,
-    /// How it is read.
     pub mode: RetrievalMode,
 }
 
@@ -169,10 +153,7 @@ impl Traceable for LocalRead<'_> {
 }
 
 impl LocalRead<'_> {
-    /// Reads what this node has at once, as a step of the actor.
-    ///
-    /// # Errors
-    /// When the store cannot read.
+    /// Reads the local replica without passing through the mailbox, as a step of the actor.
     pub fn read_inline(
         &self,
         system: &ActorSystem,
@@ -188,33 +169,27 @@ impl LocalRead<'_> {
         step.end(match &response {
             Ok(Fetched::Live(_)) => Outcome::Done("found"),
             Ok(Fetched::Gone(_)) => Outcome::Done("deleted"),
-            Ok(Fetched::Away(_)) => Outcome::Done("lives elsewhere"),
+            Ok(Fetched::Away(_)) => Outcome::Done("in another group"),
             Ok(Fetched::Nothing) => Outcome::Done("absent"),
-            Err(StoreError::Reopening) => Outcome::Done("has to wait for the store"),
+            Err(StoreError::Reopening) => Outcome::Done("store is reopening"),
             Err(error) => Outcome::Failed(error.to_string().into()),
         });
         response
     }
 }
 
-// ---- arguments ----
 
-/// What the actor is started with.
 #[derive(Clone)]
 pub struct ReplicaReaderArgs {
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
 }
 
-// ---- state ----
 
-/// The actor.
 pub struct ReplicaReader {
     store: Arc<dyn ObjectStore>,
     listings: BlockingReads,
 }
 
-// ---- handler ----
 
 impl Worker for ReplicaReader {
     type Msg = ReplicaReaderMsg;
@@ -233,11 +208,11 @@ impl Worker for ReplicaReader {
         match message {
             ReplicaReaderMsg::Get { tier, id, mode, reply } => {
                 match fetch(&*self.store, tier, &id, now) {
-                    // The deadline travels with the message, so this ends.
+                    // The deadline travels with the message and bounds the retries.
                     Err(StoreError::Reopening) if cx.request.deadline.is_some() => {
                         let again = ReplicaReaderMsg::Get { tier, id, mode, reply };
                         cx.tell_self_after(REOPEN_RETRY_DELAY, again);
-                        Ok(Outcome::Done("waits for the store"))
+                        Ok(Outcome::Done("waiting for the store"))
                     }
                     response => {
                         let found = matches!(response, Ok(Fetched::Live(_)));
@@ -248,7 +223,8 @@ impl Worker for ReplicaReader {
             }
             ReplicaReaderMsg::List { tier, listing_query, with_queued, reply } => {
                 Ok(self.read(reply, move |store| {
-                    // An entry that leaves the outbox meanwhile is among what is kept.
+                    // Read the outbox first: an entry that is merged in between then appears in the
+                    // listing.
                     let queued = match with_queued {
                         true => local_read::queued(store, &listing_query, now)?,
                         false => QueuedWrites::default(),
@@ -270,7 +246,7 @@ impl Worker for ReplicaReader {
 }
 
 impl ReplicaReader {
-    /// Reads much, on a thread that may wait: a page may read a hundred thousand records.
+    /// Runs a scan on a blocking thread, since one page may read 100,000 records.
     fn read<T: Send + 'static>(
         &self,
         reply: Reply<Result<T, StoreError>>,
@@ -278,10 +254,10 @@ impl ReplicaReader {
     ) -> Outcome {
         let store = Arc::clone(&self.store);
         match self.listings.spawn(reply, move || read(&*store)) {
-            Ok(()) => Outcome::Done("handed to a blocking thread"),
+            Ok(()) => Outcome::Done("queued for a blocking thread"),
             Err(reply) => {
                 let full = StoreError::Full { waiting: LISTINGS_WAITING_MAX as u64 };
-                reply.end(Err(full), Outcome::Refused("too many listings wait"))
+                reply.end(Err(full), Outcome::Refused("too many pending listings"))
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Where other members' questions come in about what this node keeps: decodes, hands over, encodes. What arrives is
-//! untrusted.
+//! RPC handler for other members' listings, lookups and spatial queries. Its input is untrusted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,14 +19,14 @@ use nomad_core::{
 use nomad_ports::PeerHandler;
 use nomad_runtime::{ActorSystem, Address, RequestContext};
 
-/// The version of the encoding of these questions.
+/// Wire format version of these requests.
 pub const LISTING_VERSION: u8 = 4;
-/// The longest that another member waits for an answer.
+/// Deadline of a request; its sender waits no longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most bytes of a question: the most ids, each as long as one may be, with a little around them.
+/// Maximum request size: the maximum number of ids of maximum length, plus framing.
 const BODY_BYTES_MAX: usize = LISTED_MAX * (ObjectId::BYTES_MAX + 8);
 
-/// The handler of other members' questions about what this node keeps.
+/// Decodes requests, passes them to `replica_reader`, and encodes the responses.
 pub struct ListingRpcHandler {
     system: ActorSystem,
     actor: Address<ReplicaReaderMsg>,
@@ -36,27 +35,26 @@ pub struct ListingRpcHandler {
 }
 
 impl ListingRpcHandler {
-    /// Makes the door of this actor.
     pub fn new(system: ActorSystem, actor: Address<ReplicaReaderMsg>, view: GroupView) -> Self {
         Self { system, actor, view, from: "link".into() }
     }
 
-    /// Reads a question of a member, about the group that both are in.
+    /// Decodes a request, and checks that both nodes are members of the group that it names.
     fn decode_request(&self, from: NodeId, body: &[u8]) -> Result<ListingRequest, String> {
         if body.len() > BODY_BYTES_MAX {
             let len = body.len();
-            return Err(format!("the question has {len} bytes; at most {BODY_BYTES_MAX} are read"));
+            return Err(format!("the request has {len} bytes; the limit is {BODY_BYTES_MAX}"));
         }
         let request: ListingRequest = codec::decode(LISTING_VERSION, body)?;
         let view = self.view.load();
         let group = request.group();
         let table = view.group().filter(|table| table.name == group);
         if table.is_none_or(|table| !table.entries.contains_key(&from)) {
-            return Err(format!("not both nodes are members of {group:?}"));
+            return Err(format!("the two nodes are not both members of {group:?}"));
         }
         match &request {
             ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => Err(format!(
-                "it is about {} objects; at most {LISTED_MAX} are looked up",
+                "the lookup names {} objects; the limit is {LISTED_MAX}",
                 ids.len()
             )),
             _ => Ok(request),
@@ -111,6 +109,6 @@ impl PeerHandler for ListingRpcHandler {
         })
     }
 
-    /// Members tell each other nothing of this.
+    /// This service has no notifications.
     fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }

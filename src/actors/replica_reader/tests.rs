@@ -1,4 +1,4 @@
-//! What this node reads at once, and what it tells other members, over links in memory and under paused time.
+//! Tests of local reads and of the listing RPC handler, over in-memory links with paused time.
 
 use super::*;
 use crate::{

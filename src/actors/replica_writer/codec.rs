@@ -1,19 +1,17 @@
-//! How members' messages about registers are written: a version byte, the shard, the message. A kind of message that is
-//! added behind all others needs no new version: members that do not know it drop it.
+//! Wire format of register messages: a version byte, the shard, then the message. Appending a
+//! message variant needs no new version: members that do not know it drop it.
 
 use bytes::Bytes;
 
 use nomad_core::register::{RegisterMessage, SHARDS, shard_of};
 
-/// The version of the encoding.
+/// Wire format version.
 pub(crate) const VERSION: u8 = 7;
-/// What most messages have beside their value. Room for it is taken at once: to grow to it would cost more than all the rest.
+/// Typical size of a message without its value. Preallocated, because growing the buffer would cost
+/// more than the encoding itself.
 const OVERHEAD_BYTES: usize = 256;
 
-/// Encodes a message of a shard.
-///
-/// # Errors
-/// When it cannot be written, which is a defect of its type.
+/// Encodes a message of a shard. Fails only if its type has a serialization bug.
 pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
     let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + message.body.value_bytes());
     bytes.extend_from_slice(&[VERSION, shard]);
@@ -21,16 +19,13 @@ pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Decodes what another node sent.
-///
-/// # Errors
-/// Says what is wrong with it.
+/// Decodes an untrusted message, and checks that its object belongs to the shard that it names.
 pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
     let (shard, rest) = match bytes {
         [VERSION, shard, rest @ ..] if *shard < SHARDS => (*shard, rest),
         [VERSION, shard, ..] => return Err(format!("there is no shard {shard}")),
-        [version, ..] => return Err(format!("the encoding {version}, where {VERSION} is read")),
-        [] => return Err("no bytes at all".into()),
+        [version, ..] => return Err(format!("unsupported encoding {version}; this node reads {VERSION}")),
+        [] => return Err("the message is empty".into()),
     };
     let message: RegisterMessage = postcard::from_bytes(rest).map_err(|error| error.to_string())?;
     let id = message.body.object();

@@ -1,9 +1,12 @@
-//! The registers of one shard: the shell around `machine::register`. Coordinates this node's rounds, and answers those of
-//! other members. One worker per shard, so that rounds of different objects do not wait for each other.
+//! The `replica_writer-N` actors: the CASPaxos proposer and acceptor for the registers of shard N.
 //!
-//! Nothing leaves before it is durable: the core holds back what depends on a [`RegisterEffect::Persist`] until the store has it.
-//! Killed, a worker forgets its rounds and begins again from what is kept; whoever waited learns that the outcome is
-//! unknown.
+//! Each drives [`Registers`]: it coordinates this node's rounds and responds to those of other
+//! members. There is one actor per shard, so that rounds on different objects do not wait for each
+//! other.
+//!
+//! Nothing is sent before the state it depends on is durable: the state machine holds it back until
+//! the [`RegisterEffect::Persist`] completes. A killed actor loses its rounds and restarts from the
+//! persisted state; their callers get an unknown outcome.
 
 pub(crate) mod codec;
 mod reconfiguration;
@@ -63,58 +66,51 @@ use nomad_runtime::{
     driver::{CompletionGuard, DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// How long a worker whose store has failed waits before it looks again.
+/// Delay before the store is checked again after a failure.
 const STORE_RETRY_DELAY_US: u64 = 200_000;
-/// How often a worker looks whether those who gave its orders still wait for them, while it has some in hand.
+/// Interval between checks for operations whose caller has gone, while any are in flight.
 const ABANDON_CHECK_INTERVAL_US: u64 = 50_000;
-/// The most requests that wait for the worker to be ready.
+/// Maximum requests deferred until the registers are ready.
 const DEFERRED_MAX: usize = 1_024;
 
-// ---- messages ----
 
-/// What a worker can be asked and told.
 #[derive(Debug)]
 pub enum ReplicaWriterMsg {
-    /// Ask: this node wants something of an object.
+    /// Ask: starts an operation on an object, with this node as the proposer.
     Begin {
-        /// The object.
         id: ObjectId,
-        /// What is wanted.
         operation: RegisterOp,
-        /// When it is given up.
+        /// The time at which the round is given up.
         round_deadline: MonotonicUs,
-        /// Takes how it ended.
         reply: Reply<RegisterOutcome>,
     },
-    /// Tell: another member says something.
+    /// Tell: a protocol message from another member.
     PeerMessage {
-        /// The member; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// What it says.
         message: register::RegisterMessage,
     },
-    /// Tell: what has become of the starts of members.
+    /// Tell: an event of rollback and clone detection.
     Boot(BootEvent),
-    /// Tell: what its own work has brought.
+    /// Tell: a completion, view change or tick.
     Driver(DriverMessage<WriterCompletion>),
 }
 
-/// What a worker's own work brings.
+/// The result of an effect.
 #[derive(Debug)]
 pub enum WriterCompletion {
-    /// The store has kept something durably.
+    /// A commit is durable.
     Persisted(ShardCommit),
-    /// What a configuration means for the registers of this shard is known.
+    /// The reconfiguration plan for this shard is ready.
     Planned(Box<ReconfigurationPlan>),
-    /// The objects of a group that is no more are in the outbox; so many.
+    /// This many objects of a former group were put into the outbox.
     Salvaged(usize),
-    /// The store has refused to keep something: nothing of it was done.
+    /// The store refused a commit and applied none of it.
     Refused(Ticket, StoreError),
-    /// One of these has failed.
+    /// One of the above has failed.
     Failed {
-        /// Which one.
+        /// The trace kind of the completion that was expected.
         kind: &'static str,
-        /// Why.
         error: StoreError,
     },
 }
@@ -132,12 +128,12 @@ impl WriterCompletion {
 impl Traceable for WriterCompletion {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Persisted(ShardCommit::Ticket(_)) => "Kept",
-            Self::Persisted(ShardCommit::Reconfiguration(..)) => "Adopted",
-            Self::Persisted(ShardCommit::Wipe) => "Wiped",
-            Self::Planned(_) => "Listed",
-            Self::Salvaged(_) => "Carried",
-            Self::Refused(..) => "Kept",
+            Self::Persisted(ShardCommit::Ticket(_)) => "Persisted",
+            Self::Persisted(ShardCommit::Reconfiguration(..)) => "Reconfiguration",
+            Self::Persisted(ShardCommit::Wipe) => "Wipe",
+            Self::Planned(_) => "Planned",
+            Self::Salvaged(_) => "Salvaged",
+            Self::Refused(..) => "Refused",
             Self::Failed { kind, .. } => kind,
         }
     }
@@ -155,27 +151,27 @@ impl Traceable for WriterCompletion {
     }
 }
 
-/// What the store was to keep.
+/// The purpose of a commit to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardCommit {
-    /// What the core has named so.
+    /// A persist effect of the state machine.
     Ticket(Ticket),
-    /// A configuration, with its epoch and the objects to rescan.
+    /// The installation of a configuration: its epoch and the objects to rescan.
     Reconfiguration(u64, Vec<ObjectId>),
-    /// Nothing of an earlier group any more.
+    /// The removal of all registers of a former membership.
     Wipe,
 }
 
-/// What a configuration means for the registers of a shard.
+/// The effect of a new configuration on the registers of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReconfigurationPlan {
-    /// What is kept with it.
+    /// The shard state to persist.
     state: ShardState,
-    /// Registers that are not this node's any more.
+    /// Registers of which this node is no longer a replica.
     purge: Vec<ObjectId>,
-    /// Objects to rescan.
     rescan: Vec<ObjectId>,
-    /// How many of those have lost the majority of their old replicas, and the first of them (rule 14).
+    /// The number of rescanned objects that lost the majority of their old replicas, and the first
+    /// few ids (rule 14).
     forced: (u64, Vec<ObjectId>),
 }
 
@@ -185,17 +181,17 @@ impl Traceable for ReplicaWriterMsg {
             Self::Begin { operation, .. } => match operation {
                 RegisterOp::Change(change) if change.is_delete() => "Delete",
                 RegisterOp::Change(_) => "Write",
-                RegisterOp::Read => "SafeRead",
+                RegisterOp::Read => "Read",
                 RegisterOp::Merge(_) => "Merge",
-                RegisterOp::Salvage(_) => "Carry",
+                RegisterOp::Salvage(_) => "Salvage",
                 RegisterOp::Expire => "Expire",
-                RegisterOp::PurgeTombstone(_) => "Clear",
+                RegisterOp::PurgeTombstone(_) => "PurgeTombstone",
                 RegisterOp::Repair => "Repair",
-                RegisterOp::ChangeOwnership(_) => "Home",
-                RegisterOp::Create { .. } => "Born",
+                RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
+                RegisterOp::Create { .. } => "Create",
             },
             Self::PeerMessage { message, .. } => (&message.body).into(),
-            Self::Boot(_) => "Starts",
+            Self::Boot(_) => "Boot",
             Self::Driver(driver_message) => driver_message.kind(),
         }
     }
@@ -234,40 +230,33 @@ impl DrivenMessage for ReplicaWriterMsg {
     }
 }
 
-// ---- arguments ----
 
-/// What a worker is started with.
 #[derive(Clone)]
 pub struct ReplicaWriterArgs {
-    /// Which shard it works for.
     pub shard: u8,
-    /// The store.
     pub store: Arc<dyn ObjectStore>,
-    /// The way to the other members.
     pub transport: Arc<dyn PeerTransport>,
-    /// The node and its group.
     pub view: GroupView,
-    /// Who has taken note of this node's start (rule 18).
+    /// The members that have acknowledged this node's boot (rule 18).
     pub boot_acks: watch::Receiver<BootAcks>,
-    /// Who is told which rescans are done.
+    /// Receives this shard's finished rescans.
     pub rescans: Arc<RescanProgress>,
-    /// Which groups are no more.
+    /// Decides whether the registers of a former group are salvaged.
     pub former_groups: Arc<FormerGroups>,
-    /// Who takes over what was kept of a group that is no more; set once it is there.
+    /// Receives salvaged objects. Set once the outbox has been created.
     pub outbox: Arc<OnceLock<Address<OutboxMsg>>>,
-    /// Is told that the node has to come back under a new claim.
+    /// Called when the node must rejoin under a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
-    /// Is told what this node holds after each change.
+    /// Called after each durable change of the local replicas.
     pub inventory_listener: InventoryListener,
-    /// The time of the last version that the worker has given in this process; 0 = none. It outlives the worker.
+    /// Time of the last version that this shard assigned in this process; 0 if none. Survives
+    /// restarts of the actor.
     pub last_version_time: Arc<AtomicU64>,
-    /// Where others read what has become of the rounds.
     pub stats: Arc<RoundStats>,
 }
 
-// ---- state ----
 
-/// Reads registers for the core, and knows the links.
+/// Gives the state machine access to the store and to the link status.
 struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport);
 
 impl RegisterEnv for StoreEnv<'_> {
@@ -290,17 +279,17 @@ impl RegisterEnv for StoreEnv<'_> {
     }
 }
 
-/// Where a worker stands.
 enum WriterState {
-    /// There is no group, or the store does not work.
+    /// The node has no group, or the store has failed.
     Idle,
-    /// The registers of an earlier group are carried over, or removed.
+    /// The registers of a former membership are being salvaged or removed.
     Clearing,
-    /// It takes part.
+    /// The shard takes part in rounds.
     Active(GroupIncarnation),
 }
 
-/// Who waits for a request: the worker answers, or the store's writer, which knows earlier that something is durable.
+/// The reply to an operation. Shared with the store's writer thread, which learns of durability
+/// first and can reply sooner.
 #[derive(Clone)]
 struct OpCaller(Arc<Mutex<Option<Reply<RegisterOutcome>>>>);
 
@@ -309,7 +298,7 @@ impl OpCaller {
         Self(Arc::new(Mutex::new(Some(reply))))
     }
 
-    /// Answers, unless that was done.
+    /// Replies, unless a reply was already sent.
     fn respond(&self, ended: RegisterOutcome) {
         if let Some(reply) = self.0.lock().take() {
             reply.send(ended);
@@ -321,33 +310,32 @@ impl OpCaller {
     }
 }
 
-/// The message that was sent last in a step, and how it is written.
+/// The last message sent in a step, with its encoding.
 type EncodedMessage = (register::RegisterMessage, Bytes);
 
-/// A request of this node.
+/// A local operation that has not started yet.
 struct PendingOp {
     trace: TraceContext,
-    /// When it is given up.
+    /// The time at which the round is given up.
     round_deadline: MonotonicUs,
     id: ObjectId,
     operation: RegisterOp,
     reply: Reply<RegisterOutcome>,
 }
 
-/// The worker.
 pub struct ReplicaWriter {
     args: ReplicaWriterArgs,
-    /// Has registers while the worker takes part.
+    /// Holds the state machine while the shard is active.
     driver: Driver<Option<Registers>>,
     state: WriterState,
     ops: HashMap<OpId, OpCaller>,
     next_op: OpId,
-    /// When it last looked whether somebody waits for them.
+    /// Time of the last check for abandoned operations.
     abandon_checked_at: MonotonicUs,
     deferred: Vec<PendingOp>,
-    /// How many keeps are on their way to the disk.
+    /// Commits submitted to the store and not yet completed.
     writes_in_flight: usize,
-    /// A configuration that waits for them.
+    /// A configuration to install once `writes_in_flight` is 0.
     pending_configuration: Option<ShardState>,
 }
 
@@ -357,9 +345,7 @@ impl Drop for ReplicaWriter {
     }
 }
 
-// ---- handler ----
 
-/// What a step of this actor has at hand.
 type WriterCx<'a> = ActorContext<'a, ReplicaWriterMsg>;
 
 impl Worker for ReplicaWriter {
@@ -436,11 +422,11 @@ impl ReplicaWriter {
     fn on_begin(&mut self, cx: &WriterCx<'_>, request: PendingOp) -> Outcome {
         if self.is_ready() {
             self.begin(cx, request);
-            return Outcome::Done("begun");
+            return Outcome::Done("started");
         }
         if let Some(reason) = self.store_refusal() {
-            // The registers are not taken up while the store fails: nothing is gained by a wait.
-            let refused = Outcome::Refused("the store fails");
+            // The shard is not opened while the store fails, so deferring would not help.
+            let refused = Outcome::Refused("the store refuses writes");
             return request.reply.end(RegisterOutcome::Declined { reason }, refused);
         }
         if self.args.view.load().group().is_none() || self.deferred.len() >= DEFERRED_MAX {
@@ -449,10 +435,10 @@ impl ReplicaWriter {
         }
         self.deferred.push(request);
         self.expire_deferred(cx);
-        Outcome::Done("waits until the registers are ready")
+        Outcome::Done("deferred until the registers are ready")
     }
 
-    /// Tells the registers who has taken note of this node's start, if that is wanted.
+    /// Passes the boot acknowledgements to the state machine, if this boot needs any.
     fn sync_boot_acks(&mut self, cx: &WriterCx<'_>) {
         let boot_acks = self.args.boot_acks.borrow().clone();
         if let Some(nodes) = boot_acks {
@@ -466,7 +452,8 @@ impl ReplicaWriter {
 
     fn begin(&mut self, cx: &WriterCx<'_>, request: PendingOp) {
         let PendingOp { trace, round_deadline: deadline, id, operation, reply } = request;
-        // One that has waited belongs to its own request, not to the message that ended its wait.
+        // A deferred operation belongs to its own trace, not to that of the message that unblocked
+        // it.
         let cx = &cx.with_request(RequestContext { trace, deadline: None });
         self.next_op += 1;
         let op = self.next_op;
@@ -474,7 +461,7 @@ impl ReplicaWriter {
         self.step(cx, RegisterEvent::Begin { op, id, operation, deadline, trace });
     }
 
-    /// Begins what has waited for the registers to be ready.
+    /// Starts the deferred operations if the registers are ready.
     fn begin_deferred(&mut self, cx: &WriterCx<'_>) {
         if !self.is_ready() || self.deferred.is_empty() {
             return;
@@ -492,7 +479,8 @@ impl ReplicaWriter {
         }
     }
 
-    /// Gives up the orders that nobody waits for any more: a round that finds no quorum would go on until its deadline.
+    /// Cancels the operations whose caller has gone; a round without a quorum would otherwise run
+    /// until its deadline.
     fn cancel_abandoned(&mut self, cx: &WriterCx<'_>) {
         let now = cx.system.clock.monotonic();
         if now.since(self.abandon_checked_at) < ABANDON_CHECK_INTERVAL_US {
@@ -549,18 +537,19 @@ impl ReplicaWriter {
         }
     }
 
-    /// The table does not go back as far as this shard: what it keeps cannot be trusted any more (rule 3).
+    /// The table's configuration history no longer reaches back to this shard's epoch, so its
+    /// registers cannot be trusted (rule 3).
     fn on_left_behind(&self, epoch: u64, oldest: u64) {
         warn!(
             shard = self.args.shard,
             epoch,
             oldest,
-            "the registers are too far behind their group: the node comes back as a new member"
+            "the registers are too far behind the group; the node rejoins as a new member"
         );
         (self.args.on_left_behind)();
     }
 
-    /// Sends a message. All replicas are asked the same: it is encoded once.
+    /// Sends a message. Consecutive identical messages, as sent to all replicas, are encoded once.
     fn send(
         &self,
         to: NodeId,
@@ -572,14 +561,15 @@ impl ReplicaWriter {
         match encoded.unwrap_or_else(|| codec::encode(self.args.shard, &message)) {
             Ok(body) => {
                 *last = Some((message, body.clone()));
-                // What is lost is sent again by whoever waits for the answer.
+                // The side that waits for a response retransmits after a loss.
                 drop(self.args.transport.tell(to, Service::Replica, trace, body));
             }
-            Err(reason) => error!(%to, reason, "a message to a member cannot be encoded"),
+            Err(reason) => error!(%to, reason, "cannot encode a message to a member"),
         }
     }
 
-    /// Hands registers to the store's writer. It tells `callers` how their requests have ended once they are durable.
+    /// Submits registers to the store's writer thread, which replies to `callers` once they are
+    /// durable.
     fn persist(
         &mut self,
         cx: &WriterCx<'_>,
@@ -598,9 +588,9 @@ impl ReplicaWriter {
         let inventory_listener = Arc::clone(&self.args.inventory_listener);
         let commit = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));
         let batch_len = writes.len() as u32;
-        let guard = self.completion_guard(cx, "Kept");
+        let guard = self.completion_guard(cx, "Persisted");
         let done = Box::new(move |result: Result<(), StoreError>| {
-            commit.end(batch_len, Outcome::from_result(&result, "kept"));
+            commit.end(batch_len, Outcome::from_result(&result, "persisted"));
             if result.is_ok() {
                 if wipe || !changes.is_empty() {
                     inventory_listener(changes);
@@ -611,7 +601,7 @@ impl ReplicaWriter {
                 (Err(error), ShardCommit::Ticket(ticket)) if error.is_refusal() => {
                     WriterCompletion::Refused(ticket, error)
                 }
-                (result, commit_kind) => WriterCompletion::from_result("Kept", result, |()| {
+                (result, commit_kind) => WriterCompletion::from_result("Persisted", result, |()| {
                     WriterCompletion::Persisted(commit_kind)
                 }),
             });
@@ -650,14 +640,13 @@ impl ReplicaWriter {
         self.begin_deferred(cx);
     }
 
-    /// Forgets everything that is not on disk, and begins again once the store works.
+    /// Discards all volatile state, and reopens the shard once the store works again.
     fn on_store_failed(&mut self, cx: &WriterCx<'_>, reason: &StoreError) {
-        warn!(shard = self.args.shard, %reason, "the store did not keep registers; they are taken up again once it does");
+        warn!(shard = self.args.shard, %reason, "cannot persist registers; the shard reopens once the store recovers");
         self.reset(cx, &RegisterOutcome::Declined { reason: reason.to_string() });
         self.driver.wake_after(cx, STORE_RETRY_DELAY_US);
     }
 
-    /// The store has refused to keep what a ticket stands for.
     fn on_refused(&mut self, cx: &WriterCx<'_>, ticket: Ticket, error: &StoreError) {
         self.writes_in_flight = self.writes_in_flight.saturating_sub(1);
         let reason = error.to_string();
@@ -665,8 +654,8 @@ impl ReplicaWriter {
         self.plan_when_idle(cx);
     }
 
-    /// Begins another life. What the present one has offered may or may not have happened; of the rest it is known that it did
-    /// not: `not_applied` is said then.
+    /// Starts a new generation. Operations already proposed end with an unknown outcome; the others
+    /// were certainly not applied and end with `not_applied`.
     fn reset(&mut self, cx: &WriterCx<'_>, not_applied: &RegisterOutcome) {
         self.fail_all(not_applied);
         self.driver.reset(cx, None);
@@ -675,7 +664,6 @@ impl ReplicaWriter {
         self.pending_configuration = None;
     }
 
-    /// Ends all requests in hand.
     fn fail_all(&mut self, not_applied: &RegisterOutcome) {
         let machine = self.driver.machine().as_ref();
         for (op, caller) in self.ops.drain() {
@@ -688,7 +676,7 @@ impl ReplicaWriter {
         }
     }
 
-    /// Says why the store keeps nothing now, not even deletions; `None` = it does.
+    /// Returns the reason if the store refuses all writes, including deletions.
     fn store_refusal(&self) -> Option<String> {
         self.args.store.health().refusal_of_deletions().map(str::to_owned)
     }

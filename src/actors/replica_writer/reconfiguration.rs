@@ -1,4 +1,5 @@
-//! How a worker follows its group: takes up its registers, adopts configurations, leaves a group behind.
+//! Reconfiguration of a shard: opens its registers, installs the group's configurations, and clears
+//! the state of a former membership.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -26,15 +27,15 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
-/// How many registers are read at a time.
+/// Registers read per page.
 const PAGE_SIZE: usize = 1_000;
-/// How many objects that have lost their majority are named in the log, of each shard.
+/// Maximum ids logged per shard of the objects that lost their majority.
 const LOGGED_IDS_MAX: usize = 100;
-/// The longest that a worker waits for the clock to pass the versions that an earlier process may have given.
+/// Maximum wait for the clock to pass the versions that an earlier process may have assigned.
 const CLOCK_WAIT_US_MAX: u64 = 1_000_000;
 
 impl ReplicaWriter {
-    /// Takes in what the node knows of its group.
+    /// Brings the shard in line with the node's current view of its group.
     pub(super) fn on_view_changed(&mut self, cx: &WriterCx<'_>) {
         self.expire_deferred(cx);
         let view = self.args.view.load_full();
@@ -49,7 +50,7 @@ impl ReplicaWriter {
             return;
         };
         match &self.state {
-            WriterState::Active(of) if *of == membership => {
+            WriterState::Active(active) if *active == membership => {
                 self.sync_lease(cx, &view);
                 let installed_epoch =
                     self.driver.machine().as_ref().and_then(Registers::epoch).unwrap_or(0);
@@ -67,7 +68,7 @@ impl ReplicaWriter {
         }
     }
 
-    /// Tells the registers until when this node takes part (rule 14).
+    /// Passes the lease to the state machine if it has changed (rule 14).
     fn sync_lease(&mut self, cx: &WriterCx<'_>, view: &View) {
         let until = view.lease;
         if self.driver.machine().as_ref().is_some_and(|machine| machine.lease() != until) {
@@ -75,7 +76,8 @@ impl ReplicaWriter {
         }
     }
 
-    /// Ends what has waited too long for the registers: nothing of it has begun. Looks again when the next one is late.
+    /// Fails the deferred operations whose deadline has passed; none of them has started. Sets the
+    /// timer for the next deadline.
     pub(super) fn expire_deferred(&mut self, cx: &WriterCx<'_>) {
         let now = cx.system.clock.monotonic();
         for late in self.deferred.extract_if(.., |deferred| deferred.round_deadline <= now) {
@@ -92,7 +94,7 @@ impl ReplicaWriter {
         }
     }
 
-    /// Takes the registers of this shard up, or removes those of another group first.
+    /// Opens the shard's registers, or first clears those of a former membership.
     fn open_shard(
         &mut self,
         cx: &WriterCx<'_>,
@@ -109,7 +111,7 @@ impl ReplicaWriter {
         }
         match self.args.store.shard_state(self.args.shard) {
             Err(reason) => {
-                warn!(shard = self.args.shard, %reason, "the registers' state cannot be read");
+                warn!(shard = self.args.shard, %reason, "cannot read the shard's state");
                 self.retry_later(cx);
             }
             Ok(Some(state))
@@ -125,18 +127,20 @@ impl ReplicaWriter {
         }
     }
 
-    /// Returns how long a worker waits that does not know which of the versions reserved for it an earlier process has given: until
-    /// the clock has passed them. Otherwise its versions would lead those of other members, and win over later ones.
+    /// Returns how long to wait for the clock to pass the reserved versions, if it is unknown which
+    /// of them an earlier process assigned. Without the wait, this node's versions would run ahead
+    /// of other members' and win over later writes.
     fn clock_wait_us(&self, cx: &WriterCx<'_>, state: Option<&ShardState>) -> Option<u64> {
         let reserved = Version { time: state?.version_limit, node: 0 };
         let ahead_us = hlc::to_wall(reserved).0.saturating_sub(cx.system.clock.wall().0) * 1_000;
         let is_unknown = self.args.last_version_time.load(Relaxed) == 0;
-        // A clock that was set back is not waited for.
+        // Do not wait for a clock that was set back.
         (is_unknown && (1..=CLOCK_WAIT_US_MAX).contains(&ahead_us)).then_some(ahead_us)
     }
 
-    /// Removes the registers of an earlier membership. Where its group is no more, what they hold goes into the outbox
-    /// first; where it goes on without this node, its other members have it, except for what it went on to by force.
+    /// Removes the registers of a former membership. If that group has ended, they are first
+    /// salvaged into the outbox. If it continues without this node, its members have the data, and
+    /// only objects affected by a forced change are salvaged.
     fn clear_former_membership(
         &mut self,
         cx: &WriterCx<'_>,
@@ -146,34 +150,34 @@ impl ReplicaWriter {
     ) {
         self.state = WriterState::Clearing;
         let group = &state.group;
-        let is_last = self.args.former_groups.should_salvage(group, &table.name);
+        let has_ended = self.args.former_groups.should_salvage(group, &table.name);
         let forced = match *group == table.name {
             true => forced_configurations(this, state.configuration.epoch, table),
             false => Vec::new(),
         };
-        if !is_last && forced.is_empty() {
+        if !has_ended && forced.is_empty() {
             info!(
                 shard = self.args.shard,
-                group, "the registers of an earlier membership are removed"
+                group, "removing the registers of a former membership"
             );
             return self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
         }
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
-        let (outbox, guard) = (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Carried"));
+        let (outbox, guard) = (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Salvaged"));
         let group = group.clone();
         cx.tasks.spawn_to_completion(async move {
             let result = match outbox.get() {
                 Some(outbox) => {
                     let should_salvage =
-                        |id: &ObjectId| is_last || forced.iter().any(|by| is_forced(id, by));
-                    salvage(store, (shard, &group, !is_last), outbox, &from, trace, should_salvage)
+                        |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
+                    salvage(store, (shard, &group, !has_ended), outbox, &from, trace, should_salvage)
                         .await
                 }
                 None => Err(StoreError::Closed),
             };
             guard.complete(WriterCompletion::from_result(
-                "Carried",
+                "Salvaged",
                 result,
                 WriterCompletion::Salvaged,
             ));
@@ -183,7 +187,7 @@ impl ReplicaWriter {
     pub(super) fn on_salvaged(&mut self, cx: &WriterCx<'_>, count: usize) {
         info!(
             shard = self.args.shard,
-            count, "objects of an earlier membership wait to be merged into the group"
+            count, "salvaged objects of a former membership; they will be merged into the group"
         );
         self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
     }
@@ -202,7 +206,7 @@ impl ReplicaWriter {
     ) {
         let last_version_time = self.args.last_version_time.load(Relaxed);
         if let Some(state) = state.as_mut().filter(|_| last_version_time > 0) {
-            // What was reserved beyond it was not given.
+            // Versions reserved beyond this one were never assigned.
             state.version_limit = state.version_limit.min(last_version_time);
         }
         self.args.former_groups.mark_member(&membership.group);
@@ -227,7 +231,7 @@ impl ReplicaWriter {
         self.begin_deferred(cx);
     }
 
-    /// Lists what a configuration means for the registers, once all that was kept before is on disk.
+    /// Plans the pending configuration once all earlier commits are durable.
     pub(super) fn plan_when_idle(&mut self, cx: &WriterCx<'_>) {
         if self.writes_in_flight > 0 {
             return;
@@ -235,11 +239,11 @@ impl ReplicaWriter {
         let Some(state) = self.pending_configuration.take() else { return };
         let this = self.args.view.load().this.node;
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
-        let guard = self.completion_guard(cx, "Listed");
-        // May read a hundred thousand records: not in a handler.
+        let guard = self.completion_guard(cx, "Planned");
+        // May read 100,000 records, so it must not run in a handler.
         cx.tasks.spawn_blocking(move || {
             let planned = plan_reconfiguration(&*store, shard, this, state);
-            guard.complete(WriterCompletion::from_result("Listed", planned, |plan| {
+            guard.complete(WriterCompletion::from_result("Planned", planned, |plan| {
                 WriterCompletion::Planned(Box::new(plan))
             }));
         });
@@ -254,7 +258,7 @@ impl ReplicaWriter {
                 epoch = state.configuration.epoch,
                 count = forced,
                 objects,
-                "objects have lost the majority of their replicas: the newest copy that is left counts"
+                "objects have lost the majority of their replicas; using the newest remaining copy"
             );
             self.args.stats.add_forced(self.args.shard, forced);
         }
@@ -270,7 +274,7 @@ impl ReplicaWriter {
         rescan: Vec<ObjectId>,
     ) {
         self.step(cx, RegisterEvent::ConfigurationInstalled { epoch, rescan });
-        // More may have been decided meanwhile.
+        // Further configurations may have been committed in the meantime.
         self.on_view_changed(cx);
     }
 
@@ -280,7 +284,6 @@ impl ReplicaWriter {
     }
 }
 
-/// Returns the configurations that follow an epoch.
 fn configurations_after(table: &GroupTable, epoch: u64) -> Vec<Configuration> {
     table.chain.iter().filter(|next| next.epoch > epoch).cloned().collect()
 }
@@ -305,7 +308,7 @@ fn plan_reconfiguration(
         let is_last = page.len() < PAGE_SIZE;
         after = page.last().map(|head| head.id.clone());
         for head in page {
-            // What does not read back may have been accepted.
+            // A corrupt register may have held an accepted value.
             let is_accepted = head.accepted != Ballot::NONE || head.is_damaged;
             match fate(&head.id, is_accepted, &configuration, this) {
                 RegisterFate::Gone => purge.push(head.id),

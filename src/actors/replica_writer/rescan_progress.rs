@@ -1,13 +1,14 @@
-//! Which rescans this node has finished: the workers note theirs, membership waits for all of them.
+//! Rescan progress: each shard reports its finished rescans, and `membership` waits for all of
+//! them.
 
 use tokio::sync::watch;
 
 use nomad_core::register::SHARDS;
 
-/// The board of finished rescans. Shared by the workers of all shards.
+/// Shared by the workers of all shards.
 #[derive(Debug)]
 pub struct RescanProgress {
-    /// For each shard the group and the epoch of its last finished rescan.
+    /// Group and epoch of each shard's last finished rescan.
     done: watch::Sender<[Option<(String, u64)>; SHARDS as usize]>,
 }
 
@@ -18,7 +19,7 @@ impl Default for RescanProgress {
 }
 
 impl RescanProgress {
-    /// Notes that a shard has finished the rescan of an epoch.
+    /// Records that a shard has finished the rescan of an epoch.
     pub fn done(&self, shard: u8, group: &str, epoch: u64) {
         self.done.send_modify(|done| {
             if let Some(slot) = done.get_mut(usize::from(shard)) {
@@ -33,7 +34,7 @@ impl RescanProgress {
         let is_done = |slot: &Option<(String, u64)>| {
             slot.as_ref().is_some_and(|(of, at)| of == group && *at == epoch)
         };
-        // The sender lives as long as this board does.
+        // Cannot fail: `self` owns the sender.
         let _ = done.wait_for(|done| done.iter().all(is_done)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The way to the workers: every object has one, by its shard.
+//! Routes an operation to the `replica_writer-N` actor of its object's shard.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,8 +11,8 @@ use nomad_core::{
 use nomad_ports::Clock;
 use nomad_runtime::{Address, AskError, RequestContext};
 
-/// How long a request waits for other members before it is told that too few answer. Two seconds are promised; the rest is for
-/// the answer's own way.
+/// Time after which a round without a quorum fails. Clients are promised a response within two
+/// seconds; the remainder is for its delivery.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(1_900);
 
 /// The workers of all shards. Cheap to clone.
@@ -23,7 +23,8 @@ pub struct ShardRouter {
     publisher: PublisherHandle,
 }
 
-/// Says, once it is dropped, that an object may have changed: also when whoever has asked for it does not wait any more.
+/// Notifies the publisher on drop that an object may have changed, even if the caller has stopped
+/// waiting.
 struct ChangeGuard<'a> {
     publisher: &'a PublisherHandle,
     from: &'a Arc<str>,
@@ -40,31 +41,29 @@ impl Drop for ChangeGuard<'_> {
 }
 
 impl ShardRouter {
-    /// Takes the workers in the order of their shards.
+    /// `workers` must be in shard order.
     pub fn new(workers: Vec<Address<ReplicaWriterMsg>>, clock: Arc<dyn Clock>) -> Self {
         Self { workers: workers.into(), clock, publisher: PublisherHandle::default() }
     }
 
-    /// Returns the clock that the deadlines of requests are counted on.
+    /// Returns the clock on which request deadlines are measured.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// Returns the way to whoever is told of changes.
     pub fn publisher(&self) -> &PublisherHandle {
         &self.publisher
     }
 
-    /// Returns the worker of an object.
     pub fn worker(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
         let shard = usize::from(shard_of(id));
         self.workers.get(shard).unwrap_or_else(|| unreachable!("there is a worker for each shard"))
     }
 
-    /// Has the object's worker carry an order out, and waits for its end.
+    /// Runs an operation on the object's worker and waits for the outcome.
     ///
     /// # Errors
-    /// When the worker is down, or the request's own deadline passes first.
+    /// If the worker is down, or the request's own deadline passes first.
     pub async fn run(
         &self,
         from: &Arc<str>,
@@ -83,7 +82,7 @@ impl ShardRouter {
         ended
     }
 
-    /// The same for whoever has nobody to tell of an actor.
+    /// Like [`run`](Self::run), but maps ask errors to outcomes.
     pub async fn run_to_outcome(
         &self,
         from: &Arc<str>,
@@ -93,7 +92,7 @@ impl ShardRouter {
     ) -> RegisterOutcome {
         match self.run(from, cx, id, operation).await {
             Ok(ended) => ended,
-            // The worker is being started again: nothing was done.
+            // The worker is restarting; nothing was applied.
             Err(AskError::Gone { .. }) => RegisterOutcome::Busy,
             Err(AskError::DeadlinePassed { .. }) => RegisterOutcome::Unknown,
         }

@@ -1,5 +1,4 @@
-//! Where other members' messages about objects come in: decodes them, hands rounds to the worker of their shard, and
-//! answers plain reads at once from what is kept here. What arrives is untrusted.
+//! RPC handler for other members' register messages and replica reads. Its input is untrusted.
 
 use std::sync::{
     Arc,
@@ -16,10 +15,11 @@ use nomad_core::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
 use nomad_ports::{ObjectStore, PeerHandler};
 use nomad_runtime::{ActorSystem, Address, RequestContext};
 
-/// The most messages that wait in a worker's mailbox before more of them are dropped: they are sent again.
+/// Mailbox length at which further messages are dropped. Their senders retransmit them.
 const MAILBOX_LEN_MAX: u64 = 16_384;
 
-/// The handler of other members' messages about objects.
+/// Passes protocol messages to the worker of their shard, and serves plain reads directly from the
+/// store.
 pub struct ReplicaRpcHandler {
     system: ActorSystem,
     workers: Vec<Address<ReplicaWriterMsg>>,
@@ -29,7 +29,7 @@ pub struct ReplicaRpcHandler {
 }
 
 impl ReplicaRpcHandler {
-    /// Makes the door of these workers, one per shard.
+    /// `workers` must be in shard order.
     pub fn new(
         system: ActorSystem,
         workers: Vec<Address<ReplicaWriterMsg>>,
@@ -38,7 +38,8 @@ impl ReplicaRpcHandler {
         Self { system, workers, store, from: "link".into(), dropped: AtomicU64::new(0) }
     }
 
-    /// Returns how many messages were dropped: too many waited, or they could not be read.
+    /// Returns the number of messages dropped because the mailbox was too long or they could not be
+    /// decoded.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
     }
@@ -52,7 +53,7 @@ impl ReplicaRpcHandler {
 }
 
 impl PeerHandler for ReplicaRpcHandler {
-    /// Answers a read: the question is the object's id.
+    /// Serves a read. The request body is the object id.
     fn handle_request(
         &self,
         _: NodeId,
@@ -67,7 +68,7 @@ impl PeerHandler for ReplicaRpcHandler {
             Ok(decoded) => decoded,
             Err(reason) => {
                 self.dropped.fetch_add(1, Relaxed);
-                return debug!(%from, reason, "a message of a member cannot be read");
+                return debug!(%from, reason, "cannot decode a member's message");
             }
         };
         let Some(worker) = self.workers.get(usize::from(shard)) else { return };

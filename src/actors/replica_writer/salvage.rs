@@ -1,5 +1,5 @@
-//! What the survivors of a group that is no more do with its objects: each puts what it keeps into its outbox, from where
-//! the next group gets it, the newest version of each object winning.
+//! Salvage of an ended group's objects: each surviving node puts its replicas into its outbox,
+//! which merges them into the next group. The newest version of each object wins.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,22 +16,22 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{Address, RequestContext};
 
-/// How many registers are read and handed over at a time.
+/// Registers read and queued per page.
 const PAGE_SIZE: usize = 64;
-/// The most groups that are remembered.
+/// Maximum former groups that are remembered.
 const GROUPS_MAX: usize = 64;
 
-/// What is known of the groups that this node was a member of.
+/// The fate of the groups that this node has been a member of.
 #[derive(Debug, Default)]
 pub struct FormerGroups(Mutex<BTreeMap<String, GroupFate>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GroupFate {
-    /// This process was its member; nothing else is known.
+    /// This process was a member; nothing else is known.
     Unknown,
-    /// It was dissolved, or has lost its majority for good.
+    /// Dissolved, or has permanently lost its majority.
     Ended,
-    /// It goes on without this node.
+    /// Continues without this node.
     Continued,
 }
 
@@ -47,31 +47,30 @@ impl FormerGroups {
         }
     }
 
-    /// Notes that this process is a member of a group.
     pub fn mark_member(&self, group: &str) {
         self.record(group, GroupFate::Unknown);
     }
 
-    /// Notes that a group is no more.
     pub fn mark_ended(&self, group: &str) {
         self.record(group, GroupFate::Ended);
     }
 
-    /// Notes that a group goes on without this node.
     pub fn mark_continued(&self, group: &str) {
         self.record(group, GroupFate::Continued);
     }
 
-    /// Tells whether what this node keeps of a group may be the last of it, so that it is carried into the next one: the
-    /// group has ended, or ended unseen before this process started. A member that left has handed its replicas over.
+    /// Returns whether the replicas from group `from` may be the last copies and must be salvaged
+    /// into `to`: the group has ended, or may have ended before this process started. A member that
+    /// left has already handed off its replicas.
     pub fn should_salvage(&self, from: &str, to: &str) -> bool {
         let groups = self.0.lock();
         from != to && matches!(groups.get(from), None | Some(GroupFate::Ended))
     }
 }
 
-/// Returns the configurations that a group went on to by force, without this node (rule 14), since the epoch that it had taken
-/// up as a member. Of an object that has lost its majority there, this node may have what nobody else has.
+/// Returns the forced configurations that excluded this node (rule 14), from the last epoch that it
+/// installed as a member. This node may have the only copy of an object that lost its majority in
+/// one of them.
 pub fn forced_configurations(this: NodeId, epoch: u64, table: &GroupTable) -> Vec<Configuration> {
     let is_lost = |next: &&Configuration| {
         next.epoch >= epoch && next.old.as_ref().is_some_and(|old| old.lost.contains(&this))
@@ -79,12 +78,13 @@ pub fn forced_configurations(this: NodeId, epoch: u64, table: &GroupTable) -> Ve
     table.chain.iter().filter(is_lost).cloned().collect()
 }
 
-/// Puts those objects and deletions of a shard into the outbox that are to be carried, with what their lines have in them: all
-/// that the group had. `is_lost`: it went on without this node, by force. The same is noted of the fast writes that wait there
-/// already. Returns how many.
+/// Puts the shard's objects and tombstones that match `should_salvage` into the outbox, each with a
+/// version vector that covers all it had in `group`. Fast writes already in the outbox get such a
+/// vector too. `is_lost` means that the group continued without this node by a forced change.
+/// Returns the number of entries.
 ///
 /// # Errors
-/// Why not all of them are there: then all of it is done again.
+/// If any entry could not be queued. The whole salvage is then repeated.
 pub async fn salvage(
     store: Arc<dyn ObjectStore>,
     (shard, group, is_lost): (u8, &str, bool),
@@ -93,7 +93,7 @@ pub async fn salvage(
     trace: TraceContext,
     should_salvage: impl Fn(&ObjectId) -> bool,
 ) -> Result<usize, StoreError> {
-    // Those that wait first: then they are still few.
+    // Start with the outbox, while it is still small.
     let (mut next, mut count) = (Some(Cursor::Queued(None)), 0);
     while let Some(cursor) = next {
         let (page, next_cursor) = read_page(&store, shard, cursor).await?;
@@ -121,17 +121,15 @@ pub async fn salvage(
     Ok(count)
 }
 
-/// Behind which object the next page begins.
+/// The id after which the next page starts, in the registers or in the outbox.
 enum Cursor {
-    /// Of the registers.
     Register(Option<ObjectId>),
-    /// Of the fast writes that wait in the outbox.
     Queued(Option<ObjectId>),
 }
 
 type SalvagePage = Vec<(ObjectId, Value, GroupVersionVector)>;
 
-/// Reads what stands behind a place, and where to go on.
+/// Reads the page at `cursor`, and returns it with the next cursor.
 async fn read_page(
     store: &Arc<dyn ObjectStore>,
     shard: u8,
@@ -146,7 +144,8 @@ async fn read_page(
             let mut page = Vec::new();
             for head in heads.into_iter().filter(|head| !head.is_damaged) {
                 let Some(register) = store.register(&head.id)? else { continue };
-                // What lives elsewhere is none of the next group's. What is on its way there may not have arrived.
+                // Skip objects whose home is another group, but not sealed ones: their transfer may
+                // not have completed.
                 let is_mine = |ownership: &Ownership| {
                     ownership.is_home(&register.value)
                         || matches!(ownership.phase, OwnershipPhase::Sealed { .. })
@@ -205,22 +204,22 @@ mod tests {
         };
         assert_eq!(found(this.node, 1), [3]);
         assert_eq!(found(this.node, 3), [3]);
-        assert!(found(this.node, 4).is_empty(), "of an earlier membership");
-        assert!(found(other.node, 1).is_empty(), "it was there");
+        assert!(found(this.node, 4).is_empty(), "belongs to a former membership");
+        assert!(found(other.node, 1).is_empty(), "this member was not lost");
     }
 
     #[test]
     fn only_ended_groups_are_salvaged() {
         let former_groups = FormerGroups::default();
-        // Nothing is known of it: the process was started after its end.
+        // Unknown group: the process started after it ended.
         assert!(former_groups.should_salvage("old", "new"));
-        assert!(!former_groups.should_salvage("old", "old"), "its members have what is newer");
+        assert!(!former_groups.should_salvage("old", "old"), "its members have newer data");
         former_groups.mark_member("old");
-        assert!(!former_groups.should_salvage("old", "new"), "the node has left, and handed over");
+        assert!(!former_groups.should_salvage("old", "new"), "the node left and handed off its replicas");
         former_groups.mark_ended("old");
         former_groups.mark_member("old");
         assert!(former_groups.should_salvage("old", "new"));
-        assert!(!former_groups.should_salvage("old", "old"), "given up, while the others went on");
+        assert!(!former_groups.should_salvage("old", "old"), "the node gave up, but the group continued");
         former_groups.mark_continued("other");
         assert!(!former_groups.should_salvage("other", "new"));
     }

@@ -1,24 +1,23 @@
-//! What has become of the rounds of this node, published by the workers for whoever wants to see it.
+//! Counters of this node's rounds, published by the workers.
 
 use parking_lot::Mutex;
 
 use nomad_core::register::{SHARDS, ShardStats};
 
-/// What all workers have counted since the node started. Each has a place of its own, so that none waits for another.
+/// Counters since the node started. Each worker has its own slot, to avoid contention.
 #[derive(Debug, Default)]
 pub struct RoundStats([Mutex<WorkerCounts>; SHARDS as usize]);
 
-/// What one worker has counted.
 #[derive(Debug, Default)]
 struct WorkerCounts {
-    /// With the registers that it has now.
+    /// Counted by the current generation.
     current: ShardStats,
-    /// With those of before.
+    /// Sum over earlier generations.
     previous: ShardStats,
 }
 
 impl RoundStats {
-    /// Returns what was counted.
+    /// Returns the sum over all shards and generations.
     pub fn read(&self) -> ShardStats {
         let mut sum = ShardStats::default();
         for worker_counts in &self.0 {
@@ -29,21 +28,21 @@ impl RoundStats {
         sum
     }
 
-    /// Says what a worker has counted with its registers.
+    /// Replaces the counters of a shard's current generation.
     pub(super) fn set(&self, shard: u8, counts: &ShardStats) {
         if let Some(worker_counts) = self.0.get(usize::from(shard)) {
             worker_counts.lock().current = *counts;
         }
     }
 
-    /// Says that a worker holds copies of objects that have lost the majority of their old replicas.
+    /// Counts local replicas of objects that lost the majority of their old replicas.
     pub(super) fn add_forced(&self, shard: u8, count: u64) {
         if let Some(worker_counts) = self.0.get(usize::from(shard)) {
             worker_counts.lock().previous.forced += count;
         }
     }
 
-    /// Says that a worker takes up registers anew, which count from 0.
+    /// Starts a new generation of a shard, which counts from 0.
     pub(super) fn start_generation(&self, shard: u8) {
         if let Some(worker_counts) = self.0.get(usize::from(shard)) {
             let mut worker_counts = worker_counts.lock();

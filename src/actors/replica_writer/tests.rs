@@ -1,4 +1,4 @@
-//! A worker over the memory store, whose other members never answer.
+//! Tests of one worker over the memory store, with peers that never respond.
 
 use std::time::Duration;
 
@@ -36,12 +36,13 @@ struct Harness {
 }
 
 impl Harness {
-    /// The first of three members.
+    /// Starts the first of three members.
     async fn start(id: &ObjectId) -> Self {
         Self::start_after(id, |_, _| None).await
     }
 
-    /// The same with what an earlier process has left, and perhaps an outbox.
+    /// Like `start`. `before` seeds the store as an earlier process would have, and may return an
+    /// outbox.
     async fn start_after(
         id: &ObjectId,
         before: impl FnOnce(&ActorSystem, &MemoryStore) -> Option<(Address<OutboxMsg>, ChildSpec)>,
@@ -84,7 +85,7 @@ impl Harness {
         Self { system, network, worker, root, _links: links }
     }
 
-    /// How much the round asks of another member in ten seconds.
+    /// Counts the messages sent to another member in the next ten seconds.
     async fn messages_sent(&self) -> u64 {
         self.network.take_sent(node(1), node(2));
         advance(10 * SECOND).await;
@@ -92,7 +93,7 @@ impl Harness {
     }
 }
 
-/// An outbox that takes everything and answers nothing.
+/// An outbox that never replies.
 struct SilentOutbox(Vec<OutboxMsg>);
 
 impl Worker for SilentOutbox {
@@ -105,11 +106,12 @@ impl Worker for SilentOutbox {
 
     fn handle(&mut self, _: &ActorContext<'_, OutboxMsg>, message: OutboxMsg) -> HandlerResult {
         self.0.push(message);
-        Ok(Outcome::Done("kept"))
+        Ok(Outcome::Done("queued"))
     }
 }
 
-/// What an earlier group had may take long to be carried over. Whoever wants something meanwhile is told within two seconds.
+/// Salvaging a former group's objects may take long. A request that arrives meanwhile still gets a
+/// response within two seconds.
 #[tokio::test(start_paused = true)]
 async fn deferred_request_is_refused_by_deadline() {
     let id = object("a");
@@ -170,9 +172,9 @@ async fn round_stops_when_caller_is_gone() {
         let make = |reply| ReplicaWriterMsg::Begin { id, operation, round_deadline, reply };
         worker.ask(&from, context, make).await
     });
-    assert!(harness.messages_sent().await > 5, "it goes on while somebody waits");
+    assert!(harness.messages_sent().await > 5, "the round continues while its caller waits");
     asking.abort();
     advance(2 * SECOND).await;
-    assert_eq!(harness.messages_sent().await, 0, "nobody waits any more");
+    assert_eq!(harness.messages_sent().await, 0, "the round stops once its caller has gone");
     harness.root.stop().await;
 }

@@ -1,10 +1,13 @@
-//! The way to other groups: asks any member of theirs, over links that are opened when they are needed.
+//! RPC client for other groups: sends a request to any of their members, over links opened on
+//! demand.
 //!
-//! Decision: a request goes to one member, and to another one only as long as it is certain that nothing was done. Whoever asks
-//! learns whether that is so. Members are found by the offer of their super-peer, by what other members say, and, when none of
-//! these answers, by asking the network who belongs to the group: so a group is reached while its super-peer is being replaced.
+//! A request goes to one member, and fails over to the next only while it is certain that it was
+//! not executed. The error tells the caller which case applies. Members are found through the
+//! super-peer's advertisement, through other members and, if none of those responds, by a search of
+//! the overlay. A group thus stays reachable while its super-peer is being replaced.
 //!
-//! Invariant: before two nodes speak for their groups, each has shown with its group's key that it is a member.
+//! Invariant: before two nodes act for their groups, each has proved its membership with its
+//! group's key.
 
 #[cfg(test)]
 mod tests;
@@ -39,37 +42,37 @@ use nomad_ports::{
 };
 use nomad_runtime::{ActorSystem, RequestContext};
 
-/// The version of the encoding.
+/// Wire format version.
 pub(crate) const VERSION: u8 = 3;
-/// The longest that one member is given to show that it is one.
+/// Timeout of the membership handshake with one contact.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest search for members of a group.
+/// Timeout of a search for a group's members.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request without a deadline may take.
+/// Timeout of a request that has no deadline.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why another group has not answered. The texts are for people.
+/// The failure of a request to another group. The texts are for humans.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum GroupCallError {
-    /// None of its members could be asked: nothing was done.
+    /// No member could be reached; the request was not executed.
     #[error("no member can be reached: {0}")]
     Unreachable(String),
-    /// One was asked, and it is not known what it did.
-    #[error("a member was asked and has not answered: {0}")]
+    /// The request was sent, and its outcome is unknown.
+    #[error("a member did not respond: {0}")]
     NoResponse(String),
 }
 
-/// What this node says of its own group.
+/// This node's group and its credentials.
 #[derive(Clone)]
 pub struct LocalGroup {
-    /// The node and its group.
     pub view: GroupView,
-    /// Where the group's deed stands.
+    /// The source of the group's credentials.
     pub log: watch::Receiver<LogState>,
 }
 
 impl LocalGroup {
-    /// Says that this node is a member, and who else is: those that it reaches first. `None` = it is none yet.
+    /// Returns signed proof of this node's membership, which also lists other members, reachable
+    /// ones first. `None` if the node is not a member yet.
     pub(super) fn membership_proof(&self) -> Option<Signed<MembershipProof>> {
         let credentials = self.log.borrow().credentials.clone()?;
         let view = self.view.load();
@@ -82,7 +85,7 @@ impl LocalGroup {
     }
 }
 
-/// Asks other groups. Cheap to clone.
+/// Client for other groups. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupClient {
     system: ActorSystem,
@@ -90,12 +93,11 @@ pub struct GroupClient {
     transport: Arc<dyn PeerTransport>,
     overlay: Arc<dyn Overlay>,
     known: Arc<Mutex<RemoteContacts>>,
-    /// Which of their doors it knocks at.
+    /// The service that requests are addressed to.
     service: Service,
 }
 
 impl GroupClient {
-    /// Asks over these links the groups that this overlay finds.
     pub fn new(
         system: ActorSystem,
         own: LocalGroup,
@@ -105,16 +107,14 @@ impl GroupClient {
         Self { system, own, transport, overlay, known: Arc::default(), service: Service::Home }
     }
 
-    /// Returns the same for another door of the groups. Each door wants to know who asks.
+    /// Returns a client for another service. Each service requires its own handshake.
     #[must_use]
     pub fn with_service(&self, service: Service) -> Self {
         Self { service, known: Arc::default(), ..self.clone() }
     }
 
-    /// Asks a group, until the deadline of `cx`.
-    ///
-    /// # Errors
-    /// Says whether something may have been done.
+    /// Sends a request to a group, within the deadline of `cx`. The error tells whether it may have
+    /// been executed.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         cx: RequestContext,
@@ -125,10 +125,7 @@ impl GroupClient {
         self.call(cx, NeighbourRequest::Request { group, from, request }).await
     }
 
-    /// Asks a group where its members stand. What it says is checked by nobody: it is for people.
-    ///
-    /// # Errors
-    /// Says why it has not answered.
+    /// Asks a group for its members' positions. The response is unverified and for display only.
     pub async fn members(
         &self,
         cx: RequestContext,
@@ -143,7 +140,7 @@ impl GroupClient {
         view.group().map(|table| table.name.as_str().into()).ok_or_else(no_group_error)
     }
 
-    /// Puts a question to one member after the other, until one has taken it.
+    /// Tries one member after another until one accepts the request.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         cx: RequestContext,
@@ -152,7 +149,7 @@ impl GroupClient {
         let body = codec::encode(VERSION, &request).map_err(GroupCallError::Unreachable)?;
         let call = GroupCall { client: self, cx, group: Arc::clone(request.group()) };
         let (mut tried, mut has_searched) = (BTreeSet::new(), false);
-        let mut reason = "nobody knows where the group is".to_owned();
+        let mut reason = "no address of the group is known".to_owned();
         while !self.time_left(cx).is_zero() {
             let Some((contact, is_proven)) = call.next_contact(&tried) else {
                 if std::mem::replace(&mut has_searched, true) {
@@ -170,7 +167,7 @@ impl GroupClient {
         Err(GroupCallError::Unreachable(reason))
     }
 
-    /// Tells whether anybody is known who is said to be a member of a group.
+    /// Returns whether any contact, verified or not, is known for the group.
     pub fn has_contacts(&self, group: &str) -> bool {
         let now = self.system.clock.monotonic();
         !self.known.lock().contacts(now, group).is_empty()
@@ -182,7 +179,6 @@ impl GroupClient {
     }
 }
 
-/// One request to another group.
 struct GroupCall<'a> {
     client: &'a GroupClient,
     cx: RequestContext,
@@ -190,11 +186,11 @@ struct GroupCall<'a> {
 }
 
 fn no_group_error() -> GroupCallError {
-    GroupCallError::Unreachable("this node has no group that it can speak for".to_owned())
+    GroupCallError::Unreachable("this node is not a member of any group".to_owned())
 }
 
 impl GroupCall<'_> {
-    /// Returns whom to try next, and whether it has shown that it is a member.
+    /// Returns the next untried contact, and whether it has proved its membership.
     fn next_contact(&self, tried: &BTreeSet<Contact>) -> Option<(Contact, bool)> {
         let GroupClient { system, own, overlay, known, .. } = self.client;
         let now = system.clock.monotonic();
@@ -215,7 +211,7 @@ impl GroupCall<'_> {
         first(&known)
     }
 
-    /// Asks the network who belongs to the group.
+    /// Searches the overlay for members of the group.
     async fn discover(&self) {
         let GroupClient { system, own, overlay, known, .. } = self.client;
         let (near, name) = (own.view.load().this.position, Arc::clone(&self.group));
@@ -230,7 +226,7 @@ impl GroupCall<'_> {
         }
     }
 
-    /// Puts the question to whoever is at an address, once each has shown the other who it is.
+    /// Sends the request to the node at a contact's address, after a handshake if needed.
     async fn call_contact<A: DeserializeOwned>(
         &self,
         mut contact: Contact,
@@ -243,16 +239,16 @@ impl GroupCall<'_> {
         for _ in 0..2 {
             match self.send(&contact, body.clone()).await? {
                 NeighbourResponse::Response(response) => return Ok(response),
-                // It has been started again since, or this node has another group.
+                // The contact has restarted since the handshake, or this node has switched groups.
                 NeighbourResponse::UnknownCaller => contact.node = self.handshake(&contact).await?,
                 NeighbourResponse::Member(_) | NeighbourResponse::NotMember => break,
             }
         }
         self.client.known.lock().forget(&self.group, &contact.node);
-        Err(GroupCallError::Unreachable(format!("{} is no member any more", contact.node)))
+        Err(GroupCallError::Unreachable(format!("{} is no longer a member", contact.node)))
     }
 
-    /// Shows whoever is at an address who asks, has it show that it is a member, and says which one.
+    /// Exchanges membership proofs with the node at a contact's address, and returns its id.
     async fn handshake(&self, contact: &Contact) -> Result<NodeId, GroupCallError> {
         let proof = self.client.own.membership_proof().map(Box::new).ok_or_else(no_group_error)?;
         let group = Arc::clone(&self.group);
@@ -284,7 +280,7 @@ impl GroupCall<'_> {
             return Ok(node);
         }
         known.forget(&self.group, &contact.node);
-        Err(GroupCallError::Unreachable(format!("{node} at {} is no member", contact.peer)))
+        Err(GroupCallError::Unreachable(format!("{node} at {} is not a member", contact.peer)))
     }
 
     async fn send<A: DeserializeOwned>(
@@ -303,13 +299,14 @@ impl GroupCall<'_> {
             Ok((node, bytes)) if node == contact.node => {
                 codec::decode(VERSION, &bytes).map_err(GroupCallError::NoResponse)
             }
-            // Another node has come to this address. It may be a member too, and have done it.
+            // Another node now has this address. It may also be a member and have executed the
+            // request.
             Ok((node, _)) => {
                 known.forget(&self.group, &contact.node);
-                let reason = format!("{node} answered in place of {}", contact.node);
+                let reason = format!("{node} responded instead of {}", contact.node);
                 Err(GroupCallError::NoResponse(reason))
             }
-            // It may have done it, and not be able to say so.
+            // The contact may have executed the request but failed to respond.
             Err(error @ LinkError::Refused { .. }) => {
                 Err(GroupCallError::NoResponse(error.to_string()))
             }

@@ -1,4 +1,4 @@
-//! Where members of other groups come in.
+//! RPC server for requests from members of other groups.
 
 use std::sync::Arc;
 
@@ -19,14 +19,13 @@ use nomad_core::{
 };
 use nomad_ports::PeerHandler;
 
-/// What does what other groups want of this one.
+/// A service that this group provides to other groups.
 pub trait GroupService: Send + Sync + 'static {
-    /// What they want.
     type Request: DeserializeOwned + Send + 'static;
-    /// What they are answered.
     type Response: Serialize + Send + 'static;
 
-    /// Does it. Dropped when nobody waits for it any more. The error is for people, and says nothing about what was done.
+    /// Executes a request. The future is dropped if the caller stops waiting. The error is for
+    /// humans and does not tell whether the request took effect.
     fn serve(
         &self,
         from: GroupName,
@@ -35,7 +34,7 @@ pub trait GroupService: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Self::Response, String>>;
 }
 
-/// The door.
+/// Authenticates members of other groups and passes their requests to a [`GroupService`].
 pub struct GroupRpcHandler<S> {
     own: LocalGroup,
     service: S,
@@ -43,7 +42,6 @@ pub struct GroupRpcHandler<S> {
 }
 
 impl<S: GroupService> GroupRpcHandler<S> {
-    /// Opens the door to this service.
     pub fn new(own: LocalGroup, service: S) -> Self {
         Self { own, service, authenticated: Mutex::default() }
     }
@@ -52,7 +50,7 @@ impl<S: GroupService> GroupRpcHandler<S> {
         self.own.view.load().group().is_some_and(|table| table.name == group)
     }
 
-    /// Hears who somebody is, and says who this node is.
+    /// Verifies the caller's membership proof and responds with this node's.
     fn handshake(
         &self,
         from: NodeId,

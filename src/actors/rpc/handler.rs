@@ -1,4 +1,4 @@
-//! Where other nodes' words for an actor come in: decodes, hands over, encodes. What arrives is untrusted.
+//! RPC handler for peers' messages to an actor. Its input is untrusted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,38 +12,33 @@ use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{ActorMessage, ActorSystem, Address, Reply, RequestContext};
 
-/// The most messages that wait for an actor before notices for it are dropped.
+/// Mailbox length at which further notifications are dropped.
 const MAILBOX_LEN_MAX: u64 = 1_024;
 
-/// The messages of an actor that other nodes speak to.
+/// The message enum of an actor that other nodes send requests to.
 pub trait PeerMessage: ActorMessage + Sized {
-    /// What they ask.
     type Request: DeserializeOwned + Send + 'static;
-    /// What they are answered.
     type Response: Serialize + Send + 'static;
-    /// What they call it by.
+    /// The service under which the actor is addressed on a link.
     const SERVICE: Service;
-    /// The version of the encoding.
+    /// Wire format version.
     const VERSION: u8;
-    /// The most bytes of a message that are read.
+    /// Maximum size of a received message.
     const BODY_BYTES_MAX: usize;
 
-    /// Returns how long an answer is waited for.
+    /// Returns how long to wait for the response.
     fn timeout(request: &Self::Request) -> Duration;
 
-    /// Makes the message of a question. The node has proved who it is.
+    /// Wraps a request from the authenticated node `from`.
     fn from_request(from: NodeId, request: Self::Request, reply: Reply<Self::Response>) -> Self;
 
-    /// Makes the message of a notice.
-    ///
-    /// # Errors
-    /// Says why it cannot be read.
+    /// Decodes and wraps a notification.
     fn from_notification(_: NodeId, _: &[u8]) -> Result<Self, String> {
-        Err("this actor has no notices".to_owned())
+        Err("this actor accepts no notifications".to_owned())
     }
 }
 
-/// The door of an actor.
+/// Decodes peers' messages, passes them to an actor, and encodes its responses.
 pub struct RpcHandler<M: PeerMessage> {
     system: ActorSystem,
     actor: Address<M>,
@@ -51,13 +46,12 @@ pub struct RpcHandler<M: PeerMessage> {
 }
 
 impl<M: PeerMessage> RpcHandler<M> {
-    /// Makes the door of this actor.
     pub fn new(system: ActorSystem, actor: Address<M>) -> Self {
         Self { system, actor, from: "link".into() }
     }
 }
 
-/// Asks the actor of another node, and waits for so long.
+/// Sends a request to the same actor on another node.
 pub(crate) fn ask<M: PeerMessage>(
     transport: &Arc<dyn PeerTransport>,
     to: NodeId,
@@ -76,11 +70,11 @@ where
     })
 }
 
-/// Decodes what another node sent to an actor.
+/// Decodes a peer's message after checking its size.
 pub(crate) fn decode<M: PeerMessage, T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     if body.len() > M::BODY_BYTES_MAX {
         let (len, max) = (body.len(), M::BODY_BYTES_MAX);
-        return Err(format!("the message has {len} bytes; at most {max} are read"));
+        return Err(format!("the message has {len} bytes; the limit is {max}"));
     }
     codec::decode(M::VERSION, body)
 }
@@ -111,7 +105,7 @@ impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
                 self.actor.tell(&self.from, RequestContext { trace, deadline: None }, message);
             }
             Ok(_) => {}
-            Err(reason) => debug!(%from, reason, "a notice of a member cannot be read"),
+            Err(reason) => debug!(%from, reason, "cannot decode a member's notification"),
         }
     }
 }

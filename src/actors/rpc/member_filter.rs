@@ -1,5 +1,5 @@
-//! Before the doors of all that only members may ask and tell: whoever has no seat in this node's group is refused here, counted,
-//! and named in the log. Clients use the front door, with its limits.
+//! Member filter for the RPC handlers that only members may use. Messages from non-members are
+//! refused, counted and logged. Clients must use the client API, which enforces its limits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use nomad_core::{
 use nomad_ports::{PeerHandler, peer_transport::Service};
 use nomad_runtime::ActorSystem;
 
-/// Lets members of this node's group through, and nobody else.
+/// Admits only members of this node's group.
 #[derive(Clone)]
 pub struct MemberFilter {
     system: ActorSystem,
@@ -25,17 +25,16 @@ pub struct MemberFilter {
 }
 
 impl MemberFilter {
-    /// Makes the gate of a node.
     pub fn new(system: ActorSystem, view: GroupView) -> Self {
         Self { system, view, rejected_peers: Arc::default() }
     }
 
-    /// Puts the gate before a door.
+    /// Puts the filter in front of a handler.
     pub fn wrap(&self, service: Service, handler: impl PeerHandler) -> Arc<dyn PeerHandler> {
         Arc::new(FilteredHandler { filter: self.clone(), service, handler })
     }
 
-    /// Returns how many messages were refused.
+    /// Returns the number of refused messages.
     pub fn refused(&self) -> u64 {
         self.rejected_peers.lock().refused()
     }
@@ -53,23 +52,24 @@ impl MemberFilter {
         is_member
     }
 
-    /// Names a refused node in the log, unless it has turned out to be a newcomer, or this node has no group itself.
+    /// Logs a refused node after a delay, unless it has turned out to be a new member or this node
+    /// has no group.
     async fn log_if_still_non_member(&self, service: Service, from: NodeId) {
         tokio::time::sleep(Duration::from_micros(RECHECK_US)).await;
         let count = self.rejected_peers.lock().take_count(from);
         if self.view.load().group().is_some() && !self.is_member(&from) {
-            warn!(%from, ?service, count, "a node that is no member of this group was refused");
+            warn!(%from, ?service, count, "refused a node that is not a member of this group");
         }
     }
 }
 
-struct FilteredHandler<D> {
+struct FilteredHandler<H> {
     filter: MemberFilter,
     service: Service,
-    handler: D,
+    handler: H,
 }
 
-impl<D: PeerHandler> PeerHandler for FilteredHandler<D> {
+impl<H: PeerHandler> PeerHandler for FilteredHandler<H> {
     fn handle_request(
         &self,
         from: NodeId,
@@ -80,7 +80,7 @@ impl<D: PeerHandler> PeerHandler for FilteredHandler<D> {
             return self.handler.handle_request(from, trace, body);
         }
         let reason =
-            format!("{from} is no member of this node's group; clients use its storage listener");
+            format!("{from} is not a member of this node's group; clients must use its storage listener");
         futures::future::ready(Err(reason)).boxed()
     }
 

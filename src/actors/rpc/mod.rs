@@ -1,4 +1,5 @@
-//! Messages between nodes, at the level of the actors: codec, handlers, the member filter, and the client and server for other groups.
+//! RPC between the actors of different nodes: codec, handlers, the member filter, and the client
+//! and server for other groups.
 
 pub mod codec;
 pub mod group_client;

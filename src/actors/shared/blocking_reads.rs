@@ -1,4 +1,4 @@
-//! Readings of the store for others, on threads that may wait: so many run at a time, and so many more wait for their turn.
+//! Bounded pool for store reads on blocking threads.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use tokio::sync::Semaphore;
 
 use nomad_runtime::{Reply, TaskScope};
 
-/// The places of readings.
+/// Limits the reads that run concurrently, and those that queue behind them.
 pub struct BlockingReads {
     running: Arc<Semaphore>,
     slots: Arc<Semaphore>,
@@ -14,16 +14,16 @@ pub struct BlockingReads {
 }
 
 impl BlockingReads {
-    /// Lets `running_max` run at a time, and `slots_max` run or wait.
+    /// At most `running_max` reads run concurrently, and at most `slots_max` run or wait.
     pub fn new(tasks: &TaskScope, running_max: usize, slots_max: usize) -> Self {
         let slots = |count| Arc::new(Semaphore::new(count));
         Self { running: slots(running_max), slots: slots(slots_max), tasks: tasks.clone() }
     }
 
-    /// Answers with what is read, unless whoever has asked has gone while the reading waited.
+    /// Runs `read` and replies with its result, unless the caller has gone while it was queued.
     ///
     /// # Errors
-    /// Gives the reply back when too many wait.
+    /// Returns `reply` if the queue is full.
     pub fn spawn<T: Send + 'static>(
         &self,
         reply: Reply<T>,

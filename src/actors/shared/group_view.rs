@@ -1,6 +1,8 @@
-//! Where the node's view of itself and its group is published: one writer, any number of readers, who never wait.
+//! The node's published view of itself and its group: one writer, and any number of readers that
+//! never block.
 //!
-//! Publishing is also where a change of role, member or epoch is logged and counted, so that each is told once.
+//! Changes of role, members and epoch are logged and counted on publication, so that each is
+//! reported once.
 
 use std::sync::{
     Arc,
@@ -16,10 +18,8 @@ use nomad_core::group::{
     view_change::{ViewChange, changes},
 };
 
-/// The published view, shared.
 pub type GroupView = Arc<ViewCell>;
 
-/// The published view.
 #[derive(Debug)]
 pub struct ViewCell {
     current: ArcSwap<View>,
@@ -30,21 +30,20 @@ pub struct ViewCell {
     migrations: AtomicU64,
 }
 
-/// What has changed since the start.
+/// Counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ViewCounts {
-    /// Members that came into the group while this node was in it.
+    /// Members that joined the group while this node was in it.
     pub joins: u64,
-    /// Members that went.
+    /// Members that left or were removed.
     pub removals: u64,
-    /// Times that the group got a super-peer which it did not have before.
+    /// Times the group got a new super-peer.
     pub leader_changes: u64,
-    /// Times that this node moved to the group of the cell that it stood in.
+    /// Migrations of this node to the group of its cell.
     pub migrations: u64,
 }
 
 impl ViewCell {
-    /// Publishes the first view.
     pub fn new(view: View) -> GroupView {
         Arc::new(Self {
             current: ArcSwap::from_pointee(view),
@@ -56,12 +55,12 @@ impl ViewCell {
         })
     }
 
-    /// Returns the view, for a moment.
+    /// Returns the view for brief use.
     pub fn load(&self) -> Guard<Arc<View>> {
         self.current.load()
     }
 
-    /// Returns the view, to keep.
+    /// Returns the view for long-term use.
     pub fn load_full(&self) -> Arc<View> {
         self.current.load_full()
     }
@@ -76,12 +75,11 @@ impl ViewCell {
         self.changed.send_replace(());
     }
 
-    /// Watches for new views; says nothing about which.
+    /// Subscribes to change notifications, which do not carry the view.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Returns the counters.
     pub fn counts(&self) -> ViewCounts {
         ViewCounts {
             joins: self.joins.load(Relaxed),
@@ -91,7 +89,7 @@ impl ViewCell {
         }
     }
 
-    /// Counts a move of this node to the group of its cell.
+    /// Counts a migration of this node to the group of its cell.
     pub fn count_migration(&self) {
         self.migrations.fetch_add(1, Relaxed);
     }
@@ -111,13 +109,13 @@ impl ViewCell {
                 info!(group, superPeer = %node, term, "the group has a super-peer");
             }
             ViewChange::SuperPeer { to: None, term } => {
-                info!(group, term, "the group has no super-peer: it elects one");
+                info!(group, term, "the group has no super-peer and is electing one");
             }
             ViewChange::Epoch { to, members, joint } => {
                 info!(group, epoch = to, members, joint, "the group has a new configuration");
             }
             ViewChange::Draining { into } => {
-                info!(group, into, "the group ends, and gives its objects away first");
+                info!(group, into, "the group is draining: it transfers its objects, then ends");
             }
             ViewChange::Joined(node) => {
                 self.joins.fetch_add(1, Relaxed);

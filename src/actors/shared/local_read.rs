@@ -1,4 +1,4 @@
-//! What this node has of an object of its group, at once: fast writes that wait here, then its replica.
+//! Local reads: an object's replica on this node, merged with its fast writes in the outbox.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,24 +16,23 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
-/// The version of the encoding.
+/// Wire format version of [`Fetched`].
 pub(crate) const VERSION: u8 = 5;
 
-/// What a node has of an object.
+/// One node's state of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fetched {
-    /// The object.
     Live(Object),
-    /// It is known to be deleted or expired.
+    /// Known to be deleted or expired.
     Gone(Version),
-    /// It has gone to this group.
+    /// Transferred to this group.
     Away(GroupName),
-    /// Nothing is known of it.
+    /// Unknown to the node.
     Nothing,
 }
 
 impl Fetched {
-    /// Returns what a value is to a reader. One that cannot be read counts as gone.
+    /// Converts a register value. One that is not readable counts as gone.
     pub fn from_value(value: Value, now: UnixMs) -> Self {
         match value {
             Value::Live(object) if !object.is_expired(now) => Self::Live(object),
@@ -41,7 +40,7 @@ impl Fetched {
         }
     }
 
-    /// Returns its version; `None` = nothing is known.
+    /// Returns the version; `None` if the node has none.
     pub fn version(&self) -> Option<Version> {
         match self {
             Self::Live(object) => Some(object.version),
@@ -62,7 +61,6 @@ impl Fetched {
         if stamp(&other) > stamp(&self) { other } else { self }
     }
 
-    /// Returns it as a value.
     pub fn into_value(self) -> Value {
         match self {
             Self::Live(object) => Value::Live(object),
@@ -71,34 +69,25 @@ impl Fetched {
         }
     }
 
-    /// Encodes it for another member.
-    ///
-    /// # Errors
-    /// When it cannot be written, which is a defect of its type.
+    /// Encodes the response for another member. Fails only if the type has a serialization bug.
     pub fn encode(&self) -> Result<Bytes, String> {
         codec::encode(VERSION, self)
     }
 
-    /// Decodes what another member says it has of `id`.
-    ///
-    /// # Errors
-    /// Says what is wrong with it.
+    /// Decodes another member's response for `id`, and verifies its id and checksum.
     pub fn decode(id: &ObjectId, bytes: &[u8]) -> Result<Self, String> {
         let fetched: Self = codec::decode(VERSION, bytes)?;
         match &fetched {
-            Self::Live(object) if object.id != *id => Err(format!("it is about {}", object.id)),
+            Self::Live(object) if object.id != *id => Err(format!("the response is for another object: {}", object.id)),
             Self::Live(object) if !object.is_intact() => {
-                Err(format!("{id} has been changed on the way: its checksum differs"))
+                Err(format!("{id} was corrupted in transit: checksum mismatch"))
             }
             _ => Ok(fetched),
         }
     }
 }
 
-/// Looks up an object.
-///
-/// # Errors
-/// When the store cannot read.
+/// Reads an object from the outbox and the local replica.
 pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetched, StoreError> {
     let (queued, moved) = (store.outbox_entry(id)?, store.outbox_move(id)?);
     if queued.is_none()
@@ -122,7 +111,7 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
             Value::Live(Object { position, ..object })
         }
         Value::Damaged(version) | Value::Unrecoverable(version) => {
-            let reason = format!("its version {version} is not here any more");
+            let reason = format!("its version {version} is no longer readable on this node");
             return Err(StoreError::Damaged { id: id.to_string(), reason });
         }
         value => value,
@@ -130,10 +119,7 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
     Ok(Fetched::from_value(newest, now))
 }
 
-/// Tells what this node knows of objects, in their order.
-///
-/// # Errors
-/// When the store cannot read.
+/// Returns one listing entry per id, in the same order.
 pub fn lookup(
     store: &dyn ObjectStore,
     ids: &[ObjectId],
@@ -149,10 +135,7 @@ pub fn lookup(
     ids.iter().map(known).collect()
 }
 
-/// Returns the fast writes of a part of a listing that wait here.
-///
-/// # Errors
-/// When the store cannot read.
+/// Returns the fast writes in the outbox that fall within a listing page.
 pub fn queued(
     store: &dyn ObjectStore,
     query: &ListingQuery,
@@ -165,7 +148,7 @@ pub fn queued(
     {
         queued.entries.push((id, ListingEntry::from_value(&value, now)));
     }
-    // What is wanted lies behind both of these, apart from the prefix itself.
+    // Except for the prefix itself, every match sorts after both of these.
     let mut cursor = [Some(query.prefix.as_str()), query.after.as_deref()]
         .into_iter()
         .flatten()
@@ -190,7 +173,8 @@ pub fn queued(
     }
 }
 
-/// Returns the longest leading part of a text that is an id, if there is one. Every id behind the text is behind it too.
+/// Returns the longest prefix of `text` that is a valid id, if any. Every id that sorts after
+/// `text` also sorts after it.
 fn longest_id(text: &str) -> Option<ObjectId> {
     let text = text.split(char::is_control).next().unwrap_or_default();
     let end = text.floor_char_boundary(ObjectId::BYTES_MAX);

@@ -1,6 +1,6 @@
-//! What several actors share and is no actor: how messages to other nodes are written, where the view of the group is
-//! published, what this node has of an object, which objects it looks after,
-//! and how much is read of the store at a time. It stands here and not in the room above, because actors need it.
+//! Code that several actors share: the published group view, local reads, the choice of an object's
+//! primary replica, and the pool for blocking reads. It is in this crate rather than in `service`
+//! because actors depend on it.
 
 pub(crate) mod blocking_reads;
 pub mod group_view;

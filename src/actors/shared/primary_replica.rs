@@ -1,5 +1,6 @@
-//! Each object of a group is looked after by one member, the first that keeps it: what is done for an object once is done there. In a group that
-//! ends all do that which keep it, so that nothing is left behind.
+//! Primary replica: the first member of an object's replica set does the background work that is
+//! needed once per object. In a draining group every replica does it, so that no object is left
+//! behind.
 
 use nomad_core::{
     group::view::View,
@@ -11,10 +12,10 @@ use nomad_ports::{
     object_store::{RegisterHead, StoreError},
 };
 
-/// The most registers that are read for one page.
+/// Registers read per page.
 const PAGE_SIZE: usize = 256;
 
-/// Tells whether this node looks after an object of its group.
+/// Returns whether this node does the background work for an object of its group.
 pub fn is_primary(view: &View, id: &ObjectId) -> bool {
     let Some(table) = view.group().filter(|_| !id.is_hidden()) else { return false };
     let is_first = || {
@@ -24,10 +25,8 @@ pub fn is_primary(view: &View, id: &ObjectId) -> bool {
     table.draining_into.is_some() || is_first()
 }
 
-/// Reads a page of the registers that this node looks after, and behind which object the next one begins; `None` = there are no more.
-///
-/// # Errors
-/// When the store cannot read them.
+/// Reads one page of the registers for which this node is the primary. Also returns the cursor of
+/// the next page; `None` at the end.
 pub fn primary_page(
     store: &dyn ObjectStore,
     view: &View,
@@ -39,10 +38,7 @@ pub fn primary_page(
     filtered_page(store, after, |head| is_primary(view, &head.id))
 }
 
-/// The same for any choice of the registers that this node keeps.
-///
-/// # Errors
-/// When the store cannot read them.
+/// Like [`primary_page`], with an arbitrary filter.
 pub fn filtered_page(
     store: &dyn ObjectStore,
     after: Option<ObjectId>,

@@ -1,4 +1,4 @@
-//! Groups in one process: who is found, who is asked, and who is believed.
+//! Tests of discovery, failover and authentication between groups in one process.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -24,7 +24,7 @@ use super::*;
 use crate::shared::group_view::ViewCell;
 use nomad_runtime::testing::test_system;
 
-/// Says which node it is that answers, and how often it was asked.
+/// Echoes a request with the responding node's number, and counts the requests.
 struct Echo(u8, Arc<AtomicU32>);
 
 impl GroupService for Echo {
@@ -50,7 +50,6 @@ impl GroupService for Echo {
     }
 }
 
-/// What the network knows.
 #[derive(Default)]
 struct FakeOverlay {
     whereabouts: Mutex<Vec<Whereabouts>>,
@@ -111,7 +110,7 @@ fn address(secret: u8) -> String {
     format!("n{secret}:1")
 }
 
-/// The group that this node has founded.
+/// Returns the name of the group that `founder` founded.
 fn group(founder: u8) -> GroupName {
     group_name(&node(founder), 1).into()
 }
@@ -128,7 +127,7 @@ fn credentials(by: u8) -> GroupCredentials {
     GroupCredentials { founder: node(by), incarnation: 1, secret: [by + 100; 32], signature }
 }
 
-/// What a node takes for its group: that of `of`, with the two of them in it, and a deed.
+/// Returns node `secret`'s view of the group founded by `of`, whose members are `of` and `beside`.
 fn local_group(secret: u8, of: u8, beside: u8, credentials: GroupCredentials) -> LocalGroup {
     let mut view = View::founded(group(of).to_string(), &founder(of));
     if beside != of {
@@ -141,7 +140,7 @@ fn local_group(secret: u8, of: u8, beside: u8, credentials: GroupCredentials) ->
     LocalGroup { view: ViewCell::new(view), log: watch::channel(log).1 }
 }
 
-/// Node 1 has a group of its own, and asks that of nodes 2 and 3. Nobody has offered it.
+/// Node 1 has its own group and calls the group of nodes 2 and 3, which is not advertised.
 struct Harness {
     network: MemoryNetwork,
     overlay: Arc<FakeOverlay>,
@@ -174,14 +173,14 @@ impl Harness {
         self.links.push(links);
     }
 
-    /// A node tells the network that it belongs to the group.
+    /// Announces a node on the overlay as a member of the called group.
     fn announce(&self, secret: u8) {
         let (node, peer) = (node(secret), address(secret));
         let entry = Whereabouts { node, peer, group: group(2).to_string() };
         self.overlay.whereabouts.lock().push(entry);
     }
 
-    /// Returns who has answered.
+    /// Returns the number of the node that responded.
     async fn ask(&self, request: &str) -> Result<u8, GroupCallError> {
         let request = request.to_owned();
         let response: (u8, String) =
@@ -198,10 +197,10 @@ impl Harness {
 #[tokio::test(start_paused = true)]
 async fn client_discovers_group_and_fails_over() {
     let harness = Harness::new();
-    assert!(harness.is_unreachable().await, "nobody knows it");
+    assert!(harness.is_unreachable().await, "no contact is known yet");
     harness.announce(2);
     assert_eq!(harness.ask("x").await, Ok(2));
-    // It has named the other one.
+    // The first member's proof listed the second.
     harness.overlay.whereabouts.lock().clear();
     harness.network.kill(node(2));
     assert_eq!(harness.ask("x").await, Ok(3));
@@ -216,7 +215,7 @@ async fn request_with_unknown_outcome_is_not_retried() {
     let asked = harness.ask("never").await;
     assert!(matches!(asked, Err(GroupCallError::NoResponse(_))), "{asked:?}");
     assert_eq!(harness.request_count.load(Relaxed), 1);
-    assert_eq!(harness.ask("x").await, Ok(3), "the silent one comes last");
+    assert_eq!(harness.ask("x").await, Ok(3), "the unresponsive member is tried last");
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,19 +225,19 @@ async fn restarted_member_triggers_new_handshake() {
     assert_eq!(harness.ask("x").await, Ok(2));
     harness.add(2, local_group(2, 2, 3, credentials(2)));
     assert_eq!(harness.ask("x").await, Ok(2));
-    assert_eq!(harness.request_count.load(Relaxed), 2, "each question was answered once");
+    assert_eq!(harness.request_count.load(Relaxed), 2, "each request was executed once");
 }
 
 #[tokio::test(start_paused = true)]
 async fn invalid_membership_proof_is_rejected() {
     let mut harness = Harness::new();
-    // It takes itself for a member, and has the key of another group.
+    // Node 4 poses as a member, but has another group's key.
     harness.add(4, local_group(4, 2, 4, credentials(4)));
     harness.announce(4);
     assert!(harness.is_unreachable().await);
     harness.announce(3);
     assert_eq!(harness.ask("x").await, Ok(3));
-    // Nor is anybody heard who cannot show which group he is of.
+    // A caller that cannot prove its membership is rejected too.
     let mut harness = Harness::new();
     harness.announce(3);
     harness.client.own = local_group(1, 1, 1, credentials(4));
