@@ -18,7 +18,6 @@ const BATCH_MAX: usize = 500;
 /// Ticks after which a sweep without a result is considered lost.
 const SWEEP_TIMEOUT_TICKS: u32 = 2;
 
-
 #[derive(Debug, IntoStaticStr)]
 pub enum ExpiryMsg {
     /// Timer of the given generation: starts a sweep.
@@ -35,13 +34,11 @@ impl Traceable for ExpiryMsg {
 
 impl ActorMessage for ExpiryMsg {}
 
-
 #[derive(Clone)]
 pub struct ExpiryArgs {
     pub store: Address<LocalStoreMsg>,
     pub interval: Duration,
 }
-
 
 pub struct ExpiryActor {
     args: ExpiryArgs,
@@ -58,7 +55,6 @@ impl ExpiryActor {
         cx.tell(&self.args.store, message);
     }
 }
-
 
 impl Worker for ExpiryActor {
     type Msg = ExpiryMsg;
@@ -107,7 +103,6 @@ impl Worker for ExpiryActor {
         }
     }
 }
-
 
 #[cfg(test)]
 mod tests {

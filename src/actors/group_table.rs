@@ -26,26 +26,15 @@ use nomad_runtime::{
 /// Interval between attempts to reopen a failed log.
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);
 
-
 /// An operation on the log. Its completion carries the ticket back to `membership`.
 #[derive(Debug, IntoStaticStr)]
 pub enum LogTask {
     /// Appends an entry.
-    Propose {
-        ticket: Ticket,
-        command: TableCommand,
-    },
+    Propose { ticket: Ticket, command: TableCommand },
     /// Changes the Raft membership.
-    ChangeMembership {
-        ticket: Ticket,
-        voters: BTreeSet<NodeId>,
-        learners: BTreeSet<NodeId>,
-    },
+    ChangeMembership { ticket: Ticket, voters: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
     /// Initializes the log of a new group.
-    Found {
-        ticket: Ticket,
-        table: Box<GroupTable>,
-    },
+    Found { ticket: Ticket, table: Box<GroupTable> },
     /// Prepares the log to receive entries from the group's leader.
     Follow {
         ticket: Ticket,
@@ -55,9 +44,7 @@ pub enum LogTask {
         credentials: Option<Box<GroupCredentials>>,
     },
     /// Stops the log and deletes it.
-    Leave {
-        ticket: Ticket,
-    },
+    Leave { ticket: Ticket },
 }
 
 #[derive(Debug, IntoStaticStr)]
@@ -94,19 +81,16 @@ impl Traceable for GroupTableMsg {
 
 impl ActorMessage for GroupTableMsg {}
 
-
 #[derive(Clone)]
 pub struct GroupTableArgs {
     /// The Raft log, which outlives the actor.
     pub consensus: Arc<dyn Consensus>,
 }
 
-
 /// Its tasks end with it; their completion guards then report failure.
 pub struct GroupTableActor {
     consensus: Arc<dyn Consensus>,
 }
-
 
 impl Worker for GroupTableActor {
     type Msg = GroupTableMsg;

@@ -55,7 +55,6 @@ const RETRIES_MAX: u32 = 4;
 /// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
 
-
 #[derive(Debug)]
 pub enum HomesMsg {
     /// Ask: a local operation on an object whose home is not (or not yet) this group.
@@ -67,11 +66,7 @@ pub enum HomesMsg {
         reply: Reply<HomeOutcome>,
     },
     /// Ask: a request from another group.
-    GroupRequest {
-        from: GroupName,
-        request: Box<GroupRequest>,
-        reply: Reply<GroupResponse>,
-    },
+    GroupRequest { from: GroupName, request: Box<GroupRequest>, reply: Reply<GroupResponse> },
     /// Tell: resumes incoming and outgoing transfers that other groups have yet to learn of, and
     /// that may have been interrupted.
     ResumeTransfers {
@@ -79,10 +74,7 @@ pub enum HomesMsg {
         ids: Vec<ObjectId>,
     },
     /// Tell: holders have a copy of the object from another home, which may still be live.
-    ForkSuspected {
-        id: ObjectId,
-        home: HomeClaim,
-    },
+    ForkSuspected { id: ObjectId, home: HomeClaim },
     /// Tell: a completion, view change or tick.
     Driver(DriverMessage<HomeEvent>),
 }
@@ -147,7 +139,6 @@ impl DrivenMessage for HomesMsg {
     }
 }
 
-
 /// The two sides of a resolved fork.
 pub struct ForkedObject {
     pub id: ObjectId,
@@ -205,7 +196,6 @@ pub struct HomeStats {
 }
 
 pub type HomesStatusCell = StatusCell<HomeStats>;
-
 
 enum Waiter {
     Local(Reply<HomeOutcome>),
@@ -278,7 +268,6 @@ pub struct HomesActor {
     stats: HomeStats,
     log_limiter: LogLimiter,
 }
-
 
 type HomesCx<'a> = ActorContext<'a, HomesMsg>;
 

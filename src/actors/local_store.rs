@@ -23,21 +23,12 @@ use nomad_runtime::{
     commit_span::CommitSpan,
 };
 
-
 #[derive(Debug)]
 pub enum LocalStoreMsg {
     /// Ask: applies a change if its condition holds, and replies once it is durable.
-    Write {
-        tier: Tier,
-        id: ObjectId,
-        change: Change,
-        reply: Reply<WriteResult>,
-    },
+    Write { tier: Tier, id: ObjectId, change: Change, reply: Reply<WriteResult> },
     /// Tell: removes up to `limit` expired objects and sends the result to `to`.
-    Sweep {
-        limit: usize,
-        to: Address<ExpiryMsg>,
-    },
+    Sweep { limit: usize, to: Address<ExpiryMsg> },
 }
 
 impl Traceable for LocalStoreMsg {
@@ -74,12 +65,10 @@ impl ActorMessage for LocalStoreMsg {
     }
 }
 
-
 #[derive(Clone)]
 pub struct LocalStoreArgs {
     pub store: Arc<dyn ObjectStore>,
 }
-
 
 pub struct LocalStore {
     store: Arc<dyn ObjectStore>,
@@ -113,7 +102,6 @@ impl Completion for PendingWrite {
         self.reply.send(result);
     }
 }
-
 
 impl Worker for LocalStore {
     type Msg = LocalStoreMsg;
@@ -156,7 +144,6 @@ fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
         StoreHealth::Up | StoreHealth::ForDeletions { .. } | StoreHealth::ReadOnly { .. } => Ok(()),
     }
 }
-
 
 #[cfg(test)]
 mod tests {

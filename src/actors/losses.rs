@@ -161,8 +161,8 @@ impl LostGroupStore {
         let group = GroupName::from(credentials.group());
         let declaration =
             LossDeclaration { lost: Arc::clone(&group), by: group, node, at: self.clock.wall() };
-        let signed_result =
-            Signed::new(declaration, credentials).ok_or("cannot sign with the group's key".to_owned());
+        let signed_result = Signed::new(declaration, credentials)
+            .ok_or("cannot sign with the group's key".to_owned());
         if let Err(reason) = signed_result.and_then(|signed| self.persist(vec![signed])) {
             warn!(group = %credentials.group(), reason, "cannot announce that the group has ended");
         }
@@ -202,7 +202,7 @@ impl LostGroupStore {
             let LossDeclaration { lost, node, by, .. } = &signed.payload;
             refused = Err(format!("{lost} is not lost, as far as this node can see"));
             if let Some(count) = self.log_limiter.lock().admit(self.clock.monotonic(), lost) {
-                warn!(group = %lost, declared_by = %node, of_group = %by, seen = ?evidence, count, "rejected a loss declaration that could not be verified");
+                warn!(group = %lost, said_by = %node, of_group = %by, seen = ?evidence, count, "rejected a loss declaration that could not be verified");
             }
         }
         (verified, refused)
@@ -224,7 +224,7 @@ impl LostGroupStore {
                 info!(group = %lost, "a group has ended; all its objects were transferred");
                 continue;
             }
-            warn!(group = %lost, declared_by = %node, of_group = %by, declared_at = %at, "a group is declared lost; other groups adopt its objects");
+            warn!(group = %lost, said_by = %node, of_group = %by, said_at = %at, "a group is declared lost; other groups adopt its objects");
         }
         self.known.send_replace(Arc::new(known));
         Ok(())
@@ -271,7 +271,8 @@ impl LostGroupHandle {
         let (by, node) = (credentials.group().into(), self.own.view.load().this.node);
         let declaration =
             LossDeclaration { lost: Arc::clone(lost), by, node, at: self.store.clock.wall() };
-        let signed = Signed::new(declaration, &credentials).ok_or("cannot sign with the group's key")?;
+        let signed =
+            Signed::new(declaration, &credentials).ok_or("cannot sign with the group's key")?;
         let store = Arc::clone(&self.store);
         let persisted = tokio::task::spawn_blocking(move || store.persist(vec![signed])).await;
         persisted.map_err(|error| error.to_string())??;
@@ -283,7 +284,6 @@ impl LostGroupHandle {
         Ok(in_flight + unreachable)
     }
 }
-
 
 #[derive(Debug)]
 pub enum LossesMsg {
@@ -323,7 +323,6 @@ impl DrivenMessage for LossesMsg {
     }
 }
 
-
 #[derive(Clone)]
 pub struct LossesArgs {
     pub store: Arc<LostGroupStore>,
@@ -336,12 +335,10 @@ pub struct LossesArgs {
     pub status: watch::Sender<BroadcasterStatus>,
 }
 
-
 pub struct LossesActor {
     driver: Driver<LossBroadcaster>,
     args: LossesArgs,
 }
-
 
 type LossesCx<'a> = ActorContext<'a, LossesMsg>;
 
@@ -417,7 +414,7 @@ async fn notify_peer(
         match holders.ask(node, HolderRequest::Losses(part.to_vec()), NOTIFY_TIMEOUT).await {
             Ok(HolderResponse::Done) => {}
             other => {
-                debug!(%node, response = ?other, "cannot notify a node of the lost groups");
+                debug!(%node, answer = ?other, "cannot notify a node of the lost groups");
                 return Err(NoResponse);
             }
         }
@@ -472,7 +469,6 @@ async fn adopt_orphans(
     Ok(left)
 }
 
-
 #[cfg(test)]
 mod tests {
     use libp2p_identity::ed25519::{Keypair, SecretKey};
@@ -519,7 +515,10 @@ mod tests {
             LostGroupStore::new(LostGroups::default(), Box::new(|_| Ok(())), test_system().clock)
         };
         let store = open();
-        assert!(receive(&store, declaration("group-x", now)).await.is_err(), "no verifier is set yet");
+        assert!(
+            receive(&store, declaration("group-x", now)).await.is_err(),
+            "no verifier is set yet"
+        );
         store.set_verifier(evidence(true));
         assert!(
             receive(&store, declaration("group-x", now)).await.unwrap_err().contains("is not lost")

@@ -11,14 +11,10 @@ use futures::FutureExt as _;
 use nomad_ports::OverlayRun;
 use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
 
-
 #[derive(Debug)]
 pub enum OverlayMsg {
     /// Tell: the event loop of the given generation has ended.
-    Ended {
-        run_generation: u64,
-        reason: String,
-    },
+    Ended { run_generation: u64, reason: String },
 }
 
 impl Traceable for OverlayMsg {
@@ -34,19 +30,16 @@ impl Traceable for OverlayMsg {
 
 impl ActorMessage for OverlayMsg {}
 
-
 #[derive(Clone)]
 pub struct OverlayArgs {
     pub run: Arc<dyn OverlayRun>,
 }
-
 
 /// Dropping the actor stops the event loop.
 pub struct OverlayActor {
     /// Distinguishes this generation's event loop from an earlier one.
     generation: u64,
 }
-
 
 impl Worker for OverlayActor {
     type Msg = OverlayMsg;
@@ -67,7 +60,6 @@ impl Worker for OverlayActor {
         Err(format!("the overlay ended: {reason}"))
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -150,7 +150,6 @@ impl PeerTransport for PeerLinks {
     }
 }
 
-
 #[derive(Debug, IntoStaticStr)]
 pub enum LinkMsg {
     /// Timer: the backoff has elapsed.
@@ -180,13 +179,11 @@ impl Traceable for LinkMsg {
     }
 }
 
-
 #[derive(Clone)]
 pub struct LinkArgs {
     pub node: NodeId,
     pub links: Arc<dyn LinkConnector>,
 }
-
 
 /// Maintains the link to one peer.
 pub struct LinkActor {
@@ -217,7 +214,6 @@ fn backoff(cx: &ActorContext<'_, LinkMsg>) -> ExponentialBackoff {
         .with_jitter_seed(cx.system.entropy.next_u64())
         .build()
 }
-
 
 impl Worker for LinkActor {
     type Msg = LinkMsg;
@@ -261,7 +257,6 @@ impl Worker for LinkActor {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use tokio::sync::{mpsc, oneshot};
@@ -298,7 +293,10 @@ mod tests {
         fn hold(&self, node: NodeId) -> BoxFuture<'static, LinkEnd> {
             let (end, ended) = oneshot::channel();
             let at = tokio::time::Instant::now();
-            assert!(self.seen.try_send(Attempt { node, at, end }).is_ok(), "the channel has capacity");
+            assert!(
+                self.seen.try_send(Attempt { node, at, end }).is_ok(),
+                "the channel has capacity"
+            );
             async move { ended.await.expect("the test ends the attempt") }.boxed()
         }
     }

@@ -26,7 +26,6 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-
 /// The settler receives only its own completions and ticks.
 #[derive(Debug)]
 pub enum SettlerMsg {
@@ -63,7 +62,6 @@ impl DrivenMessage for SettlerMsg {
         Self::Driver(driver_message)
     }
 }
-
 
 /// Transfers an object to another group. Returns whether it succeeded.
 pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
@@ -112,12 +110,10 @@ impl SettlerArgs {
     }
 }
 
-
 pub struct SettlerActor {
     driver: Driver<Settler>,
     args: SettlerArgs,
 }
-
 
 type SettlerCx<'a> = ActorContext<'a, SettlerMsg>;
 
@@ -190,7 +186,6 @@ impl SettlerActor {
         }
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -260,7 +260,10 @@ impl BootTracker for SharedBootRegistry {
             match registry.verify(node, &introduction, None) {
                 BootVerdict::Same => (registry.is_persisted(node), false),
                 BootVerdict::Later(_) => (false, registry.acknowledge(node, &introduction)),
-                _ => return async { Err("another boot was acknowledged in the meantime".into()) }.boxed(),
+                _ => {
+                    return async { Err("another boot was acknowledged in the meantime".into()) }
+                        .boxed();
+                }
             }
         };
         if replaces {
@@ -357,7 +360,6 @@ impl BootChangeSource for SharedBootRegistry {
     }
 }
 
-
 #[derive(Debug, IntoStaticStr)]
 pub enum BootsMsg {
     /// Timer of the given generation: runs the periodic check.
@@ -372,7 +374,6 @@ impl Traceable for BootsMsg {
 
 impl ActorMessage for BootsMsg {}
 
-
 #[derive(Clone)]
 pub struct BootsArgs {
     pub boots: Arc<SharedBootRegistry>,
@@ -381,7 +382,6 @@ pub struct BootsArgs {
     /// acknowledged the boot; 0 means never.
     pub grace: Duration,
 }
-
 
 pub struct BootsActor {
     args: BootsArgs,
@@ -425,7 +425,6 @@ impl BootsActor {
         boots.publish(boot_acks);
     }
 }
-
 
 impl Worker for BootsActor {
     type Msg = BootsMsg;

@@ -114,7 +114,8 @@ impl FakeRegisters {
         let members: BTreeSet<_> = stores.keys().copied().collect();
         let replica_set = replicas(id, &members, 3);
         let unreachable = self.unreachable.lock().unwrap().clone();
-        let up: Vec<_> = replica_set.iter().filter(|node| !unreachable.contains(node)).copied().collect();
+        let up: Vec<_> =
+            replica_set.iter().filter(|node| !unreachable.contains(node)).copied().collect();
         if operation != RegisterOp::Read {
             self.rounds.lock().unwrap().push((id.clone(), operation.clone()));
         }

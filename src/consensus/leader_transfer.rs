@@ -65,7 +65,7 @@ impl RaftContext {
             match self.caller.ask(voter, &vote, rpc, limit).await {
                 Ok(RaftResponse::TransferLeader) => return,
                 response => {
-                    debug!(voter = %voter.node, ?response, "failed to announce the transfer target");
+                    debug!(voter = %voter.node, answer = ?response, "failed to announce the transfer target");
                     tokio::time::sleep(limit / 4).await;
                 }
             }

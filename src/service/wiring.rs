@@ -186,7 +186,7 @@ impl Storage {
         let save_fork_loser = resolver.fork_loser_sink();
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
-            drain: Arc::new(resolver),
+            merge_sink: Arc::new(resolver),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
             status_cell: Arc::clone(&stats.outbox),

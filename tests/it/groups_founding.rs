@@ -89,7 +89,7 @@ async fn separately_founded_groups_merge_on_discovery() {
         .expect("one node switched groups");
     wait_for_log(cluster.node(gone), "of the two groups", |line| {
         line["other"] == view.group
-            && line["msg"].as_str().is_some_and(|m| m.contains("two groups"))
+            && line["msg"].as_str().is_some_and(|m| m.contains("merging into it"))
     })
     .await;
     report(&cluster.assert_one_history());

@@ -138,7 +138,7 @@ async fn hostile_peer_or_member_cannot_harm_group() {
         let node = cluster.node(number);
         for service in [Service::Replica, Service::Ledger, Service::Repair, Service::Listing] {
             let refused = unknown_peer.ask(node, service, b"thing:1".to_vec()).await.unwrap_err();
-            assert!(refused.contains("is no member"), "{service:?}: {refused}");
+            assert!(refused.contains("is not a member"), "{service:?}: {refused}");
         }
         for term in [2, 1_000, 1 << 56] {
             for forge in [forged_append, forged_snapshot] {

@@ -232,11 +232,11 @@ async fn long_partition_forces_change_and_loses_nothing() {
     let two_id = cluster.id(4).to_owned();
     wait_for_log(cluster.node(0), "of the pending change", |line| {
         let text = line.to_string();
-        text.contains("a change of the members waits") && text.contains(&two_id)
+        text.contains("a membership change is blocked") && text.contains(&two_id)
     })
     .await;
     wait_for_log(cluster.node(0), "of the forced change", |line| {
-        line.to_string().contains("went on by force")
+        line.to_string().contains("forced a membership change")
     })
     .await;
     tokio::time::sleep(Duration::from_secs(25).saturating_sub(cut.elapsed())).await;

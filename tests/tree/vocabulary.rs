@@ -1,6 +1,6 @@
 //! The project uses the field's terms. These tests keep the words that they replaced out of the tree.
 
-use std::{fs, path::PathBuf};
+use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use crate::{files, root};
 
@@ -64,8 +64,31 @@ const RETIRED_IN_IDENTIFIERS: &[(&str, &str)] = &[
     ("standing", "status"),
 ];
 
-/// Names that are released interfaces or stored data, and so cannot change.
-const PINNED: &[&str] = &[""];
+/// Names that cannot change, with the file or folder in which they may appear.
+const PINNED: &[(&str, &str)] = &[
+    // Messages and fields of the released protos.
+    ("proto/Link.proto", "Beat beat STRANGER"),
+    ("src/network/link", "Answer Beat beat kept Notice Stranger"),
+    ("src/api/grpc", "answers"),
+    // Fields and schemas of the REST API.
+    ("src/api/metrics/storage.rs", "kept_for kept_tombstones"),
+    ("src/api/rest", "answers kept PlaceItem PlacePage"),
+    ("src/api/status.rs", "requests_in_hand"),
+    // Deprecated items of the library.
+    ("src/lib.rs", "PlacesAnswer"),
+    ("src/node/client_api.rs", "find_places"),
+    // Keys of log lines.
+    ("src/actors/losses.rs", "answer said_at said_by"),
+    ("src/consensus/leader_transfer.rs", "answer"),
+    ("src/network/overlay/event_loop.rs", "places"),
+    ("src/service/conflicts.rs", "is_kept"),
+    ("src/telemetry/lib.rs", "place"),
+    // A key in the Raft store, a key of a bench report, a step of a script, and DNS terms.
+    ("src/consensus/store.rs", "x01deed"),
+    ("benches/ratio.rs", "yardstick"),
+    ("tests/network/README.md", "life"),
+    ("src/network/overlay/mdns.rs", "add_answer answers"),
+];
 
 /// Files that hold released names: fixtures of past releases, and this list.
 const EXEMPT: &[&str] =
@@ -86,9 +109,8 @@ fn words(name: &str) -> Vec<String> {
 }
 
 /// Returns a message for each name in `text` that holds one of the `retired` words.
-fn violations(text: &str, retired: &[(&str, &str)]) -> Vec<String> {
-    let names: std::collections::BTreeSet<_> =
-        text.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+fn violations(path: &str, text: &str, retired: &[(&str, &str)]) -> Vec<String> {
+    let names: BTreeSet<_> = text.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
     let check = |name: &str| {
         let words = words(name);
         let is_used =
@@ -96,7 +118,12 @@ fn violations(text: &str, retired: &[(&str, &str)]) -> Vec<String> {
         let (_, term) = retired.iter().find(|(forms, _)| is_used(forms))?;
         Some(format!("`{name}`: say {term}"))
     };
-    names.into_iter().filter(|name| !PINNED.contains(name)).filter_map(check).collect()
+    let is_pinned = |name: &str| {
+        PINNED.iter().any(|(prefix, names)| {
+            path.starts_with(prefix) && names.split(' ').any(|pinned| pinned == name)
+        })
+    };
+    names.into_iter().filter(|name| !is_pinned(name)).filter_map(check).collect()
 }
 
 /// Returns Rust source without its line comments and string literals.
@@ -128,13 +155,15 @@ fn without_prose(source: &str) -> String {
     code
 }
 
-fn assert_no_violations(extensions: &[&str], check: impl Fn(&str) -> Vec<String>) {
+fn assert_no_violations(extensions: &[&str], check: impl Fn(&str, &str) -> Vec<String>) {
     let is_checked =
         |path: &PathBuf| !EXEMPT.iter().any(|exempt| path.starts_with(root().join(exempt)));
     let mut wrong = Vec::new();
     for path in files(&root(), extensions).into_iter().filter(is_checked) {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
-        let found = check(&fs::read_to_string(&path).unwrap()).into_iter().chain(check(&name));
+        let found = check(&name, &fs::read_to_string(&path).unwrap())
+            .into_iter()
+            .chain(check(&name, &name));
         wrong.extend(found.map(|violation| format!("{name}: {violation}")));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -143,19 +172,23 @@ fn assert_no_violations(extensions: &[&str], check: impl Fn(&str) -> Vec<String>
 #[test]
 fn tree_has_no_retired_word() {
     let extensions = ["rs", "md", "proto", "toml", "yaml", "yml", "sh", "html"];
-    assert_no_violations(&extensions, |text| violations(text, RETIRED));
+    assert_no_violations(&extensions, |path, text| violations(path, text, RETIRED));
 }
 
 #[test]
 fn identifiers_have_no_retired_word() {
-    assert_no_violations(&["rs"], |source| {
-        violations(&without_prose(source), RETIRED_IN_IDENTIFIERS)
+    assert_no_violations(&["rs"], |path, source| {
+        violations(path, &without_prose(source), RETIRED_IN_IDENTIFIERS)
     });
 }
 
 #[test]
 fn retired_words_are_found_in_every_case_but_not_inside_other_words() {
-    let found = violations("HomeErrand, SEATS_MAX, a door; heartbeat, indeed, lifecycle", RETIRED);
+    let found = violations(
+        "src/x.rs",
+        "HomeErrand, SEATS_MAX, a door; heartbeat, indeed, lifecycle",
+        RETIRED,
+    );
     let expected = [
         "`HomeErrand`: say cross-group operation",
         "`SEATS_MAX`: say member entry",

@@ -45,7 +45,6 @@ const SCAN_MAX: usize = 1_000;
 /// Delay for batching local changes, so that the ledger does not step for every write.
 const BATCH_DELAY_US: u64 = 10_000;
 
-
 #[derive(Debug, IntoStaticStr)]
 pub enum LedgerMsg {
     /// Tell: local replicas have changed durably.
@@ -234,7 +233,6 @@ pub fn inventory_listener(ledger: Address<LedgerMsg>) -> InventoryListener {
     })
 }
 
-
 #[derive(Clone)]
 pub struct LedgerArgs {
     pub store: Arc<dyn ObjectStore>,
@@ -248,13 +246,11 @@ pub struct LedgerArgs {
 /// The ledger's published status.
 pub type LedgerStatusCell = StatusCell<LedgerSyncStatus>;
 
-
 pub struct LedgerActor {
     driver: Driver<LedgerSync>,
     args: LedgerArgs,
     pending: Vec<PendingChanges>,
 }
-
 
 type LedgerCx<'a> = ActorContext<'a, LedgerMsg>;
 

@@ -82,7 +82,6 @@ impl LedgerActor {
         pending.map_err(move |reason| unreachable_error(to, &reason)).boxed()
     }
 
-
     pub(super) fn on_peer_request(
         &mut self,
         cx: &LedgerCx<'_>,
@@ -136,7 +135,6 @@ impl LedgerActor {
             }
         })
     }
-
 
     /// Returns the group's name and the location of its full ledger: here or at another member.
     fn locate_ledger(&self) -> Result<(String, LedgerLocation), ControlError> {
@@ -237,7 +235,9 @@ impl LedgerActor {
             match pending.await? {
                 LedgerResponse::Done(entered) => Ok(entered),
                 LedgerResponse::NotHeld => Err(not_held(&id)),
-                _ => Err(unreachable_error(ledger_node, "it cannot verify this with the member now")),
+                _ => {
+                    Err(unreachable_error(ledger_node, "it cannot verify this with the member now"))
+                }
             }
         });
     }
@@ -252,7 +252,9 @@ impl LedgerActor {
         let member = match forgettable_member(&view, peer) {
             Ok(Some(member)) => member,
             Ok(None) => return reply.end(Ok(false), Outcome::Done("not a member")),
-            Err(error) => return reply.end(Err(error.into()), Outcome::Refused("the member is alive")),
+            Err(error) => {
+                return reply.end(Err(error.into()), Outcome::Refused("the member is alive"));
+            }
         };
         let super_peer = self.driver.machine().scope().and_then(|scope| scope.super_peer);
         let Some(super_peer) = super_peer else {

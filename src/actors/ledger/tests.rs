@@ -180,7 +180,11 @@ async fn ledger_rebuilds_from_store_and_new_voter_syncs() {
     };
     until("the new voter has the full ledger", 10 * SECOND, is_synced).await;
     assert_eq!(ledger_status(group.member(2)).holdings, 3 * 2_200);
-    assert_eq!(ledger_status(group.member(1)).holdings, 2_200, "the former voter drops the full ledger");
+    assert_eq!(
+        ledger_status(group.member(1)).holdings,
+        2_200,
+        "the former voter drops the full ledger"
+    );
     assert!(list_ledger(&group, 1).await == all);
     let store = &group.member(2).store;
     for n in 0..500 {

@@ -53,11 +53,7 @@ fn log_report(report: &MembershipReport) {
             info!(group, into, "the group was dissolved");
         }
         MembershipReport::Removed { group, incarnation } => {
-            warn!(
-                group,
-                claim = incarnation,
-                "this node was removed from its group"
-            );
+            warn!(group, claim = incarnation, "this node was removed from its group");
         }
         MembershipReport::GaveUp { group } => {
             warn!(group, "the group did not regain its majority in time; leaving it");
@@ -85,8 +81,7 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::MergeCandidate { group, other } => {
             warn!(
                 group,
-                other,
-                "another group has capacity for all members of this one; merging into it"
+                other, "another group has capacity for all members of this one; merging into it"
             );
         }
         MembershipReport::WorldMismatch { group, node } => {

@@ -59,7 +59,6 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum pending requests and admin commands, in total.
 const IN_FLIGHT_MAX: usize = 1_024;
 
-
 /// The result of a control request: `true` if something changed, `false` if there was nothing to
 /// do.
 pub type ControlReply = Reply<Result<bool, ControlError>>;
@@ -67,15 +66,9 @@ pub type ControlReply = Reply<Result<bool, ControlError>>;
 #[derive(Debug, IntoStaticStr)]
 pub enum MembershipMsg {
     /// Ask: a control request from a client or an older node.
-    Control {
-        request: ControlRequest,
-        reply: ControlReply,
-    },
+    Control { request: ControlRequest, reply: ControlReply },
     /// Ask: changes a setting of this node or its group.
-    Set {
-        change: SettingChange,
-        reply: ControlReply,
-    },
+    Set { change: SettingChange, reply: ControlReply },
     /// Ask: a request from another node.
     PeerRequest {
         /// The authenticated sender.
@@ -98,9 +91,7 @@ pub enum MembershipMsg {
     /// Tell: a completion or tick.
     Driver(DriverMessage<MembershipEvent>),
     /// Tell: the hard state could not be persisted. Fails the actor.
-    PersistFailed {
-        reason: String,
-    },
+    PersistFailed { reason: String },
     /// Tell: the local registers are too far behind the group to catch up.
     LeftBehind,
     /// Tell: a decision of `position_updater`.
@@ -133,7 +124,9 @@ impl Traceable for MembershipMsg {
             Self::PersistFailed { reason } => reason.clone(),
             Self::LogChanged(log) => format!("term {}, applied {}", log.term, log.applied),
             Self::Published(what) => format!("{what:?}"),
-            Self::ExtentReported(extent) => format!("{:?}", extent.as_ref().map(|(group, _)| group)),
+            Self::ExtentReported(extent) => {
+                format!("{:?}", extent.as_ref().map(|(group, _)| group))
+            }
             Self::LostGroupsChanged(groups) => format!("{} groups", groups.len()),
             Self::AdvertsChanged | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
         }
@@ -185,7 +178,6 @@ impl PeerMessage for MembershipMsg {
 /// RPC handler for other nodes' membership requests.
 pub type MembershipRpcHandler = RpcHandler<MembershipMsg>;
 
-
 #[derive(Clone)]
 pub struct MembershipArgs {
     pub config: MembershipConfig,
@@ -214,7 +206,6 @@ pub struct MembershipArgs {
     pub surroundings: watch::Sender<Option<Surroundings>>,
 }
 
-
 /// A client that waits for the result of an admin command.
 struct PendingAdmin {
     /// The address or node that the command refers to.
@@ -233,7 +224,6 @@ pub struct MembershipActor {
     /// The task that waits for the current rescan.
     rescan: Option<AbortOnDropHandle<()>>,
 }
-
 
 type MembershipCx<'a> = ActorContext<'a, MembershipMsg>;
 

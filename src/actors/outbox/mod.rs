@@ -47,7 +47,6 @@ const BATCH_DELAY_US: u64 = 5_000;
 /// Entries loaded per page after a restart.
 const PAGE_SIZE: usize = 256;
 
-
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum OutboxError {
     #[error(transparent)]
@@ -182,11 +181,10 @@ impl DrivenMessage for OutboxMsg {
     }
 }
 
-
 #[derive(Clone)]
 pub struct OutboxArgs {
     pub store: Arc<dyn ObjectStore>,
-    pub drain: Arc<dyn MergeSink>,
+    pub merge_sink: Arc<dyn MergeSink>,
     pub limits: OutboxLimits,
     /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
@@ -197,7 +195,6 @@ pub struct OutboxArgs {
 
 /// The outbox's size, and its counters since the node started.
 pub type OutboxStatusCell = StatusCell<OutboxStats>;
-
 
 /// A caller that waits for the state machine.
 enum Caller {
@@ -231,7 +228,6 @@ impl OutboxEnv for StoreEnv<'_> {
         self.0.latest_version()
     }
 }
-
 
 type OutboxCx<'a> = ActorContext<'a, OutboxMsg>;
 
@@ -439,7 +435,7 @@ impl OutboxActor {
         if let Some(pending_merge) =
             PendingMerge::begin(&self.args.active_merges, guard, id.clone())
         {
-            self.args.drain.merge(cx.tasks, context, id, value, pending_merge);
+            self.args.merge_sink.merge(cx.tasks, context, id, value, pending_merge);
         }
     }
 }

@@ -89,7 +89,7 @@ impl Harness {
         let status_cell = Arc::new(OutboxStatusCell::default());
         let args = OutboxArgs {
             store: store.clone(),
-            drain: registers.clone(),
+            merge_sink: registers.clone(),
             limits,
             node_tag: 7,
             status_cell: status_cell.clone(),
@@ -297,7 +297,7 @@ async fn persisted_entries_are_merged_after_restart() {
     registers.with(|state| state.end = Some(MergeOutcome::Done));
     let args = OutboxArgs {
         store: harness.store.clone(),
-        drain: registers.clone(),
+        merge_sink: registers.clone(),
         limits: LIMITS,
         node_tag: 7,
         status_cell: Arc::default(),

@@ -46,16 +46,12 @@ use nomad_runtime::{
 /// Objects or location records read per page.
 const PAGE_SIZE: usize = 256;
 
-
 #[derive(Debug)]
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
     Changed(ObjectId),
     /// Ask: publishes an object now. Replies whether enough holders have its current state.
-    Confirm {
-        id: ObjectId,
-        reply: Reply<bool>,
-    },
+    Confirm { id: ObjectId, reply: Reply<bool> },
     /// Tell: the new set of known nodes.
     PeersChanged(Arc<KnownPeers>),
     /// Tell: a completion, view change or tick.
@@ -136,7 +132,6 @@ impl PublisherHandle {
     }
 }
 
-
 #[derive(Clone)]
 pub struct PublisherArgs {
     /// The store, including the records that this node has as a holder.
@@ -161,13 +156,11 @@ pub struct PublisherStatus {
     pub complete: watch::Sender<Option<(String, u64)>>,
 }
 
-
 pub struct PublisherActor {
     driver: Driver<Publisher>,
     args: PublisherArgs,
     stats_before: PublisherStats,
 }
-
 
 type PublisherCx<'a> = ActorContext<'a, PublisherMsg>;
 
@@ -265,7 +258,7 @@ impl PublisherActor {
                 let failed = PublisherEvent::HandoffDone { handoff: handoff.clone(), bytes: 0 };
                 let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
                 cx.tasks.spawn_to_completion(async move {
-                    let (handoff, bytes) = args.hand_off(handoff).await;
+                    let (handoff, bytes) = args.send_handoff(handoff).await;
                     guard.complete(PublisherEvent::HandoffDone { handoff, bytes });
                 });
             }
@@ -366,7 +359,8 @@ impl PublisherArgs {
         for (id, location) in &records {
             if location.without_expired(at).is_some() {
                 expired.push(id.clone());
-            } else if is_low_on_space && location.record.is_some() && !now.holders(id).contains(&me) {
+            } else if is_low_on_space && location.record.is_some() && !now.holders(id).contains(&me)
+            {
                 evictable.push(id.clone());
             }
             handoffs.extend(HandoffRecord::compute(id, me, before, now));

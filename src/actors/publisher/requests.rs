@@ -126,7 +126,7 @@ impl PublisherArgs {
     }
 
     /// Hands off an object's location record. Returns the remaining handoff and the bytes sent.
-    pub(super) async fn hand_off(&self, mut handoff: HandoffRecord) -> (HandoffRecord, u64) {
+    pub(super) async fn send_handoff(&self, mut handoff: HandoffRecord) -> (HandoffRecord, u64) {
         let (store, id) = (self.store.clone(), handoff.id.clone());
         let location = match tokio::task::spawn_blocking(move || store.location_record(&id)).await {
             Ok(Ok(Some(location))) => location,

@@ -48,7 +48,6 @@ const READS_RUNNING_MAX: usize = 2;
 /// Maximum such reads, running or queued.
 const READS_QUEUED_MAX: usize = 64;
 
-
 #[derive(Debug)]
 pub enum RepairSweeperMsg {
     /// Ask: repairs these objects now.
@@ -166,7 +165,6 @@ impl PeerMessage for RepairSweeperMsg {
 /// RPC handler for other members' anti-entropy requests.
 pub type RepairRpcHandler = RpcHandler<RepairSweeperMsg>;
 
-
 #[derive(Clone)]
 pub struct RepairSweeperArgs {
     pub store: Arc<dyn ObjectStore>,
@@ -195,7 +193,6 @@ pub fn options(repair: Duration, cleanup: Duration) -> RepairOptions {
 /// Repair status and counters since the node started.
 pub type RepairStatusCell = StatusCell<RepairStatus>;
 
-
 pub struct RepairSweeper {
     driver: Driver<Sweeper>,
     args: RepairSweeperArgs,
@@ -203,7 +200,6 @@ pub struct RepairSweeper {
     /// Store reads on behalf of other members.
     reads: BlockingReads,
 }
-
 
 type SweeperCx<'a> = ActorContext<'a, RepairSweeperMsg>;
 
@@ -358,7 +354,6 @@ impl RepairSweeper {
         self.driver.spawn(cx, async move { Ok(run.await) }, event);
     }
 
-
     fn on_peer_request(
         &mut self,
         cx: &SweeperCx<'_>,
@@ -373,8 +368,7 @@ impl RepairSweeper {
         };
         let Some((scope, alive)) = view.filter(|(scope, _)| fits(scope) && from != scope.this)
         else {
-            return reply
-                .end(RepairResponse::WrongScope, Outcome::Refused("wrong group or epoch"));
+            return reply.end(RepairResponse::WrongScope, Outcome::Refused("wrong group or epoch"));
         };
         match request {
             RepairRequest::Compare { root, .. } => {
@@ -416,7 +410,6 @@ impl RepairSweeper {
             reply.send(RepairResponse::Busy);
         }
     }
-
 
     fn on_repair(
         &self,

@@ -41,16 +41,10 @@ const LISTINGS_WAITING_MAX: usize = 256;
 /// Delay before a read is retried while the store is reopening.
 const REOPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-
 #[derive(Debug, IntoStaticStr)]
 pub enum ReplicaReaderMsg {
     /// Ask: reads one object.
-    Get {
-        tier: Tier,
-        id: ObjectId,
-        mode: RetrievalMode,
-        reply: Reply<Result<Fetched, StoreError>>,
-    },
+    Get { tier: Tier, id: ObjectId, mode: RetrievalMode, reply: Reply<Result<Fetched, StoreError>> },
     /// Ask: lists one page of the local replicas.
     List {
         tier: Tier,
@@ -66,15 +60,9 @@ pub enum ReplicaReaderMsg {
         reply: Reply<Result<Vec<ListingEntry>, StoreError>>,
     },
     /// Ask: a spatial query over the local replicas.
-    Spatial {
-        query: SpatialQuery,
-        reply: Reply<Result<SpatialResponse, StoreError>>,
-    },
+    Spatial { query: SpatialQuery, reply: Reply<Result<SpatialResponse, StoreError>> },
     /// Ask: counts the local replicas by area.
-    Density {
-        world: World,
-        reply: Reply<Result<Density, StoreError>>,
-    },
+    Density { world: World, reply: Reply<Result<Density, StoreError>> },
 }
 
 impl Traceable for ReplicaReaderMsg {
@@ -178,18 +166,15 @@ impl LocalRead<'_> {
     }
 }
 
-
 #[derive(Clone)]
 pub struct ReplicaReaderArgs {
     pub store: Arc<dyn ObjectStore>,
 }
 
-
 pub struct ReplicaReader {
     store: Arc<dyn ObjectStore>,
     listings: BlockingReads,
 }
-
 
 impl Worker for ReplicaReader {
     type Msg = ReplicaReaderMsg;

@@ -53,10 +53,9 @@ impl ListingRpcHandler {
             return Err(format!("the two nodes are not both members of {group:?}"));
         }
         match &request {
-            ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => Err(format!(
-                "the lookup names {} objects; the limit is {LISTED_MAX}",
-                ids.len()
-            )),
+            ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => {
+                Err(format!("the lookup names {} objects; the limit is {LISTED_MAX}", ids.len()))
+            }
             _ => Ok(request),
         }
     }

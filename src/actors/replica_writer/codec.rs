@@ -24,7 +24,9 @@ pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
     let (shard, rest) = match bytes {
         [VERSION, shard, rest @ ..] if *shard < SHARDS => (*shard, rest),
         [VERSION, shard, ..] => return Err(format!("there is no shard {shard}")),
-        [version, ..] => return Err(format!("unsupported encoding {version}; this node reads {VERSION}")),
+        [version, ..] => {
+            return Err(format!("unsupported encoding {version}; this node reads {VERSION}"));
+        }
         [] => return Err("the message is empty".into()),
     };
     let message: RegisterMessage = postcard::from_bytes(rest).map_err(|error| error.to_string())?;

@@ -73,7 +73,6 @@ const ABANDON_CHECK_INTERVAL_US: u64 = 50_000;
 /// Maximum requests deferred until the registers are ready.
 const DEFERRED_MAX: usize = 1_024;
 
-
 #[derive(Debug)]
 pub enum ReplicaWriterMsg {
     /// Ask: starts an operation on an object, with this node as the proposer.
@@ -230,7 +229,6 @@ impl DrivenMessage for ReplicaWriterMsg {
     }
 }
 
-
 #[derive(Clone)]
 pub struct ReplicaWriterArgs {
     pub shard: u8,
@@ -254,7 +252,6 @@ pub struct ReplicaWriterArgs {
     pub last_version_time: Arc<AtomicU64>,
     pub stats: Arc<RoundStats>,
 }
-
 
 /// Gives the state machine access to the store and to the link status.
 struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport);
@@ -344,7 +341,6 @@ impl Drop for ReplicaWriter {
         self.fail_all(&RegisterOutcome::Busy);
     }
 }
-
 
 type WriterCx<'a> = ActorContext<'a, ReplicaWriterMsg>;
 

@@ -156,23 +156,28 @@ impl ReplicaWriter {
             false => Vec::new(),
         };
         if !has_ended && forced.is_empty() {
-            info!(
-                shard = self.args.shard,
-                group, "removing the registers of a former membership"
-            );
+            info!(shard = self.args.shard, group, "removing the registers of a former membership");
             return self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
         }
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
-        let (outbox, guard) = (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Salvaged"));
+        let (outbox, guard) =
+            (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Salvaged"));
         let group = group.clone();
         cx.tasks.spawn_to_completion(async move {
             let result = match outbox.get() {
                 Some(outbox) => {
                     let should_salvage =
                         |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
-                    salvage(store, (shard, &group, !has_ended), outbox, &from, trace, should_salvage)
-                        .await
+                    salvage(
+                        store,
+                        (shard, &group, !has_ended),
+                        outbox,
+                        &from,
+                        trace,
+                        should_salvage,
+                    )
+                    .await
                 }
                 None => Err(StoreError::Closed),
             };

@@ -215,11 +215,17 @@ mod tests {
         assert!(former_groups.should_salvage("old", "new"));
         assert!(!former_groups.should_salvage("old", "old"), "its members have newer data");
         former_groups.mark_member("old");
-        assert!(!former_groups.should_salvage("old", "new"), "the node left and handed off its replicas");
+        assert!(
+            !former_groups.should_salvage("old", "new"),
+            "the node left and handed off its replicas"
+        );
         former_groups.mark_ended("old");
         former_groups.mark_member("old");
         assert!(former_groups.should_salvage("old", "new"));
-        assert!(!former_groups.should_salvage("old", "old"), "the node gave up, but the group continued");
+        assert!(
+            !former_groups.should_salvage("old", "old"),
+            "the node gave up, but the group continued"
+        );
         former_groups.mark_continued("other");
         assert!(!former_groups.should_salvage("other", "new"));
     }

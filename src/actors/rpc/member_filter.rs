@@ -79,8 +79,9 @@ impl<H: PeerHandler> PeerHandler for FilteredHandler<H> {
         if self.filter.admits(self.service, from) {
             return self.handler.handle_request(from, trace, body);
         }
-        let reason =
-            format!("{from} is not a member of this node's group; clients must use its storage listener");
+        let reason = format!(
+            "{from} is not a member of this node's group; clients must use its storage listener"
+        );
         futures::future::ready(Err(reason)).boxed()
     }
 

@@ -78,7 +78,9 @@ impl Fetched {
     pub fn decode(id: &ObjectId, bytes: &[u8]) -> Result<Self, String> {
         let fetched: Self = codec::decode(VERSION, bytes)?;
         match &fetched {
-            Self::Live(object) if object.id != *id => Err(format!("the response is for another object: {}", object.id)),
+            Self::Live(object) if object.id != *id => {
+                Err(format!("the response is for another object: {}", object.id))
+            }
             Self::Live(object) if !object.is_intact() => {
                 Err(format!("{id} was corrupted in transit: checksum mismatch"))
             }
