@@ -90,7 +90,8 @@ impl Worker for Fencing {
 
     fn handle(&mut self, cx: &ActorContext<'_, FencingMsg>, message: FencingMsg) -> HandlerResult {
         let FencingMsg::Superseded { reason } = message;
-        cx.tasks.spawn(self.0.clone().fence(cx.tasks.clone(), reason));
+        // Closing the log is not cancel-safe.
+        cx.tasks.spawn_to_completion(self.0.clone().fence(cx.tasks.clone(), reason));
         Ok(Outcome::Done("fencing"))
     }
 }

@@ -207,10 +207,9 @@ impl Node {
             resources;
         let listens = overlay.state().listens.into_iter().next().unwrap_or_default();
         let addresses = sockets.addresses(&identity, listens, data_dir.path());
-        data_dir.publish(&addresses)?;
         let Tree { root, backend, phase, edges } = tree;
         let drain = backend.config.limits.drain;
-        Ok(Self {
+        let node = Self {
             addresses,
             backend,
             phase,
@@ -222,7 +221,12 @@ impl Node {
             _boot: boot,
             data_dir,
             drain,
-        })
+        };
+        if let Err(error) = node.data_dir.publish(&node.addresses) {
+            node.stop().await;
+            return Err(error.into());
+        }
+        Ok(node)
     }
 
     /// Returns the node's addresses.

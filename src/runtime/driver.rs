@@ -3,7 +3,11 @@
 //!
 //! The actor itself only translates messages into events and executes effects.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use tokio::sync::watch;
@@ -244,11 +248,16 @@ impl<C: StateMachine> Driver<C> {
         to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
         let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
-        cx.tasks
-            .spawn_to_completion(result.map(move |result| guard.complete(to_completion(result))));
+        let result = AssertUnwindSafe(result).catch_unwind();
+        cx.tasks.spawn_to_completion(
+            result.map(move |result| {
+                guard.complete(to_completion(result.unwrap_or(Err(NoResponse))))
+            }),
+        );
     }
 
-    /// Runs `read` on a blocking thread, and delivers its result as a completion.
+    /// Runs `read` on a blocking thread, and delivers its result as a completion. A panic counts as
+    /// [`NoResponse`], so the state machine retries as after any other failure.
     pub fn spawn_blocking<M: DrivenMessage, T>(
         &self,
         cx: &ActorContext<'_, M>,
@@ -256,7 +265,10 @@ impl<C: StateMachine> Driver<C> {
         to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
         let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
-        cx.tasks.spawn_blocking(move || guard.complete(to_completion(read())));
+        cx.tasks.spawn_blocking(move || {
+            let result = catch_unwind(AssertUnwindSafe(read)).unwrap_or(Err(NoResponse));
+            guard.complete(to_completion(result));
+        });
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {

@@ -228,6 +228,7 @@ impl Membership {
         self.run_member_update();
         self.run_health();
         self.run_location();
+        self.clear_stale_cell();
         if self.leads() {
             self.run_lead();
         }

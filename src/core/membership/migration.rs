@@ -48,7 +48,7 @@ impl Membership {
 
     /// Returns the input of the position updater; `None` unless this node is a member.
     pub fn surroundings(&self) -> Option<Surroundings> {
-        let table = self.table().filter(|_| self.is_member())?;
+        let table = self.table().filter(|table| self.is_member() && self.is_member_in(table))?;
         let others = self.other_groups().map(|advert| OtherGroup {
             name: advert.group.clone(),
             super_peer: advert.super_peer,
@@ -68,6 +68,13 @@ impl Membership {
 
     fn may_migrate(&self) -> bool {
         self.config.settings.migration && !(self.leads() && self.permanent)
+    }
+
+    /// The updater stops checking the cell of a node that may not migrate, so its last result ends here.
+    pub(super) fn clear_stale_cell(&mut self) {
+        if !self.may_migrate() && !self.migration.is_migrating {
+            self.migration.away = None;
+        }
     }
 
     fn owns_site(&self, table: &GroupTable) -> bool {
@@ -104,8 +111,10 @@ impl Membership {
 
     /// The update may be stale, so the conditions under which it was made are checked again.
     pub(super) fn on_position_update(&mut self, update: PositionUpdate) {
-        let is_current = |name: &str| self.is_member() && name == update.group;
-        let Some(table) = self.table().filter(|table| is_current(&table.name)).cloned() else {
+        let is_current = |table: &GroupTable| {
+            self.is_member() && self.is_member_in(table) && table.name == update.group
+        };
+        let Some(table) = self.table().filter(|table| is_current(table)).cloned() else {
             return;
         };
         match update.decision {
@@ -304,6 +313,25 @@ mod tests {
             let ticket = ticket.expect("the cooldown has grown");
             harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
         }
+    }
+
+    /// The updater is not stepped here, as if it were down when the node becomes the leader.
+    #[test]
+    fn permanent_leader_forgets_foreign_cell_without_updater() {
+        use crate::{
+            model::time::MonotonicUs,
+            state_machine::{Now, StateMachine as _},
+        };
+        let mut harness = migrating_node(2);
+        harness.membership.permanent = true;
+        set_position(&mut harness, 2, 8.0);
+        harness.wait(15 * S);
+        assert!(harness.membership.away().is_some());
+        let mut log = harness.log.clone();
+        (log.leader, log.term, log.quorum_silent_ms) = (Some(node(2)), 2, Some(0));
+        let now = Now::at(MonotonicUs(harness.now));
+        harness.membership.step(now, MembershipEvent::LogChanged(log), &());
+        assert_eq!(harness.membership.away(), None);
     }
 
     #[test]

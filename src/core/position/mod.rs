@@ -117,7 +117,8 @@ impl PositionUpdater {
         Some(PositionDecision::ForeignCell { of: nearer.clone(), is_confirmed })
     }
 
-    /// The delay means that an election alone moves no cell.
+    /// Moves the site once the super-peer has been displaced for [`SITE_DELAY_US`], so that an election
+    /// alone moves no cell.
     fn check_site(&mut self, now: MonotonicUs, around: &Surroundings) -> Option<PositionDecision> {
         if !around.owns_site || !around.is_displaced() {
             self.site_at = None;

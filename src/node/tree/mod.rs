@@ -53,13 +53,14 @@ impl Tree {
 
         let mut storage = storage::wire(node);
         let network = network::wire(node, &storage);
-        let group_children = group::wire(node, &storage, &network);
-        let mut storage_children = std::mem::take(&mut storage.children);
+        let mut group_children = group::wire(node, &storage, &network);
+        let storage_children = std::mem::take(&mut storage.children);
         let backend = edge::backend(node, storage, &network, phase.subscribe());
         let (edges, edge_children) = edge::wire(node, &backend);
         let service = Arc::clone(&backend.service);
-        storage_children
-            .push(worker::<LegacyMigration>(system, "legacy_migration", STORAGE, service).1);
+        // After `membership`, because it writes to the group.
+        group_children
+            .push(worker::<LegacyMigration>(system, "legacy_migration", GROUP, service).1);
         let fencing = FencingArgs::new(node, phase.clone());
 
         let mut children = vec![
