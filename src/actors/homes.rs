@@ -212,7 +212,7 @@ impl Waiter {
 }
 
 /// The coordinator's view of this group and the network.
-struct WorldEnv {
+struct CoordinatorEnv {
     credentials: Option<Arc<GroupCredentials>>,
     /// This node's group.
     group: GroupName,
@@ -222,7 +222,7 @@ struct WorldEnv {
     lost: Arc<LostGroups>,
 }
 
-impl HomeEnv for WorldEnv {
+impl HomeEnv for CoordinatorEnv {
     fn lost_at(&self, group: &str) -> Option<UnixMs> {
         self.lost.lost_at(group)
     }
@@ -396,7 +396,7 @@ impl HomesActor {
         let lost = Arc::clone(&self.args.lost.borrow());
         let (cells, implied) = ((self.args.cells)(), Arc::clone(&self.unpublished.entries));
         let group = self.group.clone().unwrap_or_else(|| "".into());
-        let env = WorldEnv { credentials, group, successor, cells, implied, lost };
+        let env = CoordinatorEnv { credentials, group, successor, cells, implied, lost };
         let effects = self.driver.step(cx, event, &env);
         for effect in effects {
             self.execute(cx, effect);

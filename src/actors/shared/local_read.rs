@@ -25,7 +25,7 @@ pub enum Fetched {
     Live(Object),
     /// Known to be deleted or expired.
     Gone(Version),
-    /// Transferred to this group.
+    /// Transferred away, to the named group.
     Away(GroupName),
     /// Unknown to the node.
     Nothing,

@@ -184,7 +184,7 @@ impl From<OutboxStats> for OutboxStatus {
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LedgerStatus {
-    /// Whether this node holds the full ledger, as the super-peer and the redundant super-peers do.
+    /// Whether this node holds the full ledger, as the super-peer and the other voters do.
     /// If false, the other fields cover only this node.
     pub keeps: bool,
     /// Whether all members have reported their inventory.

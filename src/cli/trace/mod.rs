@@ -30,7 +30,7 @@ const PATH: &str = "/nomad/debug/trace";
 /// Time the node may hold a long poll that has no new steps.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
 /// Maximum number of steps per poll while following.
-const FOLLOWED_MAX: u32 = 1000;
+const STEPS_PER_POLL_MAX: u32 = 1000;
 
 /// Runs `nomad trace`.
 pub(super) async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
@@ -93,7 +93,7 @@ async fn follow(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     let clock = SystemClock::new();
     let (mut buffer, mut after) = (StepBuffer::default(), None);
     loop {
-        let limit = if after.is_none() { args.limit } else { FOLLOWED_MAX };
+        let limit = if after.is_none() { args.limit } else { STEPS_PER_POLL_MAX };
         let response =
             client.send_long_poll(trace_request(&args.only, limit, after), LONG_POLL_WAIT).await?;
         let page: TracePage = response.json()?;

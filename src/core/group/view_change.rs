@@ -77,8 +77,8 @@ pub fn changes(old: &View, new: &View) -> Vec<ViewChange> {
         changes.extend(new_members.difference(old_members).copied().map(ViewChange::Joined));
         changes.extend(old_members.difference(new_members).copied().map(ViewChange::Removed));
         // A stopping or leaving node sees no majority, which says nothing about the group.
-        let has_gone = old.state != new.state && new.state == RoleState::Leaving;
-        if old.has_majority != new.has_majority && !has_gone {
+        let began_leaving = old.state != new.state && new.state == RoleState::Leaving;
+        if old.has_majority != new.has_majority && !began_leaving {
             changes.push(ViewChange::Majority(new.has_majority));
         }
     }

@@ -55,7 +55,7 @@ pub struct LedgerScope {
     pub group: String,
     /// Includes this node.
     pub members: BTreeSet<NodeId>,
-    /// The members that maintain the full ledger: the super-peer and the redundant super-peers.
+    /// The members that maintain the full ledger: the super-peer and the other voters.
     pub full_ledger_nodes: BTreeSet<NodeId>,
     pub super_peer: Option<NodeId>,
     /// The members that the failure detector considers alive.

@@ -86,14 +86,14 @@ async fn replayed_or_foreign_proof_is_refused() {
     mirror.prove(response.proof.unwrap()).await;
     assert_eq!(mirror.refused().await.0, Reason::Stranger);
     // Another key under this node's id.
-    let mut thief = FakePeer::new(&links);
-    let mut hello = thief.own.hello(&OsEntropy, None, 1);
+    let mut impostor = FakePeer::new(&links);
+    let mut hello = impostor.own.hello(&OsEntropy, None, 1);
     hello.node = first.own.node.key().to_vec();
-    thief.send(Frames { hello: Some(hello.clone()), ..Frames::default() }).await;
-    let theirs = thief.next().await.unwrap().hello.unwrap();
-    let proof = thief.own.prove(OPENER, &hello, &theirs).unwrap();
-    thief.prove(proof).await;
-    assert_eq!(thief.refused().await.0, Reason::Stranger);
+    impostor.send(Frames { hello: Some(hello.clone()), ..Frames::default() }).await;
+    let theirs = impostor.next().await.unwrap().hello.unwrap();
+    let proof = impostor.own.prove(OPENER, &hello, &theirs).unwrap();
+    impostor.prove(proof).await;
+    assert_eq!(impostor.refused().await.0, Reason::Stranger);
     for signature in [vec![], vec![0; 64], vec![0; 100_000]] {
         let mut peer = FakePeer::with_key(&links, key.clone());
         peer.greet().await;
@@ -152,8 +152,8 @@ async fn corrupted_frame_is_dropped() {
     let mut whole = request(1, b"a sword", 1000);
     whole.sum = frame_checksum(&whole);
     let changed = Frame { body: b"a swore"[..].into(), id: 2, ..whole.clone() };
-    let misled = Frame { id: 3, ..whole.clone() };
-    peer.frames(vec![changed, misled, whole]).await;
+    let corrupt_id = Frame { id: 3, ..whole.clone() };
+    peer.frames(vec![changed, corrupt_id, whole]).await;
     let responses = peer.take(1).await;
     assert_eq!((responses[0].id, &*responses[0].body), (1, &b"a sword"[..]));
     assert_eq!(responses[0].sum, frame_checksum(&responses[0]));
