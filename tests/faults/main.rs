@@ -111,6 +111,9 @@ async fn heal_and_check(injector: FaultInjector, workload: &Workload, seed: u64)
 /// leaves and migrations. Fast writes converge to the newest, and no deleted object is resurrected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_under_faults() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
@@ -123,6 +126,9 @@ async fn promise_safe_operations_are_linearizable_under_faults() {
 /// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_under_partitions() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "promise_safe_operations_are_linearizable_under_partitions";
     let Some(lab) = Lab::new(test) else { return };
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -171,6 +177,9 @@ async fn promise_safe_operations_are_linearizable_under_partitions() {
 /// Linearizability while members are rolled back and cloned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
@@ -185,6 +194,9 @@ async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
 /// Linearizability while every actor of a super-peer and of a peer is killed in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_each_actor_under_load_loses_nothing() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, 3).await;
@@ -206,6 +218,9 @@ async fn killing_each_actor_under_load_loses_nothing() {
 /// are left out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "promise_safe_operations_are_linearizable_while_clocks_jump";
     let Some(clocks) = Clocks::new(test) else { return };
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
@@ -282,6 +297,9 @@ impl SchedulingLag {
 /// Goal: losing any one node delays requests by at most two seconds and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_one_node_under_load_bounds_latency() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers().env("GROUP_REMOVEAFTER", "120s");
     cluster.add_group(Role::Peer, MEMBERS).await;
@@ -318,6 +336,9 @@ async fn killing_one_node_under_load_bounds_latency() {
 /// all operations succeed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_operations_continue_with_two_nodes_killed() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers().env("GROUP_REMOVEAFTER", "120s");
     cluster.add_group(Role::Peer, MEMBERS).await;
@@ -365,6 +386,9 @@ async fn fast_operations_continue_with_two_nodes_killed() {
 /// A single node is its own quorum. The same rules hold for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_is_linearizable_under_faults() {
+    if crate::support::skip_long() {
+        return;
+    }
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add(Role::SuperPeer).await;

@@ -212,7 +212,10 @@ async fn cloned_single_super_peer_is_fenced() {
 /// Goal: a rolled-back member has lost writes that it acknowledged, and must not decide them again
 /// together with a member that missed them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolled_back_member_is_fenced() {
+async fn long_rolled_back_member_is_fenced() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.stop(2).await;
@@ -240,7 +243,10 @@ async fn rolled_back_member_is_fenced() {
 /// Goal: a member rolled back on a host without its boot marker decides nothing, neither by itself
 /// nor with a member that missed the later writes. It waits for the member that saw its later boot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolled_back_member_waits_for_all_acknowledgements() {
+async fn long_rolled_back_member_waits_for_all_acknowledgements() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.kill_9(1);
@@ -347,7 +353,10 @@ async fn rolled_back_super_peer_does_not_lead() {
 /// Goal: a truncated journal is detected although it replays without error, even while no member
 /// with the missing writes is up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_with_truncated_journal_is_fenced() {
+async fn long_member_with_truncated_journal_is_fenced() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.kill_9(1);
@@ -368,7 +377,10 @@ async fn member_with_truncated_journal_is_fenced() {
 
 /// Goal: a whole group restored from one backup starts unaided, in the state of the backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_restored_from_one_backup_starts() {
+async fn long_group_restored_from_one_backup_starts() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(3).await;
     let preserved = create(&cluster, &[0, 1, 2], "kept", 6).await;
     cluster.stop_all().await;

@@ -151,7 +151,10 @@ async fn kill_of_unknown_actor_reports_its_name() {
 /// Goal: a child that keeps failing ends the process with an error, instead of leaving a node that
 /// only looks alive.
 #[tokio::test]
-async fn restart_loop_escalates_to_nonzero_exit() {
+async fn long_restart_loop_escalates_to_nonzero_exit() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut node = node_that_allows_kill();
     let mut kills = 0;
     eventually("the exit", RESPONSE_TIMEOUT, async || {

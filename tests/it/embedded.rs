@@ -26,7 +26,10 @@ fn embedded_network_example_runs() {
 }
 
 #[test]
-fn walkers_example_runs() {
+fn long_walkers_example_runs() {
+    if crate::support::skip_long() {
+        return;
+    }
     // The players walk for ten seconds, or longer on a busy machine.
     run_example(walkers::main, 2 * RESPONSE_TIMEOUT);
 }

@@ -447,7 +447,10 @@ async fn absent_member_is_removed_and_can_rejoin() {
 /// The last of three members reports the lost majority and dissolves the group after the grace
 /// period. When the others return, all three form one group again.
 #[tokio::test]
-async fn group_without_majority_reports_then_dissolves() {
+async fn long_group_without_majority_reports_then_dissolves() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s");
     cluster.add(Role::Peer).await;
     cluster.add_many(Role::Peer, 2).await;

@@ -12,7 +12,10 @@ use crate::support::{
 /// Method: the super-peer is killed, then its successor is paused; each time a node starts that
 /// knows one unavailable and one live member.
 #[tokio::test]
-async fn new_node_joins_group_during_election() {
+async fn long_new_node_joins_group_during_election() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = Cluster::new();
     let before = cluster.add_group(Role::Peer, 3).await;
     let group = before.group.clone();
@@ -39,7 +42,10 @@ async fn new_node_joins_group_during_election() {
 /// both at once and after its failure was detected. Reusing a dead member's address does not get it
 /// rejected as an unknown peer.
 #[tokio::test]
-async fn wiped_super_peer_rejoins_its_group() {
+async fn long_wiped_super_peer_rejoins_its_group() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = Cluster::new().env("GROUP_REMOVEAFTER", "8s");
     let ports = [free_port(), free_port(), free_port()];
     let [first, second] = [ports[0], ports[1]].map(|port| format!("127.0.0.1:{port}"));

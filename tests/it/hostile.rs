@@ -222,7 +222,10 @@ async fn hostile_peer_or_member_cannot_harm_group() {
 /// proxies that corrupt every second value. With so many dropped messages a request may exceed its
 /// two seconds, and is then retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_corrupted_in_transit_are_never_served() {
+async fn long_values_corrupted_in_transit_are_never_served() {
+    if crate::support::skip_long() {
+        return;
+    }
     const ORIGINAL: &str = "the true value";
     let mut cluster = Cluster::new();
     let mut relays = Vec::new();

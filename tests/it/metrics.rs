@@ -307,7 +307,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
             "conflicts",
             TestedBy(
                 "tests/it/replicas_lifecycle.rs",
-                "group_merge_records_concurrent_writes_as_conflicts",
+                "long_group_merge_records_concurrent_writes_as_conflicts",
             ),
         ),
         ("conflicts_dropped", Exactly(0.0)),

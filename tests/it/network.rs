@@ -284,7 +284,10 @@ async fn adopt(http: &Http, group: &str, query: &str) -> HttpResponse {
 /// Goal: a lost group's objects stay readable, and become writable once an operator declares it
 /// lost. If its members restart anyway, they join another group and revert nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_group_is_adopted_and_return_reverts_nothing() {
+async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = network().await;
     let clients = clients(&cluster);
     let [here, there, gone] = [&clients[0], &clients[1], &clients[2]];
@@ -452,7 +455,10 @@ async fn last_changes_of_killed_member_are_published() {
 /// Goal: a transfer completes even if its coordinator is killed midway and no client requests the
 /// object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_completes_after_coordinator_is_killed() {
+async fn long_transfer_completes_after_coordinator_is_killed() {
+    if crate::support::skip_long() {
+        return;
+    }
     const OBJECTS: usize = 300;
     /// The documented bound is ten minutes; after a restart it is seconds.
     const LIMIT: Duration = Duration::from_secs(30);

@@ -28,7 +28,10 @@ async fn fault_count(nodes: &[Http], kind: &str, fault: &str) -> u64 {
 /// by fault. Method: a scripted node holds most objects in a network of seven, and tells each kind
 /// of lie in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn byzantine_holder_is_tolerated_and_counted() {
+async fn long_byzantine_holder_is_tolerated_and_counted() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = network().await;
     let clients = clients(&cluster);
     let nodes: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).http()).collect();

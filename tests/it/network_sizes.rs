@@ -22,7 +22,10 @@ fn value(size: usize) -> Bytes {
 
 /// Goal: a value of any accepted size can be read and changed through another group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_value_sizes_work_across_groups() {
+async fn long_all_value_sizes_work_across_groups() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = network().await;
     let clients = clients(&cluster);
     let (here, there) = (&clients[0], &clients[1]);

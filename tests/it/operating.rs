@@ -156,7 +156,10 @@ fn complaints(node: &Node) -> Vec<String> {
 /// Goal: healthy operation logs no warning, so that every warning deserves attention. Method: a
 /// single node and a group of three are started, written to and stopped, three times.
 #[tokio::test]
-async fn healthy_node_logs_no_warnings() {
+async fn long_healthy_node_logs_no_warnings() {
+    if crate::support::skip_long() {
+        return;
+    }
     for count in [1, 3] {
         let dir = TempDir::new().unwrap();
         let port = free_port();

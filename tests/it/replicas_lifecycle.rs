@@ -243,7 +243,10 @@ async fn leaving_member_transfers_replicas_first() {
 
 /// A node that lost its disk joins as a new member, and full replication is restored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wiped_member_rejoins_and_receives_replicas() {
+async fn long_wiped_member_rejoins_and_receives_replicas() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(5, Cluster::new().env("GROUP_REMOVEAFTER", "3s")).await;
     let mut objects = fill(&cluster, "disk", 60, Mode::Safe).await;
     wait_for_replicas(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;
@@ -314,7 +317,10 @@ async fn corrupt_copy_is_never_served_and_is_repaired() {
 /// A member that missed many writes catches up: its fast reads match the others', and it resurrects
 /// no deleted object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn returning_member_catches_up_without_resurrection() {
+async fn long_returning_member_catches_up_without_resurrection() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(4, Cluster::new()).await;
     let mut objects = fill(&cluster, "away", 40, Mode::Safe).await;
     let gone = fill(&cluster, "gone", 40, Mode::Safe).await;
@@ -382,7 +388,10 @@ async fn full_restart_preserves_every_object() {
 /// Two of three members do not return in time. The survivor dissolves the group, founds a new one
 /// and salvages its objects. When the two restart, they join it with their objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn survivor_of_dissolved_group_salvages_objects() {
+async fn long_survivor_of_dissolved_group_salvages_objects() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s").env("GROUP_REMOVEAFTER", "60s");
     let mut cluster = start_group(3, cluster).await;
     let mut objects = fill(&cluster, "survivor", 30, Mode::Safe).await;
@@ -407,7 +416,10 @@ async fn survivor_of_dissolved_group_salvages_objects() {
 /// concurrent changes are recorded as conflicts with the losing value. A change on one side only is
 /// not a conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_merge_records_concurrent_writes_as_conflicts() {
+async fn long_group_merge_records_concurrent_writes_as_conflicts() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "5s").env("GROUP_REMOVEAFTER", "60s");
     let mut cluster = cluster.env("LIMITS_REQUESTTIMEOUT", "5s");
     cluster.add_group(Role::SuperPeer, 3).await;
@@ -508,7 +520,10 @@ async fn group_merge_records_concurrent_writes_as_conflicts() {
 /// Without a majority of an object's replica set, safe operations fail quickly with a reason, while
 /// fast ones continue. Everything recovers when the members return.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quorum_loss_fails_safe_but_not_fast_operations() {
+async fn long_quorum_loss_fails_safe_but_not_fast_operations() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(5, Cluster::new()).await;
     let objects = fill(&cluster, "majority", 20, Mode::Safe).await;
     let held = wait_for_replicas(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;

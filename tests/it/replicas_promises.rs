@@ -78,7 +78,10 @@ async fn wait_seconds(count: i64) {
 /// acknowledgement. Both are replaced, which takes at least one new epoch. Then all are killed at
 /// once. This is done twice, with different members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_write_survives_minority_loss_and_reconfiguration() {
+async fn long_promise_safe_write_survives_minority_loss_and_reconfiguration() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster =
         Cluster::new().env("GROUP_REMOVEAFTER", "3s").env("NODE_STORAGE_REPLICATIONFACTOR", 5);
     let mut cluster = start_group(5, cluster).await;
@@ -122,7 +125,10 @@ async fn promise_safe_write_survives_minority_loss_and_reconfiguration() {
 /// Then all members write the same objects concurrently; the greatest version that a client
 /// received must win.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_fast_write_replicates_and_newest_version_wins() {
+async fn long_promise_fast_write_replicates_and_newest_version_wins() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(5, Cluster::new()).await;
     (1..5).for_each(|number| cluster.kill_9(number));
     let mut client = Client::of(&cluster.member(0));
@@ -201,7 +207,10 @@ async fn promise_fast_write_replicates_and_newest_version_wins() {
 /// that expire. It returns with old versions that do not expire. Cleanup and repair run more than
 /// once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_deleted_and_expired_objects_never_resurrect() {
+async fn long_promise_deleted_and_expired_objects_never_resurrect() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = start_group(4, Cluster::new()).await;
     let mut everything = BTreeMap::new();
     for away in [3, 2] {
@@ -421,7 +430,10 @@ const GROWTH_BYTES_MAX: u64 = 96 << 20;
 /// member is paused for part of the test. Every refusal is prompt and retryable, and every
 /// acknowledged write persists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_overload_is_shed_and_accepted_writes_complete() {
+async fn long_promise_overload_is_shed_and_accepted_writes_complete() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = Cluster::new()
         .env("LIMITS_REQUESTS", 16)
         .env("LIMITS_REQUESTBYTES", "8MiB")

@@ -46,6 +46,9 @@ async fn start_group(hosts: &[Host], cluster: Cluster) -> (Cluster, View) {
 
 #[tokio::test]
 async fn four_lan_hosts_form_one_group() {
+    if crate::support::skip_long() {
+        return;
+    }
     let Some(lab) = Lab::new("four_lan_hosts_form_one_group") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
@@ -81,12 +84,18 @@ async fn start_four_local_nodes(netns: &NetNamespace) {
 
 #[tokio::test]
 async fn four_nodes_on_one_host_form_one_group() {
+    if crate::support::skip_long() {
+        return;
+    }
     let Some(lab) = Lab::new("four_nodes_on_one_host_form_one_group") else { return };
     start_four_local_nodes(&lab.host(&lab.switch("sw"), 1).netns).await;
 }
 
 #[tokio::test]
 async fn four_nodes_on_loopback_form_one_group() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "four_nodes_on_loopback_form_one_group";
     let Some(lab) = Lab::new(test) else { return };
     start_four_local_nodes(&lab.isolated_host("alone")).await;
@@ -95,6 +104,9 @@ async fn four_nodes_on_loopback_form_one_group() {
 /// Discovery without multicast: one DNS name resolves to all nodes, and its records change.
 #[tokio::test]
 async fn nodes_bootstrap_by_dns_name() {
+    if crate::support::skip_long() {
+        return;
+    }
     let Some(lab) = Lab::new("nodes_bootstrap_by_dns_name") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
@@ -137,6 +149,9 @@ async fn nodes_bootstrap_by_dns_name() {
 /// Method: cut the trunk between two switches, so that no host sees its own link go down.
 #[tokio::test]
 async fn partitioned_group_has_one_history() {
+    if crate::support::skip_long() {
+        return;
+    }
     let Some(lab) = Lab::new("partitioned_group_has_one_history") else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
     let trunk = lab.trunk(&left, &right);
@@ -198,6 +213,9 @@ async fn partitioned_group_has_one_history() {
 /// trunk between two switches is cut.
 #[tokio::test]
 async fn long_partition_forces_change_and_loses_nothing() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "long_partition_forces_change_and_loses_nothing";
     let Some(lab) = Lab::new(test) else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
@@ -272,6 +290,9 @@ async fn long_partition_forces_change_and_loses_nothing() {
 /// an operator.
 #[tokio::test]
 async fn disconnected_node_recovers_automatically() {
+    if crate::support::skip_long() {
+        return;
+    }
     let Some(lab) = Lab::new("disconnected_node_recovers_automatically") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
@@ -310,6 +331,9 @@ async fn disconnected_node_recovers_automatically() {
 /// of founding one. After reconnection all form one group.
 #[tokio::test]
 async fn new_node_joins_group_of_disconnected_super_peer() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "new_node_joins_group_of_disconnected_super_peer";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
@@ -329,6 +353,9 @@ async fn new_node_joins_group_of_disconnected_super_peer() {
 /// Two members cannot reach each other, but the super-peer reaches both. Both stay members, and the super-peer reports the fault.
 #[tokio::test]
 async fn pairwise_partition_removes_no_member() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "pairwise_partition_removes_no_member";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
@@ -371,6 +398,9 @@ fn cpu_ticks(pid: u32) -> u64 {
 /// Measures the cost of an idle member in a group of five, with the default timings.
 #[tokio::test]
 async fn idle_member_uses_few_resources() {
+    if crate::support::skip_long() {
+        return;
+    }
     if !soak() {
         report(
             "idle_member_uses_few_resources is SKIPPED without NOMAD_SOAK: it takes a minute of silence",
@@ -417,6 +447,9 @@ async fn idle_member_uses_few_resources() {
 /// packet loss after its own timeout, so the cut lasts until all have.
 #[tokio::test]
 async fn partitioned_halves_never_create_same_object() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "partitioned_halves_never_create_same_object";
     let Some(lab) = Lab::new(test) else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));

@@ -109,6 +109,9 @@ impl Drop for Machine {
 
 #[test]
 fn quickstart_commands_behave_as_documented() {
+    if crate::support::skip_long() {
+        return;
+    }
     let test = "quickstart_commands_behave_as_documented";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");

@@ -125,7 +125,8 @@ async fn bit_flip_yields_error_or_prefix() {
     let mut rng = SmallRng::seed_from_u64(seed);
     let (dir, crashed) = write_history().await;
     let (len, mut refused) = (written_len(&journal(&crashed)), 0);
-    for _ in 0..150 {
+    let flips = if std::env::var_os("NOMAD_LONG").is_some() { 150 } else { 30 };
+    for _ in 0..flips {
         let (at, bit) = (rng.random_range(0..len), rng.random_range(0..8));
         let copied = dir.path().join("flipped");
         copy(&crashed, &copied);
@@ -140,7 +141,7 @@ async fn bit_flip_yields_error_or_prefix() {
         }
         fs::remove_dir_all(&copied).unwrap();
     }
-    assert!(refused > 100, "{refused} of 150 flips were refused");
+    assert!(refused > flips * 2 / 3, "{refused} of {flips} flips were refused");
 }
 
 /// Returns a crashed store with one object and a final batch that writes `value`, and the journal

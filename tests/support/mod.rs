@@ -113,7 +113,8 @@ pub fn soak() -> bool {
 }
 
 /// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or
-/// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`.
+/// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`. In `tests/it` its name
+/// also begins with `long_`, by which `.ci/run` selects it.
 pub fn skip_long() -> bool {
     let is_skipped = std::env::var_os("NOMAD_LONG").is_none() && !soak();
     if is_skipped {

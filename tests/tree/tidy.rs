@@ -158,3 +158,18 @@ fn actors_spawn_no_unsupervised_tasks() {
     }
     assert!(wrong.is_empty(), "use `cx.tasks` in place of `tokio::spawn` in {wrong:?}");
 }
+
+/// `.ci/run` selects the long tests of `tests/it` by name, so one with another name would never run.
+#[test]
+fn skipped_tests_are_named_long() {
+    let mut count = 0;
+    for path in sources(&root().join("tests/it")) {
+        let text = fs::read_to_string(&path).unwrap();
+        for (at, _) in text.match_indices("skip_long()") {
+            let (_, test) = text[..at].rsplit_once("fn ").unwrap();
+            assert!(test.starts_with("long_"), "{}: {test}", path.display());
+            count += 1;
+        }
+    }
+    assert!(count > 0);
+}
