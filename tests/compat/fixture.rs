@@ -69,11 +69,12 @@ pub fn extract(release: &str, name: &str) -> TempDir {
     dir
 }
 
-/// A safe read. It is retried while the node is unavailable, as nodes are that have just started.
+/// A safe read, retried until it has a result. After a cold start, a node responds 503 until it has
+/// its group, and a read of another group's object can time out with 504.
 async fn get(http: &Http, path: &str) -> HttpResponse {
-    eventually(&format!("GET {path} other than 503"), CONVERGE_TIMEOUT, async || {
+    eventually(&format!("GET {path} other than 503 or 504"), CONVERGE_TIMEOUT, async || {
         let response = http.call("GET", path).header("nomad-mode", "safe").send().await;
-        (response.status != 503).then_some(response)
+        (!matches!(response.status, 503 | 504)).then_some(response)
     })
     .await
 }
