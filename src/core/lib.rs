@@ -10,6 +10,7 @@ pub mod home;
 pub mod ledger;
 pub mod membership;
 pub mod model;
+pub mod network;
 pub mod outbox;
 pub mod position;
 pub mod read;

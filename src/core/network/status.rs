@@ -1,0 +1,47 @@
+//! What a node knows of its network, as published to the rest of the node.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::table::NetworkTable;
+use crate::{home::GroupName, model::time::UnixMs};
+
+/// A node's snapshot of its network.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct NetworkStatus {
+    /// The newest table that this node has seen; `None` if it has never been in a network.
+    pub table: Option<Arc<NetworkTable>>,
+    /// The live groups that do not respond, each with the time of the first failure.
+    pub unreachable: BTreeMap<GroupName, UnixMs>,
+}
+
+/// Failure to confirm or change the network table.
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum NetworkError {
+    /// The table does not list this node's group yet.
+    #[error("this node's group has not joined the network yet; try again in a moment")]
+    NotJoined,
+    /// A group that is needed does not respond. Nothing was changed.
+    #[error(
+        "the group {group} does not answer; try again when it is back, or, if it is gone for \
+         good, run `nomad adopt {group}`"
+    )]
+    Unreachable { group: GroupName },
+    /// A group that was to be declared lost responds. Nothing was changed.
+    #[error("the group {group} answers, so it is not lost")]
+    Reachable { group: GroupName },
+    /// The table does not list the group. Nothing was changed.
+    #[error("the network has no group {group}; `nomad groups` lists those that there are")]
+    NoSuchGroup { group: GroupName },
+    /// The table has reached its size limit. Nothing was changed.
+    #[error("the network has {groups} groups, which is the limit")]
+    Full { groups: u32 },
+    /// The root is being replaced, or is overloaded. Nothing was changed.
+    #[error("the network table cannot be read or changed now; try again in a moment")]
+    Busy,
+    /// The change may or may not have been committed.
+    #[error("the network's root group did not confirm the change in time; it is safe to repeat")]
+    OutcomeUnknown,
+}

@@ -1,0 +1,314 @@
+//! The network table: which groups exist, and which of them owns each directory slot (network
+//! rules 1 and 2).
+//!
+//! Invariants: every slot has exactly one owner, which is live; the root is live; a group that has
+//! ended or is lost stays so.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{NetworkId, TableVersion, slot::SlotRange};
+use crate::{
+    home::GroupName,
+    model::{node_id::NodeId, time::UnixMs},
+    world::{Position, World},
+};
+
+/// Maximum number of live groups in a network.
+pub const GROUPS_MAX: usize = 4_096;
+/// Maximum number of entries, including those of ended and lost groups.
+pub const ENTRIES_MAX: usize = 65_536;
+/// Maximum number of members that an entry names.
+pub const CONTACTS_MAX: usize = 3;
+
+/// The state that all groups of a network agree on. Only the root group changes it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NetworkTable {
+    pub header: TableHeader,
+    groups: BTreeMap<GroupName, GroupEntry>,
+    #[serde(skip)]
+    index: CachedIndex,
+}
+
+/// The part of a table that does not describe a single group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableHeader {
+    pub version: TableVersion,
+    /// The group that commits changes.
+    pub root: GroupName,
+    /// The generation of the rebuild in progress (network rule 5).
+    pub rebuild: Option<TableVersion>,
+    /// The highest number of objects counted on meeting another network (network rule 9).
+    pub weight: u64,
+    /// Whether this network has decided to join another one. Its weight is then final.
+    pub is_yielding: bool,
+    /// The networks that have joined this one.
+    pub absorbed: BTreeSet<NetworkId>,
+}
+
+/// A group's entry in the table.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GroupEntry {
+    pub state: EntryState,
+    /// What the group has reported about itself; `None` if it has not, or has ended.
+    pub info: Option<GroupInfo>,
+    pub slots: Vec<OwnedSlots>,
+    /// The handover of some of those slots that is in progress.
+    pub handover: Option<Handover>,
+    /// Whether the rebuild in progress waits for this group's report.
+    pub must_report: bool,
+    /// The number of the version that last changed this entry.
+    pub changed_at: u64,
+}
+
+/// A group's state in the network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EntryState {
+    /// It may have objects that the directory does not know yet.
+    Importing {
+        /// The version that asked for the import.
+        since: TableVersion,
+    },
+    Active,
+    /// It has transferred all its objects and slots, and will never respond again.
+    Ended,
+    /// An operator has declared that it will never return.
+    Lost {
+        at: UnixMs,
+    },
+}
+
+/// A group's description of itself.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GroupInfo {
+    pub site: Position,
+    pub world: World,
+    /// Some members, at most [`CONTACTS_MAX`].
+    pub contacts: Vec<MemberAddresses>,
+    pub member_count: u32,
+    pub replication_factor: u32,
+    /// Whether one of its members was started as a super-peer.
+    pub is_permanent: bool,
+    /// Whether it is transferring its objects in order to end.
+    pub is_draining: bool,
+    /// Number of its forced membership changes, each of which may have lost writes (rule 14).
+    pub forced: u64,
+}
+
+/// A member's listeners, each as `host:port`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberAddresses {
+    pub node: NodeId,
+    pub peer: String,
+    pub rest: String,
+    pub storage: String,
+}
+
+/// Slots that a group owns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedSlots {
+    pub range: SlotRange,
+    /// The version that assigned them. Directory entries of earlier generations are void.
+    pub generation: TableVersion,
+    /// Whether the owner still waits for the groups' reports, and so does not serve them.
+    pub is_rebuilding: bool,
+}
+
+/// A transfer of slots to another group (network rule 4).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    pub range: SlotRange,
+    pub target: GroupName,
+    /// The generation that the slots will have at the target.
+    pub generation: TableVersion,
+    /// Whether the source has stopped serving them. Until then it copies ahead.
+    pub is_fenced: bool,
+}
+
+/// The owner of a slot.
+#[derive(Debug, Clone, Copy)]
+pub struct SlotOwner<'a> {
+    pub group: &'a GroupName,
+    pub slots: &'a OwnedSlots,
+    /// The handover that includes the slot.
+    pub handover: Option<&'a Handover>,
+}
+
+/// Lookup structures derived from the entries. They take no part in comparisons.
+#[derive(Debug, Clone, Default)]
+struct CachedIndex(OnceLock<Index>);
+
+#[derive(Debug, Clone, Default)]
+struct Index {
+    /// The owner of each range, by its first slot.
+    owners: BTreeMap<u16, GroupName>,
+    importing: Vec<GroupName>,
+    has_full_sized_group: bool,
+}
+
+impl PartialEq for CachedIndex {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl GroupInfo {
+    /// Returns whether the group has a member for each replica.
+    pub fn is_full_sized(&self) -> bool {
+        self.member_count >= self.replication_factor
+    }
+}
+
+impl GroupEntry {
+    pub(super) fn new(state: EntryState, info: Option<GroupInfo>) -> Self {
+        Self { state, info, slots: Vec::new(), handover: None, must_report: false, changed_at: 0 }
+    }
+
+    /// Returns whether the group has neither ended nor been declared lost.
+    pub fn is_live(&self) -> bool {
+        matches!(self.state, EntryState::Importing { .. } | EntryState::Active)
+    }
+
+    pub fn is_draining(&self) -> bool {
+        self.info.as_ref().is_some_and(|info| info.is_draining)
+    }
+
+    pub fn slot_count(&self) -> u32 {
+        self.slots.iter().map(|slots| slots.range.count()).sum()
+    }
+
+    /// Returns the state's name in the API.
+    pub fn state_name(&self) -> &'static str {
+        match self.state {
+            EntryState::Ended => "ended",
+            EntryState::Lost { .. } => "lost",
+            _ if self.is_draining() => "draining",
+            EntryState::Importing { .. } => "importing",
+            EntryState::Active => "active",
+        }
+    }
+}
+
+impl SlotOwner<'_> {
+    /// Returns whether the owner serves lookups and claims for the slot.
+    pub fn is_serving(&self) -> bool {
+        !self.slots.is_rebuilding && self.handover.is_none_or(|handover| !handover.is_fenced)
+    }
+}
+
+impl NetworkTable {
+    /// Creates the first table of a network. The founder is the root and owns all slots.
+    pub fn found(network: NetworkId, founder: GroupName, info: GroupInfo) -> Self {
+        let version = TableVersion { network, term: 0, number: 1 };
+        let slots = OwnedSlots { range: SlotRange::ALL, generation: version, is_rebuilding: false };
+        let entry = GroupEntry {
+            slots: vec![slots],
+            changed_at: version.number,
+            ..GroupEntry::new(EntryState::Importing { since: version }, Some(info))
+        };
+        let header = TableHeader {
+            version,
+            root: founder.clone(),
+            rebuild: None,
+            weight: 0,
+            is_yielding: false,
+            absorbed: BTreeSet::new(),
+        };
+        Self::from_parts(header, BTreeMap::from([(founder, entry)]))
+    }
+
+    pub(super) fn from_parts(header: TableHeader, groups: BTreeMap<GroupName, GroupEntry>) -> Self {
+        Self { header, groups, index: CachedIndex::default() }
+    }
+
+    pub fn version(&self) -> TableVersion {
+        self.header.version
+    }
+
+    pub fn network(&self) -> NetworkId {
+        self.header.version.network
+    }
+
+    pub fn root(&self) -> &GroupName {
+        &self.header.root
+    }
+
+    /// Returns all entries, including those of ended and lost groups.
+    pub fn groups(&self) -> &BTreeMap<GroupName, GroupEntry> {
+        &self.groups
+    }
+
+    pub fn entry(&self, group: &str) -> Option<&GroupEntry> {
+        self.groups.get(group)
+    }
+
+    /// Returns the groups that have neither ended nor been declared lost, sorted by name.
+    pub fn live_groups(&self) -> impl Iterator<Item = (&GroupName, &GroupEntry)> {
+        self.groups.iter().filter(|(_, entry)| entry.is_live())
+    }
+
+    pub fn is_live(&self, group: &str) -> bool {
+        self.entry(group).is_some_and(GroupEntry::is_live)
+    }
+
+    /// Returns when a group was declared lost, if it was.
+    pub fn lost_at(&self, group: &str) -> Option<UnixMs> {
+        match self.entry(group)?.state {
+            EntryState::Lost { at } => Some(at),
+            _ => None,
+        }
+    }
+
+    pub fn has_ended(&self, group: &str) -> bool {
+        self.entry(group).is_some_and(|entry| entry.state == EntryState::Ended)
+    }
+
+    /// Returns whether a group has ended or was declared lost.
+    pub fn is_gone(&self, group: &str) -> bool {
+        self.entry(group).is_some_and(|entry| !entry.is_live())
+    }
+
+    /// Returns the groups that may have objects which the directory does not know yet.
+    pub fn importing(&self) -> &[GroupName] {
+        &self.index().importing
+    }
+
+    /// Returns whether a group may receive new objects. A provisional group with fewer members than
+    /// replicas may not while a full-sized group exists (network rule 11).
+    pub fn can_host(&self, group: &str) -> bool {
+        let entry = self.entry(group).filter(|entry| entry.is_live());
+        entry.and_then(|entry| entry.info.as_ref()).is_some_and(|info| {
+            let is_safe = info.is_full_sized() || info.is_permanent;
+            !info.is_draining && (is_safe || !self.index().has_full_sized_group)
+        })
+    }
+
+    /// Returns a slot's owner; `None` only if the table is malformed.
+    pub fn owner(&self, slot: u16) -> Option<SlotOwner<'_>> {
+        let (_, group) = self.index().owners.range(..=slot).next_back()?;
+        let entry = self.groups.get(group)?;
+        let slots = entry.slots.iter().find(|slots| slots.range.contains(slot))?;
+        let handover = entry.handover.as_ref().filter(|handover| handover.range.contains(slot));
+        Some(SlotOwner { group, slots, handover })
+    }
+
+    fn index(&self) -> &Index {
+        self.index.0.get_or_init(|| {
+            let mut index = Index::default();
+            for (group, entry) in self.live_groups() {
+                let starts = entry.slots.iter().map(|slots| (slots.range.start, group.clone()));
+                index.owners.extend(starts);
+                if matches!(entry.state, EntryState::Importing { .. }) {
+                    index.importing.push(group.clone());
+                }
+                let info = entry.info.as_ref().filter(|info| !info.is_draining);
+                index.has_full_sized_group |= info.is_some_and(GroupInfo::is_full_sized);
+            }
+            index
+        })
+    }
+}
