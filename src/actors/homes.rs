@@ -1,41 +1,42 @@
 //! The `homes` actor: object location and transfer between groups.
 //!
 //! Drives [`HomeCoordinator`], which looks up an object's home group, claims a home for a new
-//! object, forwards operations and transfers objects. It handles local requests for objects whose
+//! object, forwards operations, transfers objects and serves the group's directory slots. It handles local requests for objects whose
 //! home is not (or not yet) this group, and requests from other groups. A standalone group never
 //! uses it.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::{
+    network_table::NetworkHandle,
     replica_writer::ShardRouter,
     rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
     settler::CellsProvider,
+    shared::published_copies::read_copies,
 };
 use nomad_core::{
-    group::credentials::GroupCredentials,
+    group::table::GroupTable,
     home::{
         Adopted, GroupName, HomeEpoch, Ownership,
         coordinator::{HomeCoordinator, HomeOpStats},
         event::{GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
-        holder_message::{HolderRequest, HolderResponse, HomeClaim},
-        lost_groups::LostGroups,
+        holder_message::HomeClaim,
     },
     model::{
         log_limiter::LogLimiter,
-        node_id::NodeId,
-        object::ObjectId,
-        time::{MonotonicUs, UnixMs},
+        object::{ObjectId, Version},
+        time::MonotonicUs,
         trace::TraceContext,
     },
+    network::{TableVersion, table::NetworkTable},
     register::{OpId, RegisterOutcome, Value},
     state_machine::{NoResponse, Ticket},
-    world::{Cells, Position},
+    world::Position,
 };
 use nomad_ports::{Holders, Overlay};
 use nomad_runtime::{
@@ -44,8 +45,8 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// Timeout of a request to a holder, which must persist a claim before it responds.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An operation ends this long before its caller stops waiting, so that the caller learns why.
+const RESPONSE_MARGIN_US: u64 = 100_000;
 /// Deadline of a request from another group; its sender waits no longer.
 const REQUEST_TIMEOUT_US: u64 = 5_000_000;
 /// Interval between refreshes of the known groups when no advertisement changes.
@@ -75,6 +76,10 @@ pub enum HomesMsg {
     },
     /// Tell: holders have a copy of the object from another home, which may still be live.
     ForkSuspected { id: ObjectId, home: HomeClaim },
+    /// Ask: records a delete in the directory, before the tombstone of this home epoch is purged.
+    RecordDelete { id: ObjectId, epoch: HomeEpoch, version: Version, reply: Reply<HomeOutcome> },
+    /// Tell: the tombstone of this home epoch is purged.
+    Purged { id: ObjectId, epoch: HomeEpoch },
     /// Tell: a completion, view change or tick.
     Driver(DriverMessage<HomeEvent>),
 }
@@ -95,7 +100,11 @@ impl Traceable for HomesMsg {
                 GroupRequest::QueryOwnership { .. } => "QueryOwnership",
                 GroupRequest::Install(_) => "Install",
                 GroupRequest::Release { .. } => "Release",
+                GroupRequest::Directory(_) => "Directory",
+                GroupRequest::ResolveFork { .. } => "ResolveFork",
             },
+            Self::RecordDelete { .. } => "RecordDelete",
+            Self::Purged { .. } => "Purged",
             Self::ResumeTransfers { .. } => "ResumeTransfers",
             Self::ForkSuspected { .. } => "ForkSuspected",
             Self::Driver(driver_message) => driver_message.kind(),
@@ -104,8 +113,11 @@ impl Traceable for HomesMsg {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Begin { id, .. } | Self::ForkSuspected { id, .. } => Some(id),
-            Self::GroupRequest { request, .. } => Some(request.id()),
+            Self::Begin { id, .. }
+            | Self::ForkSuspected { id, .. }
+            | Self::RecordDelete { id, .. }
+            | Self::Purged { id, .. } => Some(id),
+            Self::GroupRequest { request, .. } => request.id(),
             Self::ResumeTransfers { .. } | Self::Driver(_) => None,
         }
     }
@@ -124,9 +136,9 @@ impl Traceable for HomesMsg {
 impl ActorMessage for HomesMsg {
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Begin { reply, .. } => reply.is_closed(),
+            Self::Begin { reply, .. } | Self::RecordDelete { reply, .. } => reply.is_closed(),
             Self::GroupRequest { reply, .. } => reply.is_closed(),
-            Self::ResumeTransfers { .. } | Self::ForkSuspected { .. } | Self::Driver(_) => false,
+            _ => false,
         }
     }
 }
@@ -161,7 +173,7 @@ pub struct HomesArgs {
     pub holders: Arc<dyn Holders>,
     pub overlay: Arc<dyn Overlay>,
     pub cells: CellsProvider,
-    pub lost: watch::Receiver<Arc<LostGroups>>,
+    pub network: NetworkHandle,
     pub save_fork_loser: SaveForkLoser,
     pub status_cell: Arc<HomesStatusCell>,
 }
@@ -179,7 +191,7 @@ pub struct HomeStats {
     pub refused: u64,
     /// Requests from other groups.
     pub requests_received: u64,
-    /// Requests to holders.
+    /// Reads of published copies.
     pub holder_requests: u64,
     /// Requests to other groups.
     pub group_requests: u64,
@@ -198,14 +210,15 @@ pub struct HomeStats {
 pub type HomesStatusCell = StatusCell<HomeStats>;
 
 enum Waiter {
-    Local(Reply<HomeOutcome>),
+    /// With whether the operation may change the object.
+    Local(Reply<HomeOutcome>, bool),
     Group(Reply<GroupResponse>),
 }
 
 impl Waiter {
     fn is_closed(&self) -> bool {
         match self {
-            Self::Local(reply) => reply.is_closed(),
+            Self::Local(reply, _) => reply.is_closed(),
             Self::Group(reply) => reply.is_closed(),
         }
     }
@@ -213,38 +226,42 @@ impl Waiter {
 
 /// The coordinator's view of this group and the network.
 struct CoordinatorEnv {
-    credentials: Option<Arc<GroupCredentials>>,
-    /// This node's group.
-    group: GroupName,
-    successor: Option<GroupName>,
-    cells: Arc<Cells>,
-    implied: Arc<[HomeClaim]>,
-    lost: Arc<LostGroups>,
+    own: Arc<GroupTable>,
+    table: Option<Arc<NetworkTable>>,
+    cells: CellsProvider,
+    unpublished: Arc<[HomeClaim]>,
 }
 
 impl HomeEnv for CoordinatorEnv {
-    fn lost_at(&self, group: &str) -> Option<UnixMs> {
-        self.lost.lost_at(group)
+    fn table(&self) -> Option<&Arc<NetworkTable>> {
+        self.table.as_ref()
     }
 
-    fn has_ended(&self, group: &str) -> bool {
-        self.lost.has_ended(group)
+    fn floor(&self) -> Option<TableVersion> {
+        self.own.configuration().table_floor
+    }
+
+    fn forced(&self) -> u64 {
+        self.own.forced
+    }
+
+    fn is_undersized(&self) -> bool {
+        self.own.count() < self.own.configuration().replication_factor && !self.own.is_permanent()
     }
 
     fn successor(&self) -> Option<GroupName> {
-        self.successor.clone()
+        self.own.draining_into.as_deref().map(GroupName::from)
     }
 
     fn cell_owner(&self, position: Position) -> Option<GroupName> {
-        self.cells.better_owner(&self.group, position, 0.0).map(|site| site.group.as_str().into())
+        let cells = (self.cells)();
+        cells.better_owner(&self.own.name, position, 0.0).map(|site| site.group.as_str().into())
     }
 
-    fn implied_claims(&self) -> Vec<HomeClaim> {
-        self.implied.to_vec()
-    }
-
-    fn credentials(&self) -> Option<&GroupCredentials> {
-        self.credentials.as_deref()
+    fn unlisted_claims(&self) -> Vec<HomeClaim> {
+        let is_listed =
+            |group: &str| self.table.as_ref().is_some_and(|it| it.entry(group).is_some());
+        self.unpublished.iter().filter(|claim| !is_listed(&claim.group)).cloned().collect()
     }
 }
 
@@ -298,9 +315,14 @@ impl Worker for HomesActor {
     }
 
     fn handle(&mut self, cx: &HomesCx<'_>, message: HomesMsg) -> HandlerResult {
+        self.sync_group(cx);
         let now = cx.system.clock.monotonic();
+        let left_us = cx.request.deadline.map_or(REQUEST_TIMEOUT_US, |at| at.since(now));
+        let deadline = now.plus_us(left_us - RESPONSE_MARGIN_US.min(left_us / 10));
         let event = match message {
-            HomesMsg::Begin { reply, .. } if self.group.is_none() => {
+            HomesMsg::Begin { reply, .. } | HomesMsg::RecordDelete { reply, .. }
+                if self.group.is_none() =>
+            {
                 let end = HomeOutcome::refused(HomeError::NotReady);
                 return Ok(reply.end(end, Outcome::Refused("the node has no group")));
             }
@@ -309,8 +331,7 @@ impl Worker for HomesActor {
                 return Ok(reply.end(response, Outcome::Refused("the node has no group")));
             }
             HomesMsg::Begin { id, operation, ownership, reply } => {
-                let op = self.register_waiter(Waiter::Local(reply));
-                let deadline = cx.request.deadline.unwrap_or(now.plus_us(REQUEST_TIMEOUT_US));
+                let op = self.register_waiter(Waiter::Local(reply, operation != ObjectOp::Read));
                 HomeEvent::Begin {
                     op,
                     id,
@@ -323,19 +344,19 @@ impl Worker for HomesActor {
             HomesMsg::GroupRequest { from, request, reply } => {
                 self.stats.requests_received += 1;
                 let op = self.register_waiter(Waiter::Group(reply));
-                let deadline = cx.request.deadline.unwrap_or(now.plus_us(REQUEST_TIMEOUT_US));
                 HomeEvent::GroupRequest { op, from, request, deadline }
             }
+            HomesMsg::RecordDelete { id, epoch, version, reply } => {
+                let op = self.register_waiter(Waiter::Local(reply, false));
+                HomeEvent::RecordDelete { op, id, epoch, version, deadline }
+            }
+            HomesMsg::Purged { id, epoch } => HomeEvent::Purged { id, epoch },
             HomesMsg::ResumeTransfers { ids } => HomeEvent::UnfinishedTransfers { ids },
             HomesMsg::ForkSuspected { id, home } => HomeEvent::RivalHome { id, home },
             HomesMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
                 Ok(DriverEvent::Completed(event)) => event,
-                Ok(DriverEvent::Due) => HomeEvent::Tick,
-                Ok(DriverEvent::ViewChanged) => {
-                    self.sync_group(cx);
-                    HomeEvent::Tick
-                }
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => HomeEvent::Tick,
             },
         };
         if matches!(event, HomeEvent::GroupResponded { response: Err(_), .. }) {
@@ -351,14 +372,19 @@ impl HomesActor {
     /// Replaces the coordinator if the node's group has changed. Operations in flight for the
     /// former group have an unknown outcome.
     fn sync_group(&mut self, cx: &HomesCx<'_>) {
-        let view = self.args.own.view.load_full();
+        let view = self.args.own.view.load();
         let group = view.group().map(|table| table.name.as_str());
         if self.group.as_deref() == group {
             return;
         }
         self.group = group.map(GroupName::from);
-        // Dropping the replies tells the callers that the outcome is unknown.
-        self.waiting.clear();
+        // Another group sees a dropped reply as a lost response.
+        for (_, waiter) in self.waiting.drain() {
+            let Waiter::Local(reply, may_change) = waiter else { continue };
+            let result =
+                if may_change { Ok(RegisterOutcome::Unknown) } else { Err(HomeError::NotReady) };
+            reply.send(HomeOutcome { home: None, result, adopted: None });
+        }
         let tag = cx.system.entropy.next_u64();
         let options = self.group.clone().map(|group| HomeOptions::new(group, tag));
         let coordinator = |options| HomeCoordinator::new(options).with_stats(self.stats.operations);
@@ -389,14 +415,13 @@ impl HomesActor {
 
     fn step(&mut self, cx: &HomesCx<'_>, event: HomeEvent) {
         self.refresh_unpublished(cx.system.clock.monotonic());
-        let credentials = self.args.own.log.borrow().credentials.clone();
-        let view = self.args.own.view.load();
-        let successor =
-            view.group().and_then(|table| table.draining_into.as_deref()).map(GroupName::from);
-        let lost = Arc::clone(&self.args.lost.borrow());
-        let (cells, implied) = ((self.args.cells)(), Arc::clone(&self.unpublished.entries));
-        let group = self.group.clone().unwrap_or_else(|| "".into());
-        let env = CoordinatorEnv { credentials, group, successor, cells, implied, lost };
+        // If the group has just changed, the notification of that follows.
+        let own = self.args.own.view.load().group().cloned();
+        let Some(own) = own.filter(|own| self.group.as_deref() == Some(&own.name)) else { return };
+        let (cells, unpublished) =
+            (Arc::clone(&self.args.cells), Arc::clone(&self.unpublished.entries));
+        let table = self.args.network.status().table.clone();
+        let env = CoordinatorEnv { own, table, cells, unpublished };
         let effects = self.driver.step(cx, event, &env);
         for effect in effects {
             self.execute(cx, effect);
@@ -409,22 +434,15 @@ impl HomesActor {
 
     fn execute(&mut self, cx: &HomesCx<'_>, effect: HomeEffect) {
         match effect {
-            HomeEffect::FindHolders { ticket, id } => {
-                let holders = Arc::clone(&self.args.holders);
-                let found =
-                    async move { Ok((holders.closest(&id).await, holders.recently_changed(&id))) };
-                let event = move |found: Result<(Vec<NodeId>, bool), NoResponse>| {
-                    let (nodes, are_new) = found.unwrap_or_default();
-                    HomeEvent::HoldersFound { ticket, nodes, are_new }
-                };
-                self.driver.spawn(cx, found, event);
-            }
-            HomeEffect::AskHolder { ticket, node, request } => {
+            HomeEffect::ReadCopies { ticket, id } => {
                 self.stats.holder_requests += 1;
-                let response = self.ask_holder(cx, node, request);
-                let event = move |response| HomeEvent::HolderResponded { ticket, response };
-                self.driver.spawn(cx, response, event);
+                let (holders, now) = (Arc::clone(&self.args.holders), cx.system.clock.wall());
+                let read = async move { read_copies(&*holders, &id, now).await.ok_or(NoResponse) };
+                let event =
+                    move |read: Result<_, _>| HomeEvent::CopiesRead { ticket, copies: read.ok() };
+                self.driver.spawn(cx, read, event);
             }
+            HomeEffect::CheckGroup(group) => self.args.network.report_unreachable(&group),
             HomeEffect::AskGroup { ticket, group, request, deadline } => {
                 self.stats.group_requests += 1;
                 self.ask_group(cx, (ticket, group, request), deadline);
@@ -481,7 +499,7 @@ impl HomesActor {
                     Ok(_) if is_here => self.stats.completed_locally += 1,
                     Ok(_) => self.stats.forwarded += 1,
                 }
-                if let Some(Waiter::Local(reply)) = self.waiting.remove(&op) {
+                if let Some(Waiter::Local(reply, _)) = self.waiting.remove(&op) {
                     reply.send(end);
                 }
             }
@@ -490,30 +508,6 @@ impl HomesActor {
                     reply.send(response);
                 }
             }
-        }
-    }
-
-    fn ask_holder(
-        &self,
-        cx: &HomesCx<'_>,
-        node: NodeId,
-        request: HolderRequest,
-    ) -> impl Future<Output = Result<HolderResponse, NoResponse>> + Send + 'static {
-        let (id, holders) = (request.id().cloned(), Arc::clone(&self.args.holders));
-        let now = cx.system.clock.wall();
-        async move {
-            let response = holders.ask(node, request, HOLDER_TIMEOUT).await;
-            let checked = response.and_then(|response| {
-                let checked = id.map_or(Ok(()), |id| response.check(&id, now));
-                checked.map(|()| response).map_err(|fault| {
-                    holders.report_invalid(node, fault);
-                    fault.to_string()
-                })
-            });
-            checked.map_err(|reason| {
-                debug!(holder = %node, reason, "request to a holder failed");
-                NoResponse
-            })
         }
     }
 

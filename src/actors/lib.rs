@@ -20,6 +20,7 @@ pub mod ledger;
 pub mod local_store;
 pub mod losses;
 pub mod membership;
+pub mod network_table;
 pub mod outbox;
 pub mod overlay;
 pub mod peer_links;

@@ -16,6 +16,7 @@ mod identity;
 mod limits;
 mod membership_config;
 mod membership_file;
+mod network_file;
 mod resources;
 mod sockets;
 mod state_file;

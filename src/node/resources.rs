@@ -14,12 +14,11 @@ use crate::{
     membership_config,
     membership_file::MembershipFile,
     sockets::NodeSockets,
-    state_file::StateFile,
     tree,
 };
 use nomad_actors::{
-    losses::LostGroupStore,
     membership::MembershipMsg,
+    network_table::TableStore,
     peer_links::PeerLinks,
     shared::group_view::{GroupView, ViewCell},
     starts::SharedBootRegistry,
@@ -33,7 +32,6 @@ use nomad_consensus::{RaftConsensus, RaftOptions, RaftTimes};
 use nomad_core::{
     boot::BootRegistry,
     group::view::{Founder, View},
-    home::lost_groups::LostGroups,
     model::{hlc::Skew, node_id::NodeId},
 };
 use nomad_network::{
@@ -66,7 +64,7 @@ pub struct Resources {
     pub raft_times: RaftTimes,
     pub boot: Boot,
     pub boots: Arc<SharedBootRegistry>,
-    pub lost_groups: Arc<LostGroupStore>,
+    pub tables: Arc<TableStore>,
     /// Last, so that its lock is released last.
     pub data_dir: DataDir,
 }
@@ -102,8 +100,7 @@ impl Resources {
         let store_options = store_options(&config, &system, identity.node, &sequences, dir, faults);
         let store = tokio::task::spawn_blocking(|| FjallStore::open(store_options)).await;
         let store = Arc::new(store.map_err(|panic| StartError::Actors(panic.to_string()))??);
-        let lost_groups = open_lost_groups(dir, &system.clock)?;
-        overlay.set_lost_group_store(lost_groups.clone());
+        let tables = crate::network_file::open(dir)?;
         overlay.set_location_store(store.clone());
 
         // The log comes last, because it rejoins the group at once: a node that is still replaying a
@@ -135,7 +132,7 @@ impl Resources {
             raft_times,
             boot,
             boots,
-            lost_groups,
+            tables,
             data_dir,
         })
     }
@@ -280,16 +277,6 @@ fn open_boot_registry(
         ));
     }
     Ok(boots)
-}
-
-fn open_lost_groups(
-    dir: &Path,
-    clock: &Arc<dyn Clock>,
-) -> Result<Arc<LostGroupStore>, DataDirError> {
-    let file = StateFile::new(dir, "lost-groups.json");
-    let io = |source| DataDirError::Io { path: file.path().to_owned(), source };
-    let known: LostGroups = file.load().map_err(io)?.unwrap_or_default();
-    Ok(LostGroupStore::new(known, Box::new(move |known| file.save(known)), Arc::clone(clock)))
 }
 
 /// Responds on all listeners that the node is alive and starting, until the result is dropped.

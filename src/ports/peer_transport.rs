@@ -34,6 +34,10 @@ pub enum Service {
     Spatial = 8,
     /// The replicas of an object within its group. Open to all nodes of the network.
     Location = 9,
+    /// The network table, between groups. Open to all nodes of the network.
+    Network = 10,
+    /// The network table and the scans for the directory, within a group.
+    NetworkMember = 11,
 }
 
 impl Service {
@@ -49,6 +53,8 @@ impl Service {
             Self::Home,
             Self::Spatial,
             Self::Location,
+            Self::Network,
+            Self::NetworkMember,
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }

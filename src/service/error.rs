@@ -159,8 +159,11 @@ impl ServiceError {
                 HomeError::Malformed { .. } => Kind::Defect,
                 HomeError::NoSuchGroup { .. } => Kind::Missing,
                 HomeError::GroupUnreachable { .. }
-                | HomeError::NoHolderQuorum { .. }
-                | HomeError::NewHolders
+                | HomeError::DirectoryUnreachable { .. }
+                | HomeError::SlotMoving { .. }
+                | HomeError::Rebuilding { .. }
+                | HomeError::NotJoined
+                | HomeError::CopiesUnreachable
                 | HomeError::TimedOut
                 | HomeError::TooManyClaims
                 | HomeError::TransferRefused { .. }

@@ -34,7 +34,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     home::{
-        GroupName,
+        GroupName, HomeEpoch, OwnershipChange,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
         holder_message::HomeClaim,
     },
@@ -276,6 +276,40 @@ struct ShardRegisterClient {
     from: Arc<str>,
 }
 
+/// Purges a federated group's tombstone. The holders and the directory must know of the delete
+/// first, or an older copy or fast write could resurrect the object (home rule 9).
+async fn purge_in_network(
+    (router, homes, from): (&ShardRouter, &Address<HomesMsg>, &Arc<str>),
+    cx: RequestContext,
+    id: ObjectId,
+    version: Version,
+) -> RegisterOutcome {
+    let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+    let RegisterOutcome::Ownership(state) = router.run_to_outcome(from, cx, &id, query).await
+    else {
+        return RegisterOutcome::Busy;
+    };
+    // A sealed tombstone stays in any case, and a later write makes the purge a no-op.
+    let is_current =
+        state.ownership.is_home(&state.value) && state.value.version() == Some(version);
+    let epoch = state.ownership.epoch;
+    if is_current {
+        let record = |reply| HomesMsg::RecordDelete { id: id.clone(), epoch, version, reply };
+        let is_recorded = router.publisher().confirm(from, cx, &id).await
+            && homes.ask(from, cx, record).await.is_ok_and(|outcome| outcome.result.is_ok());
+        if !is_recorded {
+            return RegisterOutcome::Busy;
+        }
+    } else if state.value.version() == Some(version) {
+        return RegisterOutcome::Busy;
+    }
+    let outcome = router.run_to_outcome(from, cx, &id, RegisterOp::PurgeTombstone(version)).await;
+    if is_current && outcome == RegisterOutcome::Done {
+        homes.tell(from, RequestContext::default(), HomesMsg::Purged { id, epoch });
+    }
+    outcome
+}
+
 impl RegisterClient for ShardRegisterClient {
     fn run(
         &self,
@@ -285,15 +319,18 @@ impl RegisterClient for ShardRegisterClient {
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
         let (router, from) = (self.router.clone(), Arc::clone(&self.from));
+        let is_shared = self.view.load().is_federated() && !id.is_hidden();
+        let homes = self.remote.get().filter(|_| is_shared).map(|remote| remote.homes.clone());
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
-            // Publish the tombstone before purging it, or an older write from another group could
-            // resurrect the object (home rule 9).
-            let is_purge = matches!(operation, RegisterOp::PurgeTombstone(version) if version != Version::default());
-            if is_purge && !router.publisher().confirm(&from, cx, &id).await {
-                return RegisterOutcome::Busy;
+            match (operation, homes) {
+                (RegisterOp::PurgeTombstone(version), Some(homes))
+                    if version != Version::default() =>
+                {
+                    purge_in_network((&router, &homes, &from), cx, id, version).await
+                }
+                (operation, _) => router.run_to_outcome(&from, cx, &id, operation).await,
             }
-            router.run_to_outcome(&from, cx, &id, operation).await
         })
     }
 

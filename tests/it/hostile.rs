@@ -107,6 +107,7 @@ fn forged_configurations(version: u8, shard: u8, view: &View, from: NodeId) -> V
         replication_factor: 3,
         old,
         federated: None,
+        table_floor: None,
     };
     let forged_configurations = (8_u32, vec![next(epoch + 1, old), next(epoch + 2, None)]);
     postcard::to_extend(&(&view.group, epoch + 2, forged_configurations), vec![version, shard])

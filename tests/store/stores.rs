@@ -265,6 +265,7 @@ pub fn state(counter_limit: u64) -> ShardState {
         replication_factor: 3,
         old: None,
         federated: None,
+        table_floor: None,
     };
     let group = "group of the test".into();
     ShardState {

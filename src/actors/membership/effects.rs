@@ -12,9 +12,7 @@ use crate::{
     rpc::{codec, handler::PeerMessage as _},
 };
 use nomad_core::{
-    group::{
-        advert::FoundGroups, control::decide::to_control_error, table::GroupTable, view::Liveness,
-    },
+    group::{advert::FoundGroups, control::decide::to_control_error, view::Liveness},
     membership::{
         AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipReport,
         MembershipRequest, MembershipResponse, ProposeFailure, RequestId,
@@ -224,9 +222,7 @@ impl MembershipActor {
                     | MembershipReport::DeclaredLost { group }
                     | MembershipReport::Dissolved { group, .. } => {
                         self.args.former_groups.mark_ended(group);
-                        if matches!(report, MembershipReport::Dissolved { .. }) {
-                            self.announce_group_end(cx, group);
-                        }
+                        self.args.tables.on_dissolved(group);
                     }
                     MembershipReport::Removed { group, .. } => {
                         self.args.former_groups.mark_continued(group)
@@ -236,20 +232,6 @@ impl MembershipActor {
                 }
                 log_report(&report);
             }
-        }
-    }
-
-    /// Announces to all nodes that a federated group has ended, so that claims which still name it
-    /// are void (home rule 19).
-    fn announce_group_end(&self, cx: &MembershipCx<'_>, group: &str) {
-        let is_federated =
-            |table: &&Arc<GroupTable>| table.name == group && table.configuration().is_federated();
-        let (table, credentials) =
-            (self.log.table.as_ref().filter(is_federated), self.log.credentials.clone());
-        if let (Some(_), Some(credentials)) = (table, credentials) {
-            let (losses, node) =
-                (Arc::clone(&self.args.lost_groups), self.args.view.load().this.node);
-            cx.tasks.spawn_blocking(move || losses.record_group_end(&credentials, node));
         }
     }
 

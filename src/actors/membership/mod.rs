@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     group_table::GroupTableMsg,
-    losses::LostGroupStore,
+    network_table::TableStore,
     replica_writer::{FormerGroups, RescanProgress},
     rpc::handler::{PeerMessage, RpcHandler},
     settler::GroupExtent,
@@ -34,12 +34,12 @@ use nomad_core::{
         log_state::LogState,
         view::{LivenessObservation, View},
     },
-    home::lost_groups::LostGroups,
     membership::{
         AdminCommand, Membership, MembershipConfig, MembershipEvent, MembershipHardState,
         MembershipRequest, MembershipResponse, RequestId,
     },
     model::{node_id::NodeId, time::MonotonicUs},
+    network::{TableVersion, status::NetworkStatus},
     position::{PositionUpdate, Surroundings},
     world::World,
 };
@@ -82,8 +82,12 @@ pub enum MembershipMsg {
     LogChanged(LogState),
     /// Tell: the set of known groups has changed.
     AdvertsChanged,
-    /// Tell: the new set of lost groups.
-    LostGroupsChanged(Arc<LostGroups>),
+    /// Tell: this node has a new network table.
+    NetworkChanged(Arc<NetworkStatus>),
+    /// Tell: the network protocol needs this table floor in the group.
+    TableFloorWanted { group: String, floor: TableVersion },
+    /// Tell: the network no longer needs this draining group.
+    Released { group: String },
     /// Tell: the group and epoch since which this node has published everything to the holders.
     Published(Option<(String, u64)>),
     /// Tell: the extent of this node's objects.
@@ -127,8 +131,11 @@ impl Traceable for MembershipMsg {
             Self::ExtentReported(extent) => {
                 format!("{:?}", extent.as_ref().map(|(group, _)| group))
             }
-            Self::LostGroupsChanged(groups) => format!("{} groups", groups.len()),
-            Self::AdvertsChanged | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
+            Self::TableFloorWanted { floor, .. } => format!("{floor:?}"),
+            Self::Released { group } => group.clone(),
+            Self::NetworkChanged(_) | Self::AdvertsChanged | Self::LeftBehind | Self::Stop => {
+                self.kind().to_owned()
+            }
         }
     }
 }
@@ -200,8 +207,8 @@ pub struct MembershipArgs {
     pub published: watch::Receiver<Option<(String, u64)>>,
     /// The extent of this node's objects.
     pub extent_watch: watch::Receiver<GroupExtent>,
-    /// Groups that were declared lost or have ended.
-    pub lost_groups: Arc<LostGroupStore>,
+    /// This node's copy of the network table.
+    pub tables: Arc<TableStore>,
     /// The input of `position_updater`, which this actor publishes.
     pub surroundings: watch::Sender<Option<Surroundings>>,
 }
@@ -251,9 +258,9 @@ impl Worker for MembershipActor {
         let mut extent_watch = args.extent_watch.clone();
         cx.tell(cx.me, MembershipMsg::ExtentReported(extent_watch.borrow_and_update().clone()));
         driver.watch(cx, extent_watch, MembershipMsg::ExtentReported);
-        let mut lost = args.lost_groups.watch();
-        let known_lost = Arc::clone(&lost.borrow_and_update());
-        driver.watch(cx, lost, MembershipMsg::LostGroupsChanged);
+        let mut network = args.tables.watch();
+        let table = network.borrow_and_update().table.clone();
+        driver.watch(cx, network, MembershipMsg::NetworkChanged);
         let persister = effects::Persister::start(Arc::clone(&args.store), cx);
         let mut actor = Self {
             driver,
@@ -265,7 +272,7 @@ impl Worker for MembershipActor {
             next_request_id: 0,
             rescan: None,
         };
-        actor.step(cx, MembershipEvent::Lost(known_lost));
+        actor.step(cx, MembershipEvent::NetworkChanged(table));
         let migration = args.view.load().settings.migration;
         actor.step(cx, MembershipEvent::MigrationSet(migration));
         actor.step(cx, MembershipEvent::AdvertsReceived(actor.known_adverts()));
@@ -313,7 +320,13 @@ impl Worker for MembershipActor {
                 Ok(DriverEvent::Due | DriverEvent::ViewChanged) => MembershipEvent::Tick,
             },
             MembershipMsg::AdvertsChanged => MembershipEvent::AdvertsReceived(self.known_adverts()),
-            MembershipMsg::LostGroupsChanged(groups) => MembershipEvent::Lost(groups),
+            MembershipMsg::NetworkChanged(status) => {
+                MembershipEvent::NetworkChanged(status.table.clone())
+            }
+            MembershipMsg::TableFloorWanted { group, floor } => {
+                MembershipEvent::TableFloorWanted { group, floor }
+            }
+            MembershipMsg::Released { group } => MembershipEvent::Released { group },
             MembershipMsg::Published(None) | MembershipMsg::ExtentReported(None) => {
                 return Ok(Outcome::Done("nothing to report"));
             }
@@ -470,6 +483,7 @@ impl MembershipActor {
             has_wrong_clock: cx.system.clock.status() == ClockStatus::Skewed,
             has_voters: machine.has_voters(),
             lease: machine.lease(),
+            is_drained: machine.is_drained(),
             world: self.world(),
             settings: old.settings,
         };

@@ -188,6 +188,7 @@ impl Traceable for ReplicaWriterMsg {
                 RegisterOp::Repair => "Repair",
                 RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
                 RegisterOp::Create { .. } => "Create",
+                RegisterOp::Granted { .. } => "Granted",
             },
             Self::PeerMessage { message, .. } => (&message.body).into(),
             Self::Boot(_) => "Boot",

@@ -90,11 +90,14 @@ impl ShardRouter {
         id: &ObjectId,
         operation: RegisterOp,
     ) -> RegisterOutcome {
+        let may_change = operation.may_change();
         match self.run(from, cx, id, operation).await {
             Ok(ended) => ended,
-            // The worker is restarting; nothing was applied.
-            Err(AskError::Gone { .. }) => RegisterOutcome::Busy,
-            Err(AskError::DeadlinePassed { .. }) => RegisterOutcome::Unknown,
+            Err(AskError::Gone { .. }) if !may_change => RegisterOutcome::Busy,
+            // The worker may have proposed it before it stopped.
+            Err(AskError::Gone { .. } | AskError::DeadlinePassed { .. }) => {
+                RegisterOutcome::Unknown
+            }
         }
     }
 }

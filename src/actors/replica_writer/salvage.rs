@@ -142,7 +142,8 @@ async fn read_page(
             let last =
                 heads.last().filter(|_| heads.len() == PAGE_SIZE).map(|head| head.id.clone());
             let mut page = Vec::new();
-            for head in heads.into_iter().filter(|head| !head.is_damaged) {
+            // The network's state has moved to other groups, or is rebuilt.
+            for head in heads.into_iter().filter(|it| !it.is_damaged && !it.id.is_network_state()) {
                 let Some(register) = store.register(&head.id)? else { continue };
                 // Skip objects whose home is another group, but not sealed ones: their transfer may
                 // not have completed.
@@ -194,8 +195,14 @@ mod tests {
             let old = OldConfiguration { members: both.clone(), replication_factor: 2, lost };
             let members = BTreeSet::from([other.node]);
             let old = Some(old);
-            let next =
-                Configuration { epoch, members, replication_factor: 2, old, federated: None };
+            let next = Configuration {
+                epoch,
+                members,
+                replication_factor: 2,
+                old,
+                federated: None,
+                table_floor: None,
+            };
             table.chain.push_back(next);
         }
         let found = |node, epoch| {

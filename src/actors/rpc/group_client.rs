@@ -3,7 +3,7 @@
 //!
 //! A request goes to one member, and fails over to the next only while it is certain that it was
 //! not executed. The error tells the caller which case applies. Members are found through the
-//! super-peer's advertisement, through other members and, if none of those responds, by a search of
+//! network table, the super-peer's advertisement, through other members and, if none of those responds, by a search of
 //! the overlay. A group thus stays reachable while its super-peer is being replaced.
 //!
 //! Invariant: before two nodes act for their groups, each has proved its membership with its
@@ -34,6 +34,7 @@ use nomad_core::{
         },
     },
     model::node_id::NodeId,
+    network::status::NetworkStatus,
 };
 use nomad_ports::{
     Overlay, PeerTransport,
@@ -93,6 +94,7 @@ pub struct GroupClient {
     transport: Arc<dyn PeerTransport>,
     overlay: Arc<dyn Overlay>,
     known: Arc<Mutex<RemoteContacts>>,
+    network: Option<watch::Receiver<Arc<NetworkStatus>>>,
     /// The service that requests are addressed to.
     service: Service,
 }
@@ -104,7 +106,32 @@ impl GroupClient {
         transport: Arc<dyn PeerTransport>,
         overlay: Arc<dyn Overlay>,
     ) -> Self {
-        Self { system, own, transport, overlay, known: Arc::default(), service: Service::Home }
+        let (known, network) = Default::default();
+        Self { system, own, transport, overlay, known, network, service: Service::Home }
+    }
+
+    /// Lets the client use the contacts in the network table.
+    #[must_use]
+    pub fn with_network(self, network: watch::Receiver<Arc<NetworkStatus>>) -> Self {
+        Self { network: Some(network), ..self }
+    }
+
+    /// Adds members that a third party has reported.
+    pub fn add_contacts(&self, group: &GroupName, contacts: impl IntoIterator<Item = Contact>) {
+        let (now, mut known) = (self.system.clock.monotonic(), self.known.lock());
+        contacts.into_iter().for_each(|contact| known.add_unverified(now, group, contact));
+    }
+
+    /// Returns a group's members in the network table, in an order that spreads the callers.
+    fn listed_contacts(&self, group: &str) -> Vec<Contact> {
+        let table = self.network.as_ref().and_then(|network| network.borrow().table.clone());
+        let info = table.as_ref().and_then(|table| table.entry(group)?.info.as_ref());
+        let listed = info.into_iter().flat_map(|info| &info.contacts);
+        let mut contacts: Vec<_> =
+            listed.map(|it| Contact { node: it.node, peer: it.peer.clone() }).collect();
+        let own = self.own.view.load().this.node.tag();
+        contacts.sort_by_key(|contact| contact.node.tag() ^ own);
+        contacts
     }
 
     /// Returns a client for another service. Each service requires its own handshake.
@@ -171,6 +198,7 @@ impl GroupClient {
     pub fn has_contacts(&self, group: &str) -> bool {
         let now = self.system.clock.monotonic();
         !self.known.lock().contacts(now, group).is_empty()
+            || !self.listed_contacts(group).is_empty()
     }
 
     fn time_left(&self, cx: RequestContext) -> Duration {
@@ -198,6 +226,11 @@ impl GroupCall<'_> {
             let mut contacts = known.contacts(now, &self.group).into_iter();
             contacts.find(|(contact, _)| !tried.contains(contact))
         };
+        let found = first(&known.lock());
+        if found.is_some() {
+            return found;
+        }
+        self.client.add_contacts(&self.group, self.client.listed_contacts(&self.group));
         let found = first(&known.lock());
         if found.is_some() {
             return found;

@@ -12,6 +12,7 @@ use crate::{
     group::{Member, ReplicationFactorError, SettingChange, Settings},
     home::HomeEpoch,
     model::node_id::NodeId,
+    network::TableVersion,
     world::{Position, World},
 };
 
@@ -50,6 +51,9 @@ pub struct Configuration {
     /// coordination. For a federated group, the home floor: registers may have forgotten what they
     /// stored, promised or refused up to this home epoch (home rule 9).
     pub federated: Option<HomeEpoch>,
+    /// The oldest network table on which a federated group acts (network rules 4, 6 and 8); `None`
+    /// until it has joined a network.
+    pub table_floor: Option<TableVersion>,
 }
 
 /// Serialized form of a configuration. A standalone one has the same bytes as in versions without
@@ -68,15 +72,20 @@ enum EncodedKind {
     Stable,
     Joint(OldConfiguration),
     Federated(HomeEpoch, Option<OldConfiguration>),
+    Listed(HomeEpoch, Option<OldConfiguration>, TableVersion),
 }
 
 impl From<Configuration> for EncodedConfiguration {
     fn from(configuration: Configuration) -> Self {
-        let Configuration { epoch, members, replication_factor, old, federated } = configuration;
+        let Configuration { epoch, members, replication_factor, old, federated, table_floor } =
+            configuration;
         let rest = match (federated, old) {
             (None, None) => EncodedKind::Stable,
             (None, Some(old)) => EncodedKind::Joint(old),
-            (Some(floor), old) => EncodedKind::Federated(floor, old),
+            (Some(floor), old) => match table_floor {
+                None => EncodedKind::Federated(floor, old),
+                Some(table_floor) => EncodedKind::Listed(floor, old, table_floor),
+            },
         };
         Self { epoch, members, replication_factor, rest }
     }
@@ -85,12 +94,13 @@ impl From<Configuration> for EncodedConfiguration {
 impl From<EncodedConfiguration> for Configuration {
     fn from(written: EncodedConfiguration) -> Self {
         let EncodedConfiguration { epoch, members, replication_factor, rest } = written;
-        let (federated, old) = match rest {
-            EncodedKind::Stable => (None, None),
-            EncodedKind::Joint(old) => (None, Some(old)),
-            EncodedKind::Federated(floor, old) => (Some(floor), old),
+        let (federated, old, table_floor) = match rest {
+            EncodedKind::Stable => (None, None, None),
+            EncodedKind::Joint(old) => (None, Some(old), None),
+            EncodedKind::Federated(floor, old) => (Some(floor), old, None),
+            EncodedKind::Listed(floor, old, table_floor) => (Some(floor), old, Some(table_floor)),
         };
-        Self { epoch, members, replication_factor, old, federated }
+        Self { epoch, members, replication_factor, old, federated, table_floor }
     }
 }
 
@@ -212,6 +222,8 @@ pub enum TableCommand {
         /// The successor group.
         into: String,
     },
+    /// Raises a federated group's table floor, or moves it to another network.
+    RaiseTableFloor { floor: TableVersion },
 }
 
 /// Result of applying a command.
@@ -281,6 +293,7 @@ impl Configuration {
             replication_factor: 0,
             old: None,
             federated: None,
+            table_floor: None,
         };
         &EMPTY
     }
@@ -362,6 +375,7 @@ impl Configuration {
             replication_factor,
             old: Some(old),
             federated: self.federated,
+            table_floor: self.table_floor,
         }
     }
 }
@@ -431,6 +445,7 @@ impl GroupTable {
             replication_factor: settings.replication_factor,
             old: None,
             federated: None,
+            table_floor: None,
         };
         Self {
             name,
@@ -480,6 +495,21 @@ impl GroupTable {
         self.configuration().epoch
     }
 
+    /// Returns the last retained epoch in which replicas moved between members, or 0.
+    pub fn layout_epoch(&self) -> u64 {
+        let moves = |it: &&Configuration| {
+            it.old.as_ref().is_some_and(|old| {
+                old.members != it.members || old.replication_factor != it.replication_factor
+            })
+        };
+        self.chain.iter().rev().find(moves).map_or(0, |configuration| configuration.epoch)
+    }
+
+    /// Returns whether a member was started as a super-peer.
+    pub fn is_permanent(&self) -> bool {
+        self.entries.values().any(|entry| entry.permanent)
+    }
+
     /// Returns the number of members; in a joint configuration, of the new members.
     pub fn count(&self) -> u32 {
         self.configuration().members.len() as u32
@@ -518,6 +548,7 @@ impl GroupTable {
             }
             TableCommand::Federate { floor } => self.federate(*floor),
             TableCommand::Drain { into } => self.drain(into),
+            TableCommand::RaiseTableFloor { floor } => self.raise_table_floor(*floor),
             // A standalone group publishes nothing to holders.
             TableCommand::Published => {
                 let is_federated = self.configuration().is_federated();
@@ -588,6 +619,17 @@ impl GroupTable {
         }
         let joint = last.joint(last.members.clone(), last.replication_factor);
         self.push(Configuration { federated: Some(floor), ..joint });
+        Ok(true)
+    }
+
+    /// Goes through a joint configuration, so that no round under the old floor succeeds after it.
+    fn raise_table_floor(&mut self, floor: TableVersion) -> Result<bool, TableRefusal> {
+        let last = self.stable()?;
+        if !last.is_federated() || last.table_floor.is_some_and(|own| own.includes(floor)) {
+            return Ok(false);
+        }
+        let joint = last.joint(last.members.clone(), last.replication_factor);
+        self.push(Configuration { table_floor: Some(floor), ..joint });
         Ok(true)
     }
 

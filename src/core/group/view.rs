@@ -129,6 +129,8 @@ pub struct View {
     /// End of this node's lease to take part in decisions about objects (rule 14); `None` if
     /// unlimited.
     pub lease: Option<MonotonicUs>,
+    /// Whether this node leads a draining group that has transferred all its objects.
+    pub is_drained: bool,
     pub world: World,
     /// This node's settings: its default modes, and the initial settings of a group that it founds.
     pub settings: Settings,
@@ -194,6 +196,7 @@ impl View {
             has_wrong_clock: false,
             has_voters: false,
             lease: None,
+            is_drained: false,
             world: founder.world,
             settings: founder.settings,
         }
@@ -349,6 +352,12 @@ impl View {
             (_, Some(_)) if self.has_wrong_clock => WRONG_CLOCK,
             (_, Some(_)) if !self.has_voters => {
                 "new in its group: waiting for the voter set to be complete"
+            }
+            // A group that was standalone goes on serving its objects meanwhile.
+            (_, Some(table))
+                if table.is_published && table.configuration().table_floor.is_none() =>
+            {
+                "its group is joining the network, which needs the root group"
             }
             (_, Some(_)) => return None,
             (RoleState::Dissolved, None) => "its group was dissolved; looking for another one",

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     home::OwnershipPhase,
     model::{hlc::HybridClock, object::ObjectId, time::MonotonicUs},
+    network::directory::{DirectoryContext, DirectoryEffect, DirectoryRequest, DirectoryServer},
     register::{OpId, RegisterOutcome},
     state_machine::{Now, StateMachine, Ticket},
 };
@@ -41,26 +42,29 @@ pub struct HomeCoordinator {
     unfinished_transfers: VecDeque<ObjectId>,
     home_cache: HomeCache,
     unreachable: UnreachableGroups,
+    directory: DirectoryServer<DirectoryCaller>,
     stats: HomeOpStats,
 }
 
 /// Cumulative counters of a coordinator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeOpStats {
-    /// Finished operations that needed a holder lookup (home rule 10).
+    /// Finished operations that needed a lookup (home rule 10).
     pub lookups: u64,
-    /// Round trips to holders or groups that those operations made from the lookup on.
+    /// Round trips to other groups that those operations made from the lookup on.
     pub lookup_hops: u64,
     /// Total duration of those operations from the lookup on.
     pub lookup_us: u64,
     /// Times that a presumed home responded that the object had been transferred.
     pub redirects: u64,
-    /// Claims granted by a quorum of holders.
+    /// Claims that the directory granted.
     pub claims_granted: u64,
-    /// Claims that did not reach a quorum.
+    /// Claims that it denied.
     pub claims_denied: u64,
     /// Objects transferred to another group.
     pub transfers: u64,
+    /// Lookups, claims and records of deletes sent to the directory.
+    pub directory_requests: u64,
 }
 
 /// Recipient of an operation's result.
@@ -68,6 +72,14 @@ pub struct HomeOpStats {
 enum Caller {
     Background,
     Request(OpId),
+    Group(OpId),
+}
+
+/// Recipient of the directory's response.
+#[derive(Debug)]
+enum DirectoryCaller {
+    /// An operation of this node.
+    Local(Ticket),
     Group(OpId),
 }
 
@@ -118,6 +130,7 @@ impl HomeCoordinator {
             unfinished_transfers: VecDeque::new(),
             home_cache: HomeCache::default(),
             unreachable: UnreachableGroups::default(),
+            directory: DirectoryServer::default(),
             stats: HomeOpStats::default(),
         }
     }
@@ -159,6 +172,9 @@ impl StateMachine for HomeCoordinator {
                     idempotency_key,
                     known,
                     deadline,
+                )
+                .with_retries_until(
+                    now.monotonic.plus_us(coordinator.coordinator.options.retry_for_us),
                 );
                 coordinator.start(home_op, Caller::Request(op), |home_op, cx| match &ownership {
                     Some(ownership) => home_op.resume_from(cx, ownership),
@@ -175,16 +191,26 @@ impl StateMachine for HomeCoordinator {
             HomeEvent::RivalHome { id, home }
                 if !coordinator.coordinator.options.faults().ignores_forks =>
             {
-                coordinator.start_transfer(&id, Transfer::fork_check(home));
+                coordinator.start_transfer(&id, Transfer::fork_check(home, true));
             }
             HomeEvent::LoserPersisted { ticket, is_persisted } => {
                 coordinator.on_input(ticket, HomeOpInput::Persisted(is_persisted))
             }
-            HomeEvent::HoldersFound { ticket, nodes, are_new } => {
-                coordinator.on_input(ticket, HomeOpInput::Holders { nodes, are_new });
+            HomeEvent::RecordDelete { op, id, epoch, version, deadline } => {
+                let kind = HomeOpKind::RecordDelete { epoch, version };
+                let home_op = HomeOp::new(id, kind, None, None, deadline);
+                coordinator.start(home_op, Caller::Request(op), HomeOp::begin);
             }
-            HomeEvent::HolderResponded { ticket, response } => {
-                coordinator.on_input(ticket, HomeOpInput::Holder(response));
+            HomeEvent::Purged { id, epoch } => {
+                coordinator.start_background(&id, HomeOpKind::Withdraw(epoch));
+            }
+            HomeEvent::CopiesRead { ticket, copies } => {
+                coordinator.on_input(ticket, HomeOpInput::Copies(copies));
+            }
+            HomeEvent::Executed { ticket, outcome }
+                if coordinator.coordinator.directory.awaits(ticket) =>
+            {
+                coordinator.with_directory(|it, cx| it.on_executed(cx, ticket, outcome));
             }
             HomeEvent::GroupResponded { ticket, response } => {
                 coordinator.on_input(ticket, HomeOpInput::Group(response))
@@ -196,6 +222,7 @@ impl StateMachine for HomeCoordinator {
         }
         coordinator.run_timers();
         coordinator.resume_transfers();
+        coordinator.serve_own_requests();
         coordinator.out
     }
 
@@ -213,6 +240,69 @@ struct CoordinatorStep<'a> {
 }
 
 impl CoordinatorStep<'_> {
+    /// Serves the directory requests that operations have addressed to this node's own group.
+    fn serve_own_requests(&mut self) {
+        let own = self.coordinator.options.group.clone();
+        let is_own = |effect: &HomeEffect| {
+            matches!(effect, HomeEffect::AskGroup { group, request, .. }
+                if *group == own && matches!(**request, GroupRequest::Directory(_)))
+        };
+        while let Some(index) = self.out.iter().position(is_own) {
+            if let HomeEffect::AskGroup { ticket, request, .. } = self.out.remove(index)
+                && let GroupRequest::Directory(request) = *request
+            {
+                self.serve_directory(DirectoryCaller::Local(ticket), request);
+            }
+        }
+    }
+
+    fn serve_directory(&mut self, caller: DirectoryCaller, request: DirectoryRequest) {
+        self.with_directory(|directory, cx| directory.begin(cx, caller, request));
+    }
+
+    /// Runs a step of the directory server, and executes its effects.
+    fn with_directory<E: IntoIterator<Item = DirectoryEffect<DirectoryCaller>>>(
+        &mut self,
+        step: impl FnOnce(&mut DirectoryServer<DirectoryCaller>, &mut DirectoryContext<'_>) -> E,
+    ) {
+        let HomeCoordinator { options, tickets, directory, .. } = &mut *self.coordinator;
+        let deadline = self.now.monotonic.plus_us(options.response_timeout_us);
+        let mut cx = DirectoryContext {
+            now: self.now.wall,
+            group: &options.group,
+            table: self.env.table(),
+            floor: self.env.floor(),
+            forced: self.env.forced(),
+            tickets,
+            faults: (options.faults(), options.network_faults()),
+        };
+        for effect in step(directory, &mut cx) {
+            match effect {
+                DirectoryEffect::Execute { ticket, id, operation } => {
+                    let idempotency_key = None;
+                    self.out.push(HomeEffect::Execute {
+                        ticket,
+                        id,
+                        operation,
+                        idempotency_key,
+                        deadline,
+                    });
+                }
+                DirectoryEffect::Respond { caller, response } => {
+                    let response = GroupResponse::Directory(response);
+                    match caller {
+                        DirectoryCaller::Group(op) => {
+                            self.out.push(HomeEffect::Respond { op, response })
+                        }
+                        DirectoryCaller::Local(ticket) => {
+                            self.on_input(ticket, HomeOpInput::Group(Ok(response)))
+                        }
+                    }
+                }
+            }
+        }
+    }
+
     /// Starts an operation, or fails it as busy if `in_flight_max` is reached.
     fn start(
         &mut self,
@@ -390,7 +480,10 @@ impl CoordinatorStep<'_> {
                 GroupResponse::Failed(HomeError::Malformed { reason: reason.to_owned() });
             return self.out.push(HomeEffect::Respond { op, response });
         }
-        let id = request.id().clone();
+        if let GroupRequest::Directory(request) = *request {
+            return self.serve_directory(DirectoryCaller::Group(op), request);
+        }
+        let Some(id) = request.id().cloned() else { return };
         let idempotency_key = match &*request {
             GroupRequest::Execute { idempotency_key, .. }
             | GroupRequest::ExecuteOrCreate { idempotency_key, .. } => *idempotency_key,
@@ -415,9 +508,25 @@ impl CoordinatorStep<'_> {
                 HomeOpKind::TransferOut(Transfer::from_local(to))
             }
             GroupRequest::ExecuteOrCreate { operation, .. } => HomeOpKind::Object(operation),
-            _ => return,
+            GroupRequest::ResolveFork { .. } if self.coordinator.options.faults().ignores_forks => {
+                let response = GroupResponse::Executed(Box::new(RegisterOutcome::Done));
+                return self.out.push(HomeEffect::Respond { op, response });
+            }
+            GroupRequest::ResolveFork { rival, .. } if *from == self.coordinator.options.group => {
+                HomeOpKind::TransferOut(Transfer::fork_check(rival, false))
+            }
+            _ => {
+                let reason = "only the object's own group may send it".to_owned();
+                let response = GroupResponse::Failed(HomeError::Malformed { reason });
+                return self.out.push(HomeEffect::Respond { op, response });
+            }
         };
-        let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline).with_host_chosen();
+        // The sender must get a definite response before it stops waiting.
+        let retry_until =
+            self.now.monotonic.plus_us(self.coordinator.options.response_timeout_us / 2);
+        let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline)
+            .with_host_chosen()
+            .with_retries_until(retry_until);
         self.start(home_op, Caller::Group(op), HomeOp::begin);
     }
 
@@ -429,15 +538,10 @@ impl CoordinatorStep<'_> {
         };
         let is_in_transfer = ownership
             .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
-        let response = request_handler::build_response(
-            self.env,
-            &self.coordinator.options.group,
-            request,
-            outcome,
-        );
+        let response = request_handler::build_response(request, outcome);
         self.out.push(HomeEffect::Respond { op, response });
-        if is_in_transfer {
-            self.start_transfer(request.id(), Transfer::default());
+        if let Some(id) = request.id().filter(|_| is_in_transfer) {
+            self.start_transfer(id, Transfer::default());
         }
     }
 }

@@ -1,22 +1,23 @@
 //! Events, effects, environment and options of the home coordinator.
 
+use std::sync::Arc;
+
 use super::{
-    Adopted, GroupName, HomeFaults,
+    Adopted, GroupName, HomeEpoch, HomeFaults,
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
-    holder_message::{ClaimRefusal, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed},
+    holder_message::{HomeClaim, PublishedObject},
     ownership::Ownership,
 };
 use crate::{
-    group::credentials::GroupCredentials,
     model::{
-        node_id::NodeId,
-        object::ObjectId,
+        object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::IdempotencyKey,
         trace::Traceable,
     },
+    network::{NetworkFaults, TableVersion, table::NetworkTable},
     register::{OpId, RegisterOp, RegisterOutcome, Value},
-    state_machine::{NoResponse, Ticket},
+    state_machine::Ticket,
     world::Position,
 };
 
@@ -58,19 +59,26 @@ pub enum HomeEvent {
         id: ObjectId,
         home: HomeClaim,
     },
-    /// Completion of [`HomeEffect::FindHolders`].
-    HoldersFound {
-        ticket: Ticket,
-        /// Distinct nodes; empty if the holders cannot be determined now.
-        nodes: Vec<NodeId>,
-        /// Whether so many holders were just replaced that the newcomers alone form a quorum.
-        are_new: bool,
+    /// This group is about to purge a tombstone, which the directory must know of first (home rule
+    /// 9). Ends with [`HomeEffect::Complete`].
+    RecordDelete {
+        op: OpId,
+        id: ObjectId,
+        /// The home epoch of the tombstone.
+        epoch: HomeEpoch,
+        version: Version,
+        deadline: MonotonicUs,
     },
-    /// Completion of [`HomeEffect::AskHolder`].
-    HolderResponded {
+    /// This group has purged a tombstone, so the directory no longer needs its claim.
+    Purged {
+        id: ObjectId,
+        epoch: HomeEpoch,
+    },
+    /// Completion of [`HomeEffect::ReadCopies`].
+    CopiesRead {
         ticket: Ticket,
-        /// Already validated by [`HolderResponse::check`].
-        response: Result<HolderResponse, NoResponse>,
+        /// `None` if no node that may have a copy has responded.
+        copies: Option<Vec<PublishedObject>>,
     },
     /// Completion of [`HomeEffect::AskGroup`].
     GroupResponded {
@@ -93,8 +101,7 @@ pub enum HomeEvent {
 impl Traceable for HomeEvent {
     fn kind(&self) -> &'static str {
         match self {
-            Self::HoldersFound { .. } => "HoldersFound",
-            Self::HolderResponded { .. } => "HolderResponded",
+            Self::CopiesRead { .. } => "CopiesRead",
             Self::GroupResponded { .. } => "GroupResponded",
             Self::Executed { .. } => "Executed",
             Self::LoserPersisted { .. } => "LoserPersisted",
@@ -104,8 +111,6 @@ impl Traceable for HomeEvent {
 
     fn detail(&self) -> String {
         match self {
-            Self::HoldersFound { nodes, .. } => format!("{} nodes", nodes.len()),
-            Self::HolderResponded { response: Err(_), .. } => "no response".to_owned(),
             Self::GroupResponded { response: Err(silence), .. } => format!("{silence:?}"),
             _ => self.kind().to_owned(),
         }
@@ -125,13 +130,10 @@ pub enum GroupRpcError {
 /// one completion, if only on timeout.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEffect {
-    /// Find an object's holders: the [`HOLDERS`](super::holder_message::HOLDERS) closest nodes, or
-    /// all nodes of a smaller network, possibly including this one. Completes with
-    /// [`HomeEvent::HoldersFound`].
-    FindHolders { ticket: Ticket, id: ObjectId },
-    /// Send a request to a holder, which may be this node. Completes with
-    /// [`HomeEvent::HolderResponded`].
-    AskHolder { ticket: Ticket, node: NodeId, request: HolderRequest },
+    /// Read an object's published copies. Completes with [`HomeEvent::CopiesRead`].
+    ReadCopies { ticket: Ticket, id: ObjectId },
+    /// A group does not respond, or has another network table than this node.
+    CheckGroup(GroupName),
     /// Send a request to any member of another group, trying the next member if it is not
     /// delivered. Completes with [`HomeEvent::GroupResponded`].
     AskGroup { ticket: Ticket, group: GroupName, request: Box<GroupRequest>, deadline: MonotonicUs },
@@ -189,12 +191,29 @@ impl HomeOutcome {
 
 /// State outside the coordinator that a step may read.
 pub trait HomeEnv {
+    /// Returns this node's copy of the network table.
+    fn table(&self) -> Option<&Arc<NetworkTable>>;
+
+    /// Returns the group's table floor. It must be no older than the configuration of any round
+    /// that has completed.
+    fn floor(&self) -> Option<TableVersion>;
+
+    /// Returns the number of the group's forced membership changes.
+    fn forced(&self) -> u64;
+
+    /// Returns whether the group is provisional and has fewer members than replicas.
+    fn is_undersized(&self) -> bool;
+
     /// Returns the wall-clock time at which a group was declared lost (home rule 12), if it was.
-    fn lost_at(&self, group: &str) -> Option<UnixMs>;
+    fn lost_at(&self, group: &str) -> Option<UnixMs> {
+        self.table()?.lost_at(group)
+    }
 
     /// Returns whether a group has ended (home rule 19): it has no objects and will never respond
     /// again.
-    fn has_ended(&self, group: &str) -> bool;
+    fn has_ended(&self, group: &str) -> bool {
+        self.table().is_some_and(|table| table.has_ended(group))
+    }
 
     /// Returns the successor of this node's group, if the group is draining.
     fn successor(&self) -> Option<GroupName>;
@@ -203,22 +222,9 @@ pub trait HomeEnv {
     /// group.
     fn cell_owner(&self, position: Position) -> Option<GroupName>;
 
-    /// Returns the implied claims, which apply to every object: one for each other known group that
-    /// has not published all its objects.
-    fn implied_claims(&self) -> Vec<HomeClaim>;
-
-    /// Returns the credentials of this node's group; `None` until the node is a member.
-    fn credentials(&self) -> Option<&GroupCredentials>;
-
-    /// Signs a claim with the group's key.
-    fn sign_claim(&self, claim: ObjectClaim) -> Option<Signed<ObjectClaim>> {
-        Signed::new(claim, self.credentials()?)
-    }
-
-    /// Signs a refusal with the group's key.
-    fn sign_refusal(&self, refusal: ClaimRefusal) -> Option<Signed<ClaimRefusal>> {
-        Signed::new(refusal, self.credentials()?)
-    }
+    /// Returns an implied claim for each advertised group that was standalone and that the table
+    /// does not list yet.
+    fn unlisted_claims(&self) -> Vec<HomeClaim>;
 }
 
 /// Identity, limits and timeouts of a home coordinator.
@@ -240,12 +246,11 @@ pub struct HomeOptions {
     pub backoff_max_us: u64,
     /// Timeout of one background operation, such as a transfer.
     pub transfer_timeout_us: u64,
-    /// After this long, an unreachable group is treated as having only the objects that it has
-    /// published.
-    pub skip_unreachable_after_us: u64,
+    /// For how long a local request is retried while the directory is unavailable.
+    pub retry_for_us: u64,
     /// Fault flags for the simulation.
     #[cfg(test)]
-    pub faults: HomeFaults,
+    pub faults: (HomeFaults, NetworkFaults),
 }
 
 impl HomeOptions {
@@ -259,17 +264,24 @@ impl HomeOptions {
             backoff_us: 20_000,
             backoff_max_us: 1_000_000,
             transfer_timeout_us: 60_000_000,
-            skip_unreachable_after_us: 30_000_000,
+            retry_for_us: 6_000_000,
             #[cfg(test)]
-            faults: HomeFaults::NONE,
+            faults: (HomeFaults::NONE, NetworkFaults::NONE),
         }
     }
 
     /// Returns the fault flags, which are all off outside tests.
     pub(super) const fn faults(&self) -> HomeFaults {
         #[cfg(test)]
-        return self.faults;
+        return self.faults.0;
         #[cfg(not(test))]
         return HomeFaults::NONE;
+    }
+
+    pub(super) const fn network_faults(&self) -> NetworkFaults {
+        #[cfg(test)]
+        return self.faults.1;
+        #[cfg(not(test))]
+        return NetworkFaults::NONE;
     }
 }

@@ -10,13 +10,11 @@ pub struct HomeFaults {
     pub arrives_unclaimed: bool,
     /// Home rule 5: an object is created without a claim.
     pub creates_unclaimed: bool,
-    /// Home rule 5: two grants out of five count as a quorum.
-    pub few_grants: bool,
-    /// Home rule 5: a holder stores only the newest claim.
+    /// Home rule 5: the directory stores only the newest claim.
     pub newest_claim_only: bool,
-    /// Home rule 5: a holder grants every claim with a higher epoch.
+    /// Home rule 5: the directory grants every claim with a higher epoch.
     pub grants_any_higher: bool,
-    /// Home rule 5: a holder compares only epochs instead of checking which claims are resolved.
+    /// Home rule 5: the directory compares only epochs, and not which claims are resolved.
     pub compares_epochs_only: bool,
     /// Home rule 6: a group reports a refusal without persisting it.
     pub refusal_not_persisted: bool,
@@ -27,10 +25,6 @@ pub struct HomeFaults {
     pub unseals_blindly: bool,
     /// Home rule 7: a timeout of an install request counts as a refusal.
     pub timeout_unseals: bool,
-    /// Home rule 10: a lookup needs the response of only one holder.
-    pub single_holder_lookup: bool,
-    /// Home rule 10: a safe read is served from a published record.
-    pub safe_reads_from_records: bool,
     /// Home rule 10: the lookup is not repeated after the groups were queried.
     pub no_second_lookup: bool,
     /// Home rule 10: an unreachable group is assumed not to have the object.
@@ -39,7 +33,7 @@ pub struct HomeFaults {
     pub adopts_any_copy: bool,
     /// Home rule 16: a claim is dropped when its record expires.
     pub claim_expires_with_record: bool,
-    /// Home rule 17: a fast write recreates an object although holders know of a later delete.
+    /// Home rule 17: a fast write recreates an object although the directory knows of a later delete.
     pub merges_blindly: bool,
     /// Home rule 17: a fast write of any age creates an object.
     pub merges_of_any_age: bool,
@@ -55,7 +49,6 @@ impl HomeFaults {
         transfers_unsealed: false,
         arrives_unclaimed: false,
         creates_unclaimed: false,
-        few_grants: false,
         newest_claim_only: false,
         grants_any_higher: false,
         compares_epochs_only: false,
@@ -63,8 +56,6 @@ impl HomeFaults {
         unsealed_unclaimed: false,
         unseals_blindly: false,
         timeout_unseals: false,
-        single_holder_lookup: false,
-        safe_reads_from_records: false,
         no_second_lookup: false,
         timeout_means_absent: false,
         adopts_any_copy: false,

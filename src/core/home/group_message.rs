@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    GroupName, HomeEpoch, Ownership, OwnershipState, TransferReceipt,
-    holder::is_plausible_version,
-    holder_message::{CLAIMS_HARD_MAX, ClaimRefusal, HomeClaim, Signed},
+    GroupName, HomeEpoch, Ownership, OwnershipPhase, OwnershipState, TransferReceipt,
+    holder::is_plausible_version, holder_message::HomeClaim,
 };
 use crate::{
     model::{
@@ -18,6 +17,7 @@ use crate::{
         time::UnixMs,
         trace::IdempotencyKey,
     },
+    network::directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
     register::{IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue, Value},
     world::Position,
 };
@@ -64,6 +64,11 @@ pub enum GroupRequest {
     /// Acknowledge a transfer, so that the receiver can drop its receipt (home rule 8). Response:
     /// [`GroupResponse::Ownership`].
     Release { id: ObjectId, receipt: TransferReceipt },
+    /// To the owner of a slot. Response: [`GroupResponse::Directory`].
+    Directory(DirectoryRequest),
+    /// From the own group: if the object has a second home under this claim, end one of them (home
+    /// rule 18). Response: [`GroupResponse::Executed`].
+    ResolveFork { id: ObjectId, rival: HomeClaim },
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -94,6 +99,7 @@ pub enum GroupResponse {
     Refused,
     /// The request had no effect.
     Failed(HomeError),
+    Directory(DirectoryResponse),
 }
 
 /// A register's ownership as reported to other groups.
@@ -103,8 +109,6 @@ pub struct OwnershipStatus {
     pub is_home: bool,
     /// The value in transfer, if the register is sealed.
     pub sealed: Option<Value>,
-    /// The signed refusal of the requested epoch, to be passed on to the holders.
-    pub refusal: Option<Signed<ClaimRefusal>>,
 }
 
 /// Failure of a cross-group operation. The operation had no effect.
@@ -117,17 +121,39 @@ pub enum HomeError {
          `nomad adopt {group}`"
     )]
     GroupUnreachable { group: GroupName },
-    /// Too few holders responded.
+    /// The owner of the id's directory slot is unreachable, and no other group has the object.
     #[error(
-        "only {responded} of the nodes that know where the object lives answer, and {needed} are \
-         needed; try again in a moment, or, if much of the network is down, in five minutes"
+        "the group {group} records where objects of this id live, and it does not answer; try \
+         again when it is back, or, if it is gone for good, run `nomad adopt {group}`"
     )]
-    NoHolderQuorum { responded: u32, needed: u32 },
+    DirectoryUnreachable { group: GroupName },
+    /// The id's directory slot is being handed over.
+    #[error(
+        "the group {group} is handing this id's part of the directory to another group; try again \
+         in a moment, and see `nomad groups` if this lasts"
+    )]
+    SlotMoving { group: GroupName },
+    /// The id's directory slot is being rebuilt.
+    #[error(
+        "this id's part of the directory is being rebuilt, and waits for all members of {}; try \
+         again in a moment, or run `nomad adopt` for a group that is gone for good",
+        .waits_for.join(", ")
+    )]
+    Rebuilding { waits_for: Vec<GroupName> },
+    /// The network table does not list this node's group yet.
+    #[error(
+        "this node's group has not joined the network yet; try again in a moment, and see `nomad \
+         groups` if this lasts"
+    )]
+    NotJoined,
+    /// The object's home is lost, and no node that may have a copy responds.
+    #[error("the object's group is lost, and no node with a copy answers; try again in a moment")]
+    CopiesUnreachable,
     /// The deadline passed, for example because the object was in transfer.
     #[error("the object's home was not found in time; try again in a moment")]
     TimedOut,
     /// Too many groups have unresolved claims on the object.
-    #[error("more than {} groups may have the object; try again later", CLAIMS_HARD_MAX)]
+    #[error("more than {} groups may have the object; try again later", LISTED_CLAIMS_MAX)]
     TooManyClaims,
     /// The target group refused the transfer.
     #[error("the group {group} does not accept the object now; try again in a moment")]
@@ -146,13 +172,6 @@ pub enum HomeError {
     /// The target group is unknown.
     #[error("no group {group} is known; `nomad world` lists those that there are")]
     NoSuchGroup { group: GroupName },
-    /// A quorum of the holders was just replaced, and the handoff to the new ones may not be
-    /// complete.
-    #[error(
-        "most of the nodes that knew where the object lives have just left, and others are taking \
-         over; try again in half a minute"
-    )]
-    NewHolders,
 }
 
 impl ObjectOp {
@@ -203,31 +222,41 @@ impl ObjectOp {
 }
 
 impl GroupRequest {
+    /// Returns a request that changes nothing, and to which only a quorum responds with
+    /// [`GroupResponse::Ownership`].
+    pub fn probe() -> Self {
+        Self::QueryOwnership { id: ObjectId::probe(), refuse: HomeEpoch::NONE }
+    }
+
     /// Returns whether the request may be retried after its response was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
                 operation.is_repeatable()
             }
-            Self::QueryOwnership { .. } => true,
-            Self::Install(_) | Self::Release { .. } => false,
+            Self::QueryOwnership { .. } | Self::Directory(_) => true,
+            Self::Install(_) | Self::Release { .. } | Self::ResolveFork { .. } => false,
         }
     }
 
-    pub fn id(&self) -> &ObjectId {
+    /// Returns the object; `None` for a batch of directory entries.
+    pub fn id(&self) -> Option<&ObjectId> {
         match self {
             Self::Execute { id, .. }
             | Self::ExecuteOrCreate { id, .. }
             | Self::QueryOwnership { id, .. }
-            | Self::Release { id, .. } => id,
-            Self::Install(payload) => &payload.id,
+            | Self::Release { id, .. }
+            | Self::ResolveFork { id, .. }
+            | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
+            Self::Install(payload) => Some(&payload.id),
+            Self::Directory(_) => None,
         }
     }
 
     /// Validates the request without reading the register. `from` is the sending group. The error
     /// is a message for people.
     pub fn check(&self, now: UnixMs, from: &str) -> Result<(), &'static str> {
-        if self.id().is_hidden() {
+        if self.id().is_some_and(ObjectId::is_hidden) {
             return Err("the object is internal to one group");
         }
         let is_consistent = match self {
@@ -250,6 +279,8 @@ impl GroupRequest {
                     && is_valid(&payload.id, &payload.value)
             }
             Self::Release { receipt, .. } => *receipt.from == *from,
+            Self::Directory(request) => request.is_valid(now, from),
+            Self::ResolveFork { .. } => true,
         };
         if is_consistent { Ok(()) } else { Err("its fields are inconsistent") }
     }
@@ -266,14 +297,20 @@ fn is_valid(id: &ObjectId, value: &Value) -> bool {
 
 impl OwnershipStatus {
     /// Builds the status that is reported to other groups.
-    pub(super) fn from_state(state: OwnershipState, refusal: Option<Signed<ClaimRefusal>>) -> Self {
+    pub(super) fn from_state(state: OwnershipState) -> Self {
         let OwnershipState { value, ownership, .. } = state;
         let is_home = ownership.is_home(&value);
-        Self {
-            is_home,
-            sealed: (!is_home && value != Value::Absent).then_some(value),
-            ownership,
-            refusal,
-        }
+        Self { is_home, sealed: (!is_home && value != Value::Absent).then_some(value), ownership }
+    }
+
+    /// Returns whether the register will never be the home at `epoch`, so that the claim may be
+    /// revoked. A claim under which it was the home stays: it leads to the forwarding pointer.
+    pub(super) fn has_refused(&self, epoch: HomeEpoch) -> bool {
+        let is_trail = match &self.ownership.phase {
+            OwnershipPhase::Open => self.is_home,
+            OwnershipPhase::Sealed { .. } => epoch <= self.ownership.epoch,
+            OwnershipPhase::Transferred { next, .. } => epoch <= *next,
+        };
+        !is_trail && epoch <= self.ownership.top
     }
 }

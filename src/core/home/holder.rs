@@ -300,7 +300,7 @@ pub(super) fn is_plausible_time(now: UnixMs, at: UnixMs) -> bool {
 }
 
 /// Returns whether a version or epoch can have been issued by now.
-pub(super) fn is_plausible_version(now: UnixMs, version: Version) -> bool {
+pub(crate) fn is_plausible_version(now: UnixMs, version: Version) -> bool {
     hlc::to_wall(version).0 <= latest_plausible(now)
 }
 

@@ -1,14 +1,14 @@
 //! Object homes: each object is a register of one group, its home, and can be transferred between
 //! groups.
 //!
-//! Invariant: a group is an object's home only at a [`HomeEpoch`] that a quorum of the object's
-//! holders has granted, unless it knew no other group when it created the object. "Home rule N" in
+//! Invariant: a group is an object's home only at a [`HomeEpoch`] that the directory has
+//! granted, unless it knew no other group when it created the object. "Home rule N" in
 //! comments refers to the protocol below.
 //!
 //! | module | job |
 //! |---|---|
 //! | `ownership` | a register's ownership states and their transitions |
-//! | `holder` | what a holder stores and which claims it grants |
+//! | `holder` | the published copy that a holder stores |
 //! | `coordinator` | runs all cross-group operations of a node |
 //! | `operation` | one such operation |
 //! | `group_message`, `request_handler` | requests between groups and their handling |

@@ -22,11 +22,11 @@ use crate::{
 /// Maximum number of other members listed in a proof.
 pub const OTHERS_MAX: usize = 8;
 /// Maximum number of cached groups.
-const GROUPS_MAX: usize = 256;
+const GROUPS_MAX: usize = crate::network::table::GROUPS_MAX;
 /// Maximum number of cached members per group.
 const MEMBERS_MAX: usize = 16;
 /// Maximum number of cached callers from other groups.
-const REMOTE_MEMBERS_MAX: usize = 4_096;
+const REMOTE_MEMBERS_MAX: usize = 16_384;
 /// How long a contact that failed to respond is ranked last.
 const BACKOFF_US: u64 = 5_000_000;
 

@@ -1,5 +1,5 @@
-//! Tracks the groups that this node has failed to reach, so that one that never responds, and may
-//! not even exist, does not block all others.
+//! Tracks the groups that this node has failed to reach, so that requests avoid them where
+//! there is a choice.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,8 @@ use crate::model::time::MonotonicUs;
 const UNREACHABLE_MAX: usize = 256;
 /// How long an unreachable group is not retried, if it can be skipped.
 const BACKOFF_US: u64 = 5_000_000;
-/// A group's failures are forgotten after this long without a new one. It is long because requests
-/// that depend on such a group are rare; otherwise each would restart the wait.
-const FORGET_AFTER_US: u64 = 3_600_000_000;
+/// A group's failures are forgotten after this long without a new one.
+const FORGET_AFTER_US: u64 = 30_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct UnreachableGroups {
@@ -60,13 +59,13 @@ mod tests {
         let (mut unreachable, group) = (UnreachableGroups::default(), GroupName::from("a"));
         let at = |s: u64| MonotonicUs(s * 1_000_000);
         unreachable.record_failure(at(10), &group);
-        unreachable.record_failure(at(3_000), &group);
-        assert_eq!(unreachable.unreachable_us(at(3_001), &group), 2_991_000_000);
+        unreachable.record_failure(at(30), &group);
+        assert_eq!(unreachable.unreachable_us(at(31), &group), 21_000_000);
         assert!(
-            unreachable.is_backing_off(at(3_001), &group)
-                && !unreachable.is_backing_off(at(3_005), &group)
+            unreachable.is_backing_off(at(31), &group)
+                && !unreachable.is_backing_off(at(35), &group)
         );
-        assert_eq!(unreachable.unreachable_us(at(6_600), &group), 0);
+        assert_eq!(unreachable.unreachable_us(at(60), &group), 0);
         unreachable.record_failure(at(7_000), &group);
         assert_eq!(unreachable.unreachable_us(at(7_001), &group), 1_000_000);
         unreachable.record_success(&group);

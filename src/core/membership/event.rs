@@ -13,9 +13,9 @@ use crate::{
         log_state::LogState,
         table::{Applied, TableCommand},
     },
-    home::lost_groups::LostGroups,
     model::node_id::NodeId,
     model::trace::Traceable,
+    network::{TableVersion, table::NetworkTable},
     state_machine::Ticket,
     world::{Extent, Position},
 };
@@ -68,8 +68,12 @@ pub enum MembershipEvent {
     },
     /// The currently known groups, possibly including this node's.
     AdvertsReceived(Vec<GroupAdvert>),
-    /// The groups that an operator has declared lost, possibly including this node's.
-    Lost(Arc<LostGroups>),
+    /// This node's copy of the network table.
+    NetworkChanged(Option<Arc<NetworkTable>>),
+    /// The network protocol needs this table floor in `group`.
+    TableFloorWanted { group: String, floor: TableVersion },
+    /// The network no longer needs this draining group, so it may dissolve.
+    Released { group: String },
     /// This node has published all its objects of `group` to their holders since `epoch` began.
     PublishedSince { group: String, epoch: u64 },
     /// The area that this node's replicas for `group` occupy or recently occupied.

@@ -293,7 +293,7 @@ impl Membership {
     }
 
     pub(super) fn has_ended(&self, group: &str) -> bool {
-        self.lost.contains(group) || self.ended.iter().any(|(ended, _)| ended == group)
+        self.is_gone(group) || self.ended.iter().any(|(ended, _)| ended == group)
     }
 
     fn expire_avoided(&mut self) {
@@ -308,7 +308,7 @@ impl Membership {
         let avoid = self.avoid.iter().filter(|(_, avoided)| now < avoided.until);
         let ended = self.ended.iter().map(|(ended, _)| ended);
         let advertised = self.known_adverts.iter().map(|advert| &advert.group);
-        let ended = ended.chain(advertised.filter(|group| self.lost.contains(group)));
+        let ended = ended.chain(advertised.filter(|group| self.is_gone(group)));
         avoid.map(|(group, _)| group).chain(ended).chain(self.banned_groups()).cloned().collect()
     }
 
@@ -316,7 +316,7 @@ impl Membership {
         let MembershipStage::Joining(joining) = &self.stage else { return };
         let give_up_at = joining.since.plus(3 * self.config.election_timeout_us);
         let (next_at, accepted, follows) = (joining.next_at, joining.accepted, joining.follows);
-        if self.lost.contains(&joining.target.group) {
+        if self.is_gone(&joining.target.group) {
             self.switch_group(SwitchGoal::Discover(None));
             return;
         }

@@ -197,14 +197,17 @@ impl Membership {
 
     pub(super) fn run_member(&mut self) {
         let Some(table) = self.table().cloned() else { return };
-        if table.dissolved.is_none() && self.lost.has_ended(&table.name) {
-            // Others have seen the group end; the entry may never reach this node's log.
+        let network = self.network.as_ref();
+        let has_ended = network.is_some_and(|network| network.has_ended(&table.name));
+        let is_lost = network.is_some_and(|network| network.lost_at(&table.name).is_some());
+        if table.dissolved.is_none() && has_ended && !self.has_majority() {
+            // The others have left; the dissolution may never reach this node's log.
             self.remember_end(table.name.clone(), table.draining_into.clone());
             let goal =
                 self.complete_leave().unwrap_or(SwitchGoal::Discover(table.draining_into.clone()));
             return self.switch_group(goal);
         }
-        if self.lost.lost_at(&table.name).is_some() {
+        if is_lost {
             self.on_declared_lost(table.name.clone());
             return;
         }

@@ -77,11 +77,11 @@ use crate::{
         table::{GroupTable, TableCommand},
         view::{Liveness, RoleState},
     },
-    home::lost_groups::LostGroups,
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixSecs},
     },
+    network::{TableVersion, table::NetworkTable},
     state_machine::{Now, StateMachine, Ticket},
     world::{Extent, World},
 };
@@ -129,8 +129,12 @@ pub struct Membership {
     /// Time of the next join progress report.
     report_wait_at: ActiveTime,
     ended: VecDeque<(String, Option<String>)>,
-    /// Groups that an operator has declared lost (home rule 14).
-    lost: Arc<LostGroups>,
+    /// This node's copy of the network table.
+    network: Option<Arc<NetworkTable>>,
+    /// The table floor that the network protocol has asked of a group.
+    wanted_floor: Option<(String, TableVersion)>,
+    /// The draining group that the network no longer needs.
+    released: Option<String>,
     known_adverts: Vec<GroupAdvert>,
     /// Super-peer and sequence number of the last adverts of a group that this node abandoned for
     /// lack of a majority.
@@ -330,7 +334,9 @@ impl Membership {
             groupless_since: ActiveTime::default(),
             report_wait_at: ActiveTime::default(),
             ended: VecDeque::new(),
-            lost: Arc::default(),
+            network: None,
+            wanted_floor: None,
+            released: None,
             known_adverts: Vec::new(),
             given_up: Vec::new(),
             published: None,
@@ -368,7 +374,11 @@ impl Membership {
             }
             MembershipEvent::Rescanned { epoch } => self.on_rescanned(epoch),
             MembershipEvent::AdvertsReceived(adverts) => self.on_adverts(&adverts),
-            MembershipEvent::Lost(groups) => self.lost = groups,
+            MembershipEvent::NetworkChanged(table) => self.network = table,
+            MembershipEvent::TableFloorWanted { group, floor } => {
+                self.wanted_floor = Some((group, floor))
+            }
+            MembershipEvent::Released { group } => self.released = Some(group),
             MembershipEvent::PublishedSince { group, epoch } => {
                 self.published = Some((group, epoch));
             }

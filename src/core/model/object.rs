@@ -67,6 +67,8 @@ impl ObjectId {
     pub const HIDDEN: &str = "\u{1}";
     /// Prefix of the outbox key of a move.
     const MOVE: &str = "\u{1}@";
+    /// Prefix of the network table and of directory entries. A network's id follows it.
+    const NETWORK: &str = "\u{1}#";
 
     /// Parses and validates an id.
     ///
@@ -120,6 +122,21 @@ impl ObjectId {
         self.0.starts_with(Self::HIDDEN)
     }
 
+    /// Builds the hidden id of a part of a network's state. `rest` is empty, or `/` and an id.
+    pub(crate) fn network_state(network: impl fmt::Display, rest: &str) -> Self {
+        Self(format!("{}{network}{rest}", Self::NETWORK).into())
+    }
+
+    /// Returns whether the id belongs to the network table or to a directory entry.
+    pub fn is_network_state(&self) -> bool {
+        self.0.starts_with(Self::NETWORK)
+    }
+
+    /// Returns an id for a request whose only purpose is to see whether a quorum responds.
+    pub(crate) fn probe() -> Self {
+        Self("is-anybody-there".into())
+    }
+
     /// Returns the outbox key of this object's last fast move, which is stored separately from its
     /// last fast write.
     #[must_use]
@@ -146,6 +163,11 @@ impl ObjectId {
     fn read_text(text: &str) -> Result<Self, ObjectIdError> {
         if let Some(moved) = text.strip_prefix(Self::MOVE) {
             return Self::parse(moved).map(|id| id.of_move());
+        }
+        // A directory entry's id is longer than its object's.
+        let entry = text.strip_prefix(Self::NETWORK).and_then(|rest| rest.split_once('/'));
+        if let Some((network, id)) = entry {
+            return Self::parse(network).and(Self::parse(id)).map(|_| Self(text.into()));
         }
         match text.strip_prefix(Self::HIDDEN) {
             Some(rest) => Self::parse(rest).map(|id| Self::hidden("", &id.0)),

@@ -44,4 +44,7 @@ pub enum NetworkError {
     /// The change may or may not have been committed.
     #[error("the network's root group did not confirm the change in time; it is safe to repeat")]
     OutcomeUnknown,
+    /// The request was invalid. Nothing was changed.
+    #[error("the request to change the network table is malformed")]
+    Malformed,
 }

@@ -61,6 +61,8 @@ pub struct GroupEntry {
     pub handover: Option<Handover>,
     /// Whether the rebuild in progress waits for this group's report.
     pub must_report: bool,
+    /// The group's membership epoch when `info` last changed.
+    pub epoch: u64,
     /// The number of the version that last changed this entry.
     pub changed_at: u64,
 }
@@ -125,8 +127,8 @@ pub struct Handover {
     pub target: GroupName,
     /// The generation that the slots will have at the target.
     pub generation: TableVersion,
-    /// Whether the source has stopped serving them. Until then it copies ahead.
-    pub is_fenced: bool,
+    /// The version from which the source no longer serves them. Until then it copies ahead.
+    pub fenced_at: Option<TableVersion>,
 }
 
 /// The owner of a slot.
@@ -165,7 +167,8 @@ impl GroupInfo {
 
 impl GroupEntry {
     pub(super) fn new(state: EntryState, info: Option<GroupInfo>) -> Self {
-        Self { state, info, slots: Vec::new(), handover: None, must_report: false, changed_at: 0 }
+        let (slots, handover) = (Vec::new(), None);
+        Self { state, info, slots, handover, must_report: false, epoch: 0, changed_at: 0 }
     }
 
     /// Returns whether the group has neither ended nor been declared lost.
@@ -196,7 +199,7 @@ impl GroupEntry {
 impl SlotOwner<'_> {
     /// Returns whether the owner serves lookups and claims for the slot.
     pub fn is_serving(&self) -> bool {
-        !self.slots.is_rebuilding && self.handover.is_none_or(|handover| !handover.is_fenced)
+        !self.slots.is_rebuilding && self.handover.is_none_or(|it| it.fenced_at.is_none())
     }
 }
 
@@ -285,6 +288,22 @@ impl NetworkTable {
             let is_safe = info.is_full_sized() || info.is_permanent;
             !info.is_draining && (is_safe || !self.index().has_full_sized_group)
         })
+    }
+
+    /// Returns the groups for whose reports the rebuild in progress waits.
+    pub fn unreported(&self) -> impl Iterator<Item = &GroupName> {
+        self.live_groups().filter(|(_, entry)| entry.must_report).map(|(group, _)| group)
+    }
+
+    /// Returns whether this is the table of `network`, or of one that it has joined.
+    pub fn continues(&self, network: NetworkId) -> bool {
+        self.network() == network || self.header.absorbed.contains(&network)
+    }
+
+    /// Returns the handovers of slots to a group.
+    pub fn incoming<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Handover> {
+        let handovers = self.groups.values().filter_map(|entry| entry.handover.as_ref());
+        handovers.filter(move |handover| *handover.target == *group)
     }
 
     /// Returns a slot's owner; `None` only if the table is malformed.

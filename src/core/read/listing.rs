@@ -307,7 +307,14 @@ mod tests {
 
     fn group(count: u8) -> Configuration {
         let members = (1..=count).map(node).collect();
-        Configuration { epoch: 1, members, replication_factor: 3, old: None, federated: None }
+        Configuration {
+            epoch: 1,
+            members,
+            replication_factor: 3,
+            old: None,
+            federated: None,
+            table_floor: None,
+        }
     }
 
     fn meta(name: &str, version: u64) -> ObjectMeta {

@@ -15,6 +15,7 @@ use crate::{
         time::MonotonicUs,
         trace::TraceContext,
     },
+    network::TableVersion,
     state_machine::Ticket,
 };
 
@@ -112,8 +113,11 @@ pub enum RegisterOp {
     /// it was applied.
     ChangeOwnership(OwnershipChange),
     /// A change or merge that may create the object here. Unless this group is already the home, it
-    /// becomes the home under a home epoch granted by the object's holders (home rule 5).
+    /// becomes the home under a home epoch granted by the directory (home rule 5).
     Create { epoch: HomeEpoch, operation: Box<RegisterOp> },
+    /// A create or an ownership change under a claim that was granted by this table. It does not
+    /// make this group the home if the table is below the group's table floor (network rule 6).
+    Granted { table: TableVersion, operation: Box<RegisterOp> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -242,6 +246,7 @@ impl RegisterOp {
                     | OwnershipChange::Adopt { .. }
                     | OwnershipChange::Unseal { .. }
             ),
+            Self::Granted { operation, .. } => operation.may_change(),
             Self::Read | Self::PurgeTombstone(_) | Self::Repair => false,
         }
     }

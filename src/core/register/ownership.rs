@@ -66,7 +66,17 @@ impl Registers {
 
     /// Returns the home epoch under which an operation may create its object here.
     pub(super) fn create_epoch(&self, op: OpId) -> Option<HomeEpoch> {
-        self.pending_ops.get(&op).and_then(|PendingOp { create_epoch, .. }| *create_epoch)
+        let epoch =
+            self.pending_ops.get(&op).and_then(|PendingOp { create_epoch, .. }| *create_epoch);
+        epoch.filter(|_| !self.has_void_grant(op))
+    }
+
+    /// Returns whether an operation's claim was granted by a table below the table floor (network
+    /// rule 6).
+    fn has_void_grant(&self, op: OpId) -> bool {
+        let grant = self.pending_ops.get(&op).and_then(|pending| pending.grant);
+        let floor = self.state.as_ref().and_then(|state| state.configuration.table_floor);
+        grant.is_some_and(|grant| !floor.is_some_and(|floor| grant.includes(floor)))
     }
 
     /// Returns the ownership after a create; `None` = the object already existed, or no home epoch
@@ -121,7 +131,8 @@ impl Registers {
         let before = Ownership { top, ..state.ownership.clone() };
         let is_unrecorded = state.ownership.top > Self::stored_ownership(found, history).top;
         let unrecorded = is_unrecorded.then(|| (found.clone(), state.ownership.clone()));
-        if let Some((value, ownership)) = before.apply(found, step).or(unrecorded) {
+        let applied = before.apply(found, step).filter(|_| !self.has_void_grant(op));
+        if let Some((value, ownership)) = applied.or(unrecorded) {
             if let OwnershipChange::Arrive { idempotency_records, .. } = step {
                 taken.idempotency_records.clone_from(idempotency_records);
             }

@@ -403,6 +403,7 @@ mod tests {
             replication_factor: 3,
             old: Some(old),
             federated: None,
+            table_floor: None,
         };
         let id = id("a");
         let set = ReplicaSet::of(&id, &joint);
@@ -465,7 +466,14 @@ mod tests {
             lost: nodes([]),
         });
         let (epoch, members) = (2, nodes(2..=4));
-        let joint = Configuration { epoch, members, replication_factor: 3, old, federated: None };
+        let joint = Configuration {
+            epoch,
+            members,
+            replication_factor: 3,
+            old,
+            federated: None,
+            table_floor: None,
+        };
         let ids: Vec<_> = (0..300).map(|n| id(&format!("object-{n}"))).collect();
         let [one, another] = [2, 3].map(|n| rescan_order(node(n), ids.clone(), &joint));
         let first = |ids: &[ObjectId]| ids[..60].iter().cloned().collect::<BTreeSet<_>>();
@@ -481,6 +489,7 @@ mod tests {
             replication_factor: 3,
             old: None,
             federated: None,
+            table_floor: None,
         };
         assert!(ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(1)));
         assert!(!ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(2)));

@@ -15,6 +15,7 @@ use crate::{
         time::{MonotonicUs, UnixMs},
         trace::{IdempotencyKey, TraceContext},
     },
+    network::TableVersion,
 };
 
 /// A local operation in flight.
@@ -27,6 +28,8 @@ pub(super) struct PendingOp {
     pub is_proposed: bool,
     /// The home epoch under which it may create the object here.
     pub create_epoch: Option<HomeEpoch>,
+    /// The table by which its claim was granted.
+    pub grant: Option<TableVersion>,
 }
 
 /// The change function of a round.

@@ -45,11 +45,16 @@ impl StateMachine for Registers {
         }
         match event {
             RegisterEvent::Begin { op, id, operation, deadline, trace } => {
+                let (operation, grant) = match operation {
+                    RegisterOp::Granted { table, operation } => (*operation, Some(table)),
+                    operation => (operation, None),
+                };
                 let (operation, create_epoch) = match operation {
                     RegisterOp::Create { epoch, operation } => (*operation, Some(epoch)),
                     operation => (operation, None),
                 };
-                let waiter = PendingOp { id, deadline, trace, is_proposed: false, create_epoch };
+                let waiter =
+                    PendingOp { id, deadline, trace, is_proposed: false, create_epoch, grant };
                 self.on_begin(now, op, operation, waiter);
             }
             RegisterEvent::Abandon { op } => self.on_abandon(op),
@@ -174,8 +179,8 @@ impl Registers {
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair,
             RegisterOp::ChangeOwnership(step) => RoundTask::ChangeOwnership(op, Box::new(step)),
-            // Only a nested `Create` gets here: `step` has unwrapped the outer one.
-            RegisterOp::Create { .. } => RoundTask::Identity,
+            // Only a nested one gets here: `step` has unwrapped the outer one.
+            RegisterOp::Create { .. } | RegisterOp::Granted { .. } => RoundTask::Identity,
         };
         queue.tasks.push_back(QueuedTask { op: Some(op), task });
         self.runnable.insert(id);
@@ -190,9 +195,9 @@ impl Registers {
             RegisterOp::Expire => &mut counts.expiries,
             RegisterOp::PurgeTombstone(_) => &mut counts.purges,
             RegisterOp::Repair => &mut counts.repairs,
-            RegisterOp::ChangeOwnership(_) | RegisterOp::Create { .. } => {
-                &mut counts.ownership_changes
-            }
+            RegisterOp::ChangeOwnership(_)
+            | RegisterOp::Create { .. }
+            | RegisterOp::Granted { .. } => &mut counts.ownership_changes,
         } += 1;
     }
 

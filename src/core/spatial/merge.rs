@@ -186,6 +186,7 @@ mod tests {
                 replication_factor: 3,
                 old: None,
                 federated: None,
+                table_floor: None,
             };
             let mut indexes: BTreeMap<_, _> =
                 members.iter().map(|node| (*node, PositionIndex::default())).collect();

@@ -68,7 +68,7 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         former_groups: Arc::clone(&storage.former_groups),
         published: network.publisher_status.complete.subscribe(),
         extent_watch: network.extent.subscribe(),
-        lost_groups: Arc::clone(&node.lost_groups),
+        tables: Arc::clone(&node.tables),
         surroundings,
     };
     let membership = worker_at::<MembershipActor>(system, &node.membership, args);

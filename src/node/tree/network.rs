@@ -1,4 +1,4 @@
-//! The children of `network`: `overlay`, `losses`, `publisher`, `homes` and `settler`.
+//! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes` and `settler`.
 
 use std::sync::Arc;
 
@@ -8,16 +8,20 @@ use super::NETWORK;
 use crate::resources::Resources;
 use nomad_actors::{
     homes::{HomesActor, HomesArgs, HomesMsg, HomesRpcHandler, HomesStatusCell},
-    losses::{self, LossesActor, LossesArgs, LostGroupHandle},
+    losses::{LossesActor, LossesArgs},
+    network_table::{
+        GroupNetworkHandler, MemberNetworkHandler, NetworkHandle, NetworkTableActor,
+        NetworkTableArgs, NetworkTableMsg,
+    },
     overlay::{OverlayActor, OverlayArgs},
     publisher::{PublisherActor, PublisherArgs, PublisherStatus},
     rpc::group_client::{GroupClient, GroupRpcHandler, LocalGroup},
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
 use nomad_config::SpatialConfig;
-use nomad_core::home::{lost_groups::BroadcasterStatus, settler::SettlerOptions};
+use nomad_core::home::settler::SettlerOptions;
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
-use nomad_runtime::{Address, supervisor::ChildSpec, worker};
+use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
 use nomad_service::{LocationRpcHandler, RemoteGroups, SpatialRpcHandler, Storage, WorldMap};
 
 /// The children, and the state that they share with other parts of the node.
@@ -34,9 +38,12 @@ pub struct NetworkActors {
 pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
     let Resources { system, overlay, .. } = node;
     let own = LocalGroup { view: Arc::clone(&node.view), log: node.log.watch() };
-    let groups = GroupClient::new(system.clone(), own.clone(), node.links.clone(), overlay.clone());
+    let groups = GroupClient::new(system.clone(), own.clone(), node.links.clone(), overlay.clone())
+        .with_network(node.tables.watch());
+    let network_table = Address::new(system, "network_table", NETWORK);
+    let network = NetworkHandle::new(Arc::clone(&node.tables), network_table.clone());
     let adverts = overlay.clone();
-    let mut network = NetworkActors {
+    let mut actors = NetworkActors {
         children: Vec::new(),
         map: Arc::new(WorldMap::new(
             Arc::clone(&node.view),
@@ -52,11 +59,15 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
 
     let args = OverlayArgs { run: overlay.clone() };
     let (_, overlay_spec) = worker::<OverlayActor>(system, "overlay", NETWORK, args);
-    let (homes, homes_spec) = network.homes(node, storage, &own, &groups);
-    let (lost_groups, losses_spec) = losses(node, &own, &groups, &homes);
-    let publisher_spec = network.publisher(node, storage, &own);
-    let settler_spec = network.settler(node, storage);
-    network.children = vec![overlay_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
+    let (homes, homes_spec) = actors.homes(node, storage, (&own, &groups), &network);
+    let table_spec = wire_network_table(node, storage, (&own, &groups), &homes, network_table);
+    let (tables, location_store) = (Arc::clone(&node.tables), node.store.clone());
+    let args = LossesArgs { tables, location_store, homes: homes.clone() };
+    let (_, losses_spec) = worker::<LossesActor>(system, "losses", NETWORK, args);
+    let publisher_spec = actors.publisher(node, storage, &own);
+    let settler_spec = actors.settler(node, storage);
+    actors.children =
+        vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
 
     let handler = SpatialRpcHandler::new(storage.reads.clone());
     node.links.serve(Service::Spatial, Arc::new(GroupRpcHandler::new(own.clone(), handler)));
@@ -69,9 +80,9 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
         spatial: groups.with_service(Service::Spatial),
         locations: groups.with_service(Service::Location),
         groups,
-        lost_groups,
+        network,
     });
-    network
+    actors
 }
 
 impl NetworkActors {
@@ -84,8 +95,8 @@ impl NetworkActors {
         &self,
         node: &Resources,
         storage: &Storage,
-        own: &LocalGroup,
-        groups: &GroupClient,
+        (own, groups): (&LocalGroup, &GroupClient),
+        network: &NetworkHandle,
     ) -> (Address<HomesMsg>, ChildSpec) {
         let args = HomesArgs {
             own: own.clone(),
@@ -94,7 +105,7 @@ impl NetworkActors {
             holders: node.overlay.clone(),
             overlay: node.overlay.clone(),
             cells: self.cells(),
-            lost: node.lost_groups.watch(),
+            network: network.clone(),
             save_fork_loser: storage.save_fork_loser.clone(),
             status_cell: Arc::clone(&self.homes_status),
         };
@@ -140,27 +151,32 @@ impl NetworkActors {
     }
 }
 
-fn losses(
+fn wire_network_table(
     node: &Resources,
-    own: &LocalGroup,
-    groups: &GroupClient,
+    storage: &Storage,
+    (own, groups): (&LocalGroup, &GroupClient),
     homes: &Address<HomesMsg>,
-) -> (LostGroupHandle, ChildSpec) {
-    let (store, clock) = (Arc::clone(&node.lost_groups), Arc::clone(&node.system.clock));
-    store.set_verifier(losses::verifier(
-        (own.clone(), groups.clone()),
-        node.overlay.clone(),
-        clock,
-    ));
-    let (status_sender, status) = watch::channel(BroadcasterStatus::default());
-    let args = LossesArgs {
-        store: Arc::clone(&store),
-        holders: node.overlay.clone(),
-        location_store: node.store.clone(),
+    address: Address<NetworkTableMsg>,
+) -> ChildSpec {
+    let ledger = Arc::clone(&storage.stats.ledger);
+    let args = NetworkTableArgs {
+        own: own.clone(),
+        tables: Arc::clone(&node.tables),
+        groups: groups.with_service(Service::Network),
+        remote_homes: groups.clone(),
+        transport: node.peer_links.clone(),
+        overlay: node.overlay.clone(),
+        store: node.store.clone(),
+        router: storage.router.clone(),
         homes: homes.clone(),
-        node: node.identity.node,
-        status: status_sender,
+        membership: node.membership.clone(),
+        object_count: Arc::new(move || ledger.read().objects),
     };
-    let (_, spec) = worker::<LossesActor>(&node.system, "losses", NETWORK, args);
-    (LostGroupHandle { store, own: own.clone(), status }, spec)
+    let spec = worker_at::<NetworkTableActor>(&node.system, &address, args);
+    let members = MemberNetworkHandler::new(node.system.clone(), address.clone());
+    let members = storage.member_filter.wrap(Service::NetworkMember, members);
+    node.links.serve(Service::NetworkMember, members);
+    let handler = GroupRpcHandler::new(own.clone(), GroupNetworkHandler::new(address));
+    node.links.serve(Service::Network, Arc::new(handler));
+    spec
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::RemoteGroups;
 use crate::{ServiceCall, ServiceError};
-use nomad_actors::losses::is_group_reachable;
+use nomad_actors::network_table::is_group_reachable;
 use nomad_core::{
     home::{
         GroupName,
@@ -24,9 +24,6 @@ const PROBE_TIMEOUT_US: u64 = 4_000_000;
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of a node's inventory.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time to wait for other nodes to acknowledge the declaration, before responding to the
-/// caller.
-const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The report on a group that is declared lost, or would be in a dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,7 +85,7 @@ impl ServiceCall {
             return Err(LossRefusal::OwnGroup { group: Arc::clone(group) }.into());
         }
         let Some(remote) = homes.remote.get() else { return Err(LossRefusal::Standalone.into()) };
-        let since = remote.lost_groups.store.watch().borrow().lost_at(group);
+        let since = remote.network.status().table.as_ref().and_then(|table| table.lost_at(group));
         let deadline = self.service.system.clock.monotonic().plus_us(PROBE_TIMEOUT_US);
         let deadline = self.cx.deadline.map_or(deadline, |own| own.min(deadline));
         let cx = RequestContext { deadline: Some(deadline), ..self.cx };
@@ -105,9 +102,10 @@ impl ServiceCall {
         if dry_run {
             return Ok(GroupLoss { since, inventory, counted, not_notified: 0 });
         }
-        let declared = remote.lost_groups.declare(group, NOTIFY_TIMEOUT).await;
-        let not_notified = declared.map_err(|reason| LossRefusal::NotDeclared { reason })?;
-        let since = remote.lost_groups.store.watch().borrow().lost_at(group);
+        let declared = remote.network.declare_lost(self.cx, vec![Arc::clone(group)]).await;
+        let table =
+            declared.map_err(|error| LossRefusal::NotDeclared { reason: error.to_string() })?;
+        let (since, not_notified) = (table.lost_at(group), 0);
         Ok(GroupLoss { since, inventory, counted, not_notified })
     }
 }

@@ -23,7 +23,7 @@ pub use self::{
 use self::location_cache::LocationCache;
 use super::{Provenance, ServiceError, Source};
 use nomad_actors::{
-    homes::HomesMsg, losses::LostGroupHandle, replica_writer::ShardRouter,
+    homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
     rpc::group_client::GroupClient, settler::TransferFn, shared::group_view::GroupView,
 };
 use nomad_core::{
@@ -54,8 +54,8 @@ pub struct RemoteGroups {
     pub spatial: GroupClient,
     /// The client for replica locations.
     pub locations: GroupClient,
-    /// The handle for declaring a group lost.
-    pub lost_groups: LostGroupHandle,
+    /// The network table.
+    pub network: NetworkHandle,
 }
 
 /// Executes operations at the homes of objects. Cheap to clone.
@@ -232,12 +232,12 @@ impl HomePath {
     /// Returns whether a group has ended (home rule 19).
     pub(super) fn has_ended(&self, group: &str) -> bool {
         let Some(remote) = self.remote.get() else { return false };
-        remote.lost_groups.store.watch().borrow().has_ended(group)
+        remote.network.status().table.as_ref().is_some_and(|table| table.has_ended(group))
     }
 
     /// Returns whether a group was declared lost.
     pub(super) fn is_lost(&self, group: &str) -> bool {
         let Some(remote) = self.remote.get() else { return false };
-        remote.lost_groups.store.watch().borrow().lost_at(group).is_some()
+        remote.network.status().table.as_ref().is_some_and(|table| table.lost_at(group).is_some())
     }
 }

@@ -230,6 +230,7 @@ fn wipe_removes_shard_state() {
             replication_factor: 3,
             old: None,
             federated: None,
+            table_floor: None,
         },
         counter_limit: 9,
         version_limit: 9,

@@ -435,7 +435,7 @@ fn standalone_configuration_uses_legacy_encoding() {
     let stable = group_of(3, 3).configuration().clone();
     let joint = stable.joint(stable.members.clone(), 2);
     for standalone in [stable, joint.clone()] {
-        let Configuration { epoch, members, replication_factor, old, federated } =
+        let Configuration { epoch, members, replication_factor, old, federated, .. } =
             standalone.clone();
         assert_eq!(federated, None);
         let before = postcard::to_allocvec(&(epoch, members, replication_factor, old)).unwrap();

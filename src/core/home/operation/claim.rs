@@ -1,22 +1,22 @@
-//! Claim phase: makes this group an object's home once a quorum of holders has granted it (home
-//! rule 5).
+//! Claim phase: makes this group an object's home once the directory has granted it (home rule 5).
 
 use super::{
-    HolderPurpose, HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState,
-    lookup_state::HolderTally,
+    HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState,
+    directory::{DirectoryPurpose, Failure},
 };
 use crate::{
     home::{
         GroupName, HomeEpoch, OwnershipChange,
         event::{GroupRpcError, HomeEffect},
-        group_message::{GroupRequest, GroupResponse, HomeError},
-        holder_message::{CLAIMS_HARD_MAX, HolderRequest, HolderResponse, HomeClaim, ObjectClaim},
-        request_handler,
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
+        holder_message::HomeClaim,
     },
-    model::node_id::NodeId,
+    network::directory::{EntryOp, Homes, LISTED_CLAIMS_MAX},
     register::{RegisterOp, RegisterOutcome},
-    state_machine::NoResponse,
 };
+
+/// Number of attempts to find a group that creates an object for this one.
+const HOSTS_TRIED_MAX: u32 = 2;
 
 impl HomeOp {
     /// Claims an epoch above all known epochs and versions of the object, unless another group is
@@ -26,10 +26,10 @@ impl HomeOp {
             HomeOpKind::Object(operation) => Some(operation.clone()),
             _ => None,
         };
-        // A draining group creates no objects: its successor does.
-        let successor = cx.env.successor();
-        let is_successor = successor.is_some();
-        let host = successor.or_else(|| self.preferred_host(cx));
+        // A draining group creates no objects, and neither does one that is too small.
+        let required = cx.env.successor().or_else(|| full_sized_host(cx, operation.as_ref()?));
+        let is_required = required.is_some();
+        let host = required.or_else(|| self.preferred_host(cx));
         if let Some((operation, group)) = operation.zip(host) {
             self.may_have_applied = !operation.is_repeatable();
             let request = GroupRequest::ExecuteOrCreate {
@@ -37,7 +37,7 @@ impl HomeOp {
                 operation,
                 idempotency_key: self.idempotency_key,
             };
-            let state = HomeOpState::Host { group: group.clone(), is_successor };
+            let state = HomeOpState::Host { group: group.clone(), is_required };
             return self.ask_group(cx, state, group, request);
         }
         let top = Some(self.lookup_state.top());
@@ -46,8 +46,7 @@ impl HomeOp {
     }
 
     /// Returns the group whose cell contains the object to be created, at most once per operation.
-    /// Skips a group that has not published all its objects, since it may not know of other groups
-    /// yet.
+    /// Skips a group that may not host new objects.
     fn preferred_host(&mut self, cx: &HomeOpContext<'_>) -> Option<GroupName> {
         let HomeOpKind::Object(operation) = &self.kind else { return None };
         let at = operation
@@ -58,7 +57,7 @@ impl HomeOp {
             *group != cx.options.group
                 && !cx.is_gone(group)
                 && !cx.unreachable.is_backing_off(cx.now.monotonic, group)
-                && cx.env.implied_claims().iter().all(|claim| claim.group != *group)
+                && cx.table().is_some_and(|table| table.can_host(group))
         };
         cx.env.cell_owner(at).filter(is_known)
     }
@@ -68,7 +67,7 @@ impl HomeOp {
         &mut self,
         cx: &mut HomeOpContext<'_>,
         group: &GroupName,
-        is_successor: bool,
+        is_required: bool,
         response: Result<GroupResponse, GroupRpcError>,
     ) -> Option<HomeOpResult> {
         cx.record_reachability(group, response.is_ok());
@@ -82,9 +81,17 @@ impl HomeOp {
             }
             // The request had no effect. Any group can be the home, so create the object here; it
             // settles later.
-            Ok(GroupResponse::Failed(_)) | Err(GroupRpcError::NotDelivered) if !is_successor => {
+            Ok(GroupResponse::Failed(_)) | Err(GroupRpcError::NotDelivered) if !is_required => {
                 self.may_have_applied = false;
                 self.claim(cx)
+            }
+            // Another host may respond.
+            Err(GroupRpcError::NotDelivered) if self.attempts < HOSTS_TRIED_MAX => {
+                self.may_have_applied = false;
+                self.retry_or_fail(
+                    cx,
+                    Failure::transient(HomeError::GroupUnreachable { group: group.clone() }),
+                )
             }
             response => self.on_group_response(cx, group, None, response),
         }
@@ -95,38 +102,28 @@ impl HomeOp {
         cx: &mut HomeOpContext<'_>,
         epoch: HomeEpoch,
     ) -> Option<HomeOpResult> {
-        if self.lookup_state.resolved.len() > CLAIMS_HARD_MAX {
+        if self.lookup_state.resolved.len() > LISTED_CLAIMS_MAX {
             return self.fail(cx, HomeError::TooManyClaims);
         }
         let faults = cx.faults();
         let is_unclaimed = match &self.kind {
             HomeOpKind::Object(_) => faults.creates_unclaimed && self.lookup_state.lost.is_none(),
             HomeOpKind::TransferIn(_) => faults.arrives_unclaimed,
-            HomeOpKind::TransferOut(_)
-            | HomeOpKind::Withdraw(_)
-            | HomeOpKind::ReleaseReceipts(_) => false,
+            _ => false,
         };
         if is_unclaimed {
             return self.commit_claim(cx, epoch);
         }
-        self.find_holders(cx, HolderPurpose::Claim(epoch))
-    }
-
-    pub(super) fn send_claims(
-        &mut self,
-        cx: &mut HomeOpContext<'_>,
-        epoch: HomeEpoch,
-        tally: HolderTally,
-        nodes: &[NodeId],
-    ) -> Option<HomeOpResult> {
-        let claim = HomeClaim { epoch, group: cx.options.group.clone() };
-        let Some(claim) = cx.env.sign_claim(ObjectClaim { id: self.id.clone(), claim }) else {
-            return self.fail(cx, HomeError::NotReady);
+        if !cx.is_listed() {
+            return self.on_directory_failed(cx, Failure::transient(HomeError::NotJoined), false);
+        }
+        let claim = EntryOp::Claim {
+            claim: HomeClaim { epoch, group: cx.options.group.clone() },
+            base: self.base(),
+            resolved: self.lookup_state.resolved.clone(),
+            deleted: self.lookup_state.deleted,
         };
-        let (base, resolved) = (self.base(), self.lookup_state.resolved.clone());
-        let request = HolderRequest::Claim { claim, base, resolved };
-        self.lookup_state.holders = nodes.to_vec();
-        self.ask_holders(cx, HomeOpState::Claim { epoch, tally }, nodes, &request)
+        self.ask_directory(cx, DirectoryPurpose::Claim(epoch), claim)
     }
 
     /// Returns the claim of the object's last home, if a seal proves it.
@@ -134,61 +131,37 @@ impl HomeOp {
         match &self.kind {
             HomeOpKind::TransferOut(transfer) => transfer.base().cloned(),
             HomeOpKind::TransferIn(payload) => Some(payload.from.clone()),
-            HomeOpKind::Object(_) | HomeOpKind::Withdraw(_) | HomeOpKind::ReleaseReceipts(_) => {
-                None
-            }
+            _ => None,
         }
     }
 
-    pub(super) fn on_claim_response(
+    /// Handles the denial of a claim, which shows the object's entry.
+    pub(super) fn on_denied(
         &mut self,
         cx: &mut HomeOpContext<'_>,
-        epoch: HomeEpoch,
-        mut tally: HolderTally,
-        response: Result<HolderResponse, NoResponse>,
+        homes: Homes,
     ) -> Option<HomeOpResult> {
-        // Denials of the first claim contain the holders' state, which saves a lookup.
-        let doubles_as_lookup = self.attempts == 0
-            && self.lookup_state.resolved.is_empty()
-            && matches!(self.kind, HomeOpKind::Object(_));
-        match response {
-            Ok(HolderResponse::Granted) => tally.yes += 1,
-            Ok(known @ HolderResponse::Known { .. }) => {
-                tally.no += 1;
-                if doubles_as_lookup {
-                    self.lookup_state.merge_response(known);
-                }
-            }
-            Ok(_) | Err(NoResponse) => tally.no_response += 1,
-        }
-        let needed = if cx.faults().few_grants { 2 } else { tally.grant_quorum() };
-        if tally.yes >= needed {
-            cx.stats.claims_granted += 1;
-            return self.commit_claim(cx, epoch);
-        }
-        let is_enough = tally.yes + tally.no >= tally.lookup_quorum();
-        if tally.possible_yes() >= needed || (doubles_as_lookup && !is_enough && tally.is_waiting())
-        {
-            self.state = HomeOpState::Claim { epoch, tally };
-            return None;
-        }
         cx.stats.claims_denied += 1;
-        if matches!(self.kind, HomeOpKind::TransferIn(_)) {
-            return self.refuse_arrival(cx);
+        match self.kind {
+            HomeOpKind::TransferIn(_) => self.refuse_arrival(cx),
+            // The denial of the first claim saves a lookup.
+            HomeOpKind::Object(_)
+                if self.attempts == 0 && self.lookup_state.resolved.is_empty() =>
+            {
+                self.attempts = 1;
+                self.lookup.get_or_insert((cx.now.monotonic, 1));
+                self.on_entry(cx, homes)
+            }
+            _ => self.restart(cx),
         }
-        if tally.yes > 0 || !is_enough {
-            cx.follow_ups.push(HomeOpKind::Withdraw(epoch));
+    }
+
+    /// Marks a register operation as depending on the last grant (network rule 6).
+    pub(super) fn with_grant(&self, operation: RegisterOp) -> RegisterOp {
+        match self.lookup_state.grant {
+            Some(table) => RegisterOp::Granted { table, operation: Box::new(operation) },
+            None => operation,
         }
-        if tally.no == 0 {
-            let (responded, needed) = (tally.possible_yes() as u32, needed as u32);
-            return self.fail(cx, HomeError::NoHolderQuorum { responded, needed });
-        }
-        if doubles_as_lookup {
-            // A holder knows of the object.
-            self.attempts = 1;
-            return if is_enough { self.on_lookup_quorum(cx) } else { self.lookup(cx) };
-        }
-        self.restart(cx)
     }
 
     /// Commits a granted claim: the local register becomes the home, unless its top has reached
@@ -217,14 +190,12 @@ impl HomeOp {
                 self.may_have_applied = matches!(operation, RegisterOp::Change(_));
                 RegisterOp::Create { epoch, operation: Box::new(operation) }
             }
-            HomeOpKind::TransferOut(_)
-            | HomeOpKind::Withdraw(_)
-            | HomeOpKind::ReleaseReceipts(_) => {
+            _ => {
                 let Some(of) = of else { return self.restart(cx) };
                 RegisterOp::ChangeOwnership(OwnershipChange::Unseal { of, epoch })
             }
         };
-        self.execute_local(cx, HomeOpState::CommitClaim, operation)
+        self.execute_local(cx, HomeOpState::CommitClaim, self.with_grant(operation))
     }
 
     /// Handles the local register's outcome for a granted claim.
@@ -273,12 +244,27 @@ impl HomeOp {
         else {
             return Some(HomeOpResult::Background);
         };
-        let claim = HomeClaim { epoch: *epoch, group: cx.options.group.clone() };
-        let refusal = request_handler::refusal(cx.env, &self.id, claim, &state);
-        self.lookup_state.refusals.extend(refusal);
-        if self.lookup_state.refusals.is_empty() {
-            return Some(HomeOpResult::Background);
+        if OwnershipStatus::from_state(*state).has_refused(*epoch) {
+            let claim = HomeClaim { epoch: *epoch, group: cx.options.group.clone() };
+            self.lookup_state.refused.push(claim);
+            self.revoke_claims(cx);
         }
-        self.find_holders(cx, HolderPurpose::Revoke)
+        Some(HomeOpResult::Background)
     }
+}
+
+/// Returns the group that creates an object for this one, if this one is too small (network rule
+/// 11): the nearest full-sized one, preferring those that respond.
+fn full_sized_host(cx: &HomeOpContext<'_>, operation: &ObjectOp) -> Option<GroupName> {
+    let (table, own) = (cx.table().filter(|_| cx.env.is_undersized())?, &cx.options.group);
+    let site = table.entry(own).and_then(|entry| entry.info.as_ref()).map(|info| info.site);
+    let near = operation.position().or(site).unwrap_or_default();
+    let groups =
+        table.live_groups().filter_map(|(group, entry)| Some((group, entry.info.as_ref()?)));
+    let hosts = groups.filter(|(group, it)| *group != own && it.is_full_sized() && !it.is_draining);
+    let ranked = hosts.map(|(group, info)| {
+        let distance = (info.site.x - near.x).hypot(info.site.y - near.y);
+        (cx.unreachable.is_backing_off(cx.now.monotonic, group), distance, group)
+    });
+    ranked.min_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))).map(|(.., group)| group.clone())
 }

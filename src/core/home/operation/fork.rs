@@ -1,21 +1,21 @@
 //! Fork resolution: ends one of two homes of an object (home rule 18).
 //!
-//! A fork arises if two standalone groups both created the object, or if more holders were replaced
-//! at once than the claim quorum tolerates. The home with the lower claim yields. It first presents
+//! A fork arises if two networks both created the object before they met. The home with the lower claim yields. It first presents
 //! its value to the other home; if that home has not seen the value, it is persisted as a conflict
 //! loser.
 
 use super::{
-    HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState, into_group_response,
-    transfer_out::TransferStage,
+    HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
+    directory::DirectoryPurpose, into_group_response, transfer_out::TransferStage,
 };
 use crate::{
     home::{
         GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState,
         event::HomeEffect,
-        group_message::{GroupRequest, GroupResponse, ObjectOp, OwnershipStatus},
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
+    network::directory::EntryOp,
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 
@@ -58,7 +58,7 @@ impl HomeOp {
             return self.restart(cx);
         };
         let theirs = HomeClaim { epoch: remote.ownership.epoch, group: to.clone() };
-        let rival = transfer.rival.clone().filter(|rival| rival > here);
+        let rival = transfer.rival.clone().filter(|rival| transfer.was_rival_home && rival > here);
         let is_higher = theirs > *here;
         match &remote.ownership.phase {
             _ if remote.is_home && is_higher => self.confirm_fork(cx, theirs, RivalState::Live),
@@ -72,8 +72,8 @@ impl HomeOp {
             }
             _ if transfer.rival.is_some() => Some(self.end(None, Ok(RegisterOutcome::Done))),
             _ => {
-                transfer.is_target_reachable = true;
-                self.seal(cx)
+                transfer.is_target_reachable = false;
+                self.ask_directory(cx, DirectoryPurpose::BeforeSeal, EntryOp::Lookup)
             }
         }
     }
@@ -186,8 +186,12 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
         match (stage, input) {
-            (ForkStage::NotifyRival, _) if transfer.rival.is_some() => {
-                Some(self.end(None, Ok(RegisterOutcome::Done)))
+            (ForkStage::NotifyRival, input) if transfer.rival.is_some() => {
+                let result = match into_group_response(input)? {
+                    Ok(GroupResponse::Executed(outcome)) => Ok(*outcome),
+                    _ => Err(HomeError::TimedOut),
+                };
+                Some(self.end(None, result))
             }
             (
                 ForkStage::ConfirmLocal(home, remote),

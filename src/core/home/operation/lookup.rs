@@ -1,24 +1,25 @@
 //! Home lookup (home rule 10): follows the local register's forwarding pointer, the cached home, or
-//! the claims that the holders report.
+//! the claims that the directory reports.
 
 use std::mem;
 
 use super::{
-    HolderPurpose, HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState, Transfer,
+    HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState, Transfer,
+    directory::{DirectoryPurpose, Failure},
     fork::RivalState,
-    lookup_state::{FoundCopy, HolderTally},
+    lookup_state::FoundCopy,
 };
 use crate::{
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
-        event::{GroupRpcError, HomeEffect},
+        event::GroupRpcError,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder::RECORD_TTL_MS,
-        holder_message::{HOLDERS, HolderRequest, HolderResponse, HomeClaim},
+        holder_message::{HomeClaim, PublishedObject},
     },
     model::hlc,
-    register::{RegisterOp, RegisterOutcome, Value},
-    state_machine::NoResponse,
+    network::directory::{EntryOp, Homes},
+    register::{RegisterOp, RegisterOutcome, Tombstone, Value},
 };
 
 /// Index of the claim being queried, and whether this is the final pass. `None` outside such a
@@ -110,14 +111,21 @@ impl HomeOp {
                 self.on_home_found(cx, group, &state.ownership)
             }
             Ok(GroupResponse::Ownership(state)) => {
-                self.lookup_state.refusals.extend(state.refusal);
+                let claim = cursor.and_then(|(at, _)| self.lookup_state.claims.get(at));
+                let refused = claim.filter(|it| state.has_refused(it.epoch) && !is_implied(cx, it));
+                self.lookup_state.refused.extend(refused.cloned());
                 self.on_not_home(cx, group, cursor, &state.ownership, state.sealed)
             }
             Ok(GroupResponse::Failed(refusal)) => {
                 self.may_have_applied = false;
-                self.fail(cx, refusal)
+                match refusal {
+                    HomeError::NotReady | HomeError::NotJoined | HomeError::SlotMoving { .. } => {
+                        self.retry_or_fail(cx, Failure::transient(refusal))
+                    }
+                    refusal => self.fail(cx, refusal),
+                }
             }
-            Ok(GroupResponse::Installed | GroupResponse::Refused) => {
+            Ok(GroupResponse::Installed | GroupResponse::Refused | GroupResponse::Directory(_)) => {
                 self.on_no_response(cx, group, cursor, GroupRpcError::NoResponse)
             }
             Err(silence) => self.on_no_response(cx, group, cursor, silence),
@@ -165,11 +173,7 @@ impl HomeOp {
             Some((at, is_last)) if cx.faults().timeout_means_absent => {
                 self.query_groups(cx, at + 1, is_last)
             }
-            Some((at, is_last)) if self.can_skip(cx, at) => self.query_groups(cx, at, is_last),
-            Some((at, _)) if self.needs_all_holders(at) => {
-                self.lookup_state.needs_all_holders = true;
-                self.lookup(cx)
-            }
+            Some((at, is_last)) if self.is_optional(at) => self.query_groups(cx, at + 1, is_last),
             // The object may have been transferred from there.
             None if *group != cx.options.group && !self.lookup_state.saw_unreachable => {
                 self.lookup_state.saw_unreachable = true;
@@ -179,22 +183,11 @@ impl HomeOp {
         }
     }
 
-    /// Returns whether an unreachable group can be skipped: its claim was certainly never granted,
-    /// or it has only an implied claim and has been unreachable for long enough. If it has the
-    /// object after all, the resulting fork is resolved later (home rule 18).
-    fn can_skip(&self, cx: &HomeOpContext<'_>, at: usize) -> bool {
-        let Some(claim) = self.lookup_state.claims.get(at) else { return false };
-        let silent_us = cx.unreachable.unreachable_us(cx.now.monotonic, &claim.group);
-        self.lookup_state.is_minority_claim(claim)
-            || (self.lookup_state.is_only_implied(claim)
-                && silent_us >= cx.options.skip_unreachable_after_us)
-    }
-
-    /// Returns whether all holders must be consulted about a claim, because only one has reported
-    /// it.
-    fn needs_all_holders(&self, at: usize) -> bool {
-        let Some(claim) = self.lookup_state.claims.get(at) else { return false };
-        !self.lookup_state.needs_all_holders && self.lookup_state.votes.get(claim) == Some(&1)
+    /// Returns whether a claim's group is outside the table, and so may be skipped if it does not
+    /// respond. If it has the object, the fork is resolved when it joins (home rule 18).
+    fn is_optional(&self, at: usize) -> bool {
+        let claim = self.lookup_state.claims.get(at);
+        claim.is_some_and(|claim| self.lookup_state.optional.contains(claim))
     }
 
     /// Handles the ownership state of a group that is not the home.
@@ -277,11 +270,11 @@ impl HomeOp {
         }
     }
 
-    /// Continues when there is no pointer to follow. A create claims immediately: the holders deny
-    /// it if they know of the object (home rule 5).
+    /// Continues when there is no pointer to follow. A create claims immediately: the directory
+    /// denies it if it knows of the object (home rule 5).
     fn claim_or_lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let is_first = self.attempts == 0 && self.lookup_state.forwarded == HomeEpoch::NONE;
-        if self.is_create() && is_first && cx.env.implied_claims().is_empty() {
+        if self.is_create() && is_first && cx.env.unlisted_claims().is_empty() {
             return self.on_no_home(cx);
         }
         self.lookup(cx)
@@ -294,60 +287,21 @@ impl HomeOp {
 
     pub(super) fn lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         self.lookup.get_or_insert((cx.now.monotonic, 0));
-        self.find_holders(cx, HolderPurpose::Lookup)
+        self.ask_directory(cx, DirectoryPurpose::Lookup, EntryOp::Lookup)
     }
 
-    /// Returns whether the lookup needs the published values.
-    pub(super) fn wants_copies(&self) -> bool {
-        let has_value = matches!(&self.kind, HomeOpKind::Object(operation) if operation.incoming_value().is_some());
-        self.lookup_state.lost.is_some() || has_value
-    }
-
-    pub(super) fn on_lookup_response(
+    /// Queries the groups whose claims in the object's entry are not resolved yet.
+    pub(super) fn on_entry(
         &mut self,
         cx: &mut HomeOpContext<'_>,
-        mut tally: HolderTally,
-        response: Result<HolderResponse, NoResponse>,
+        homes: Homes,
     ) -> Option<HomeOpResult> {
-        match response {
-            Ok(known @ HolderResponse::Known { .. }) => {
-                tally.yes += 1;
-                self.lookup_state.merge_response(known);
-            }
-            Ok(_) | Err(NoResponse) => tally.no_response += 1,
-        }
-        let needed = if cx.faults().single_holder_lookup { 1 } else { tally.lookup_quorum() };
-        if tally.yes >= needed && !(self.lookup_state.needs_all_holders && tally.is_waiting()) {
-            self.lookup_state.all_responded = tally.yes >= HOLDERS;
-            return self.on_lookup_quorum(cx);
-        }
-        if tally.possible_yes() < needed {
-            let (responded, needed) = (tally.possible_yes() as u32, needed as u32);
-            return self.fail(cx, HomeError::NoHolderQuorum { responded, needed });
-        }
-        self.state = HomeOpState::Lookup(tally);
-        None
-    }
-
-    pub(super) fn on_lookup_quorum(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
-        if cx.faults().safe_reads_from_records
-            && matches!(self.kind, HomeOpKind::Object(ObjectOp::Read))
-            && let Some(copy) = self.lookup_state.copies.iter().max_by_key(|copy| copy.version)
-        {
-            let object = copy.value.object().cloned();
-            return Some(self.end(None, Ok(RegisterOutcome::Read(object))));
-        }
         let base = self.base();
         let found = &mut self.lookup_state;
-        // Implied claims are unsigned: ignore a group that only one holder reports and this node
-        // does not know.
-        let known = cx.env.implied_claims();
-        let implied = mem::take(&mut found.implied);
-        let is_corroborated = |claim: &&HomeClaim| {
-            known.contains(claim) || implied.iter().filter(|other| other == claim).count() > 1
-        };
-        found.claims.extend(implied.iter().filter(is_corroborated).cloned());
-        found.claims.extend(known.iter().cloned());
+        found.deleted = found.deleted.max(homes.deleted);
+        found.optional = cx.env.unlisted_claims();
+        found.optional.retain(|claim| homes.claims.iter().all(|it| it.group != claim.group));
+        found.claims = [homes.claims, found.optional.clone()].concat();
         // Query a locally sealed register like the others: it may have the last copy.
         found.claims.extend(found.sealed_locally.iter().map(|(claim, _)| claim.clone()));
         found.claims.sort_unstable_by(|a, b| b.cmp(a));
@@ -355,13 +309,7 @@ impl HomeOp {
         let is_over = |claim: &HomeClaim| {
             base.as_ref().is_some_and(|base| claim.epoch < base.epoch || claim == base)
         };
-        // A skipped claim is queried again if more holders report it now.
-        let minority: Vec<_> =
-            found.skipped.iter().filter(|claim| found.is_minority_claim(claim)).cloned().collect();
-        let (resolved, is_known) = (&found.resolved, |claim: &HomeClaim| minority.contains(claim));
-        found
-            .claims
-            .retain(|claim| !resolved.contains(claim) && !is_known(claim) && !is_over(claim));
+        found.claims.retain(|claim| !found.resolved.contains(claim) && !is_over(claim));
         if found.claims.is_empty() { self.on_no_home(cx) } else { self.query_groups(cx, 0, false) }
     }
 
@@ -377,15 +325,12 @@ impl HomeOp {
         while let Some(claim) = self.lookup_state.claims.get(at).cloned() {
             match cx.env.lost_at(&claim.group) {
                 // An ended group has implicitly refused all its claims.
-                _ if cx.env.has_ended(&claim.group) => {}
+                _ if cx.env.has_ended(&claim.group) => self.lookup_state.refused.push(claim),
                 Some(lost) if claim.group != cx.options.group => {
                     self.lookup_state.record_lost_group(&claim.group, lost);
                 }
                 _ if cx.unreachable.is_backing_off(cx.now.monotonic, &claim.group)
-                    && self.can_skip(cx, at) =>
-                {
-                    self.lookup_state.skipped.push(claim);
-                }
+                    && self.is_optional(at) => {}
                 _ => {
                     self.lookup_state.has_queried_group = true;
                     // Query only: a standalone group would create the object itself.
@@ -414,24 +359,26 @@ impl HomeOp {
         self.revoke_claims(cx);
         self.lookup_state.mark_resolved();
         // For a create, the claim serves as the second lookup.
-        let is_sure = self.is_create() && self.lookup_state.lost.is_none() && !self.wants_copies();
+        let is_sure = self.is_create() && self.lookup_state.lost.is_none();
         if is_sure || cx.faults().no_second_lookup { self.on_no_home(cx) } else { self.lookup(cx) }
     }
 
-    /// Sends the collected refusals to the holders, without waiting for responses.
-    pub(super) fn revoke_claims(&mut self, cx: &mut HomeOpContext<'_>) {
-        for refusal in mem::take(&mut self.lookup_state.refusals) {
-            for node in &self.lookup_state.holders {
-                let (ticket, request) =
-                    (cx.tickets.issue(), HolderRequest::Revoke(refusal.clone()));
-                cx.out.push(HomeEffect::AskHolder { ticket, node: *node, request });
-            }
-        }
+    pub(super) fn on_copies(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        copies: Option<Vec<PublishedObject>>,
+    ) -> Option<HomeOpResult> {
+        let Some(copies) = copies else { return self.fail(cx, HomeError::CopiesUnreachable) };
+        copies.into_iter().for_each(|copy| self.lookup_state.add_copy(copy));
+        self.lookup_state.has_copies = true;
+        self.on_no_home(cx)
     }
 
-    /// Continues once a quorum of holders and the groups that they name show that the object has no
-    /// home.
+    /// Continues once the directory and the groups that it names show that the object has no home.
     pub(super) fn on_no_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        if self.lookup_state.lost.is_some() && !self.lookup_state.has_copies {
+            return self.read_copies(cx, HomeOpState::ReadCopies);
+        }
         let HomeOpKind::Object(operation) = &self.kind else { return self.claim(cx) };
         if self.lookup_state.lost.is_some() {
             return self.claim(cx);
@@ -441,14 +388,15 @@ impl HomeOp {
         }
         if let Some(value) = operation.incoming_value() {
             let version = value.version().unwrap_or_default();
-            let newer = self.lookup_state.copies.iter().filter(|copy| copy.version >= version);
-            let newer = newer.max_by_key(|copy| copy.version);
+            let newer = self.lookup_state.deleted.filter(|deleted| *deleted >= version);
             if let Some(newer) = newer.filter(|_| !cx.faults().merges_blindly) {
                 // The object was deleted after this write. A salvaged value may be concurrent with
                 // that delete.
-                let is_concurrent = matches!(operation, ObjectOp::Salvage(salvaged) if salvaged.may_conflict(newer.version, cx.now.wall));
+                let is_concurrent = matches!(operation, ObjectOp::Salvage(salvaged) if salvaged.may_conflict(newer, cx.now.wall));
                 let ended = match is_concurrent {
-                    true => RegisterOutcome::Concurrent(newer.value.clone()),
+                    true => {
+                        RegisterOutcome::Concurrent(Value::Tombstone(Tombstone { version: newer }))
+                    }
                     false => RegisterOutcome::Done,
                 };
                 return Some(self.end(None, Ok(ended)));
@@ -460,6 +408,14 @@ impl HomeOp {
         }
         self.claim(cx)
     }
+}
+
+/// Returns whether a claim only stands for a group's import, and so is not stored.
+fn is_implied(cx: &HomeOpContext<'_>, claim: &HomeClaim) -> bool {
+    claim.epoch == HomeEpoch::FIRST
+        && cx
+            .table()
+            .is_none_or(|it| !it.is_live(&claim.group) || it.importing().contains(&claim.group))
 }
 
 /// Returns whether a presumed home responded that the object has been transferred.

@@ -1,18 +1,14 @@
 //! Lookup state: an operation's findings about its object since its last (re)start.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch,
         group_message::TransferPayload,
         holder::{ADOPTION_WINDOW_MS, RECORD_TTL_MS},
-        holder_message::{
-            ClaimRefusal, GRANT_QUORUM, HOLDERS, HolderResponse, HomeClaim, LOOKUP_QUORUM,
-            PublishedObject, PublishedValue, Signed,
-        },
+        holder_message::{HomeClaim, PublishedObject, PublishedValue},
     },
-    model::{node_id::NodeId, object::Version, time::UnixMs},
+    model::{object::Version, time::UnixMs},
+    network::TableVersion,
     register::{Tombstone, Value},
 };
 
@@ -22,24 +18,22 @@ pub(super) struct LookupState {
     pub claims: Vec<HomeClaim>,
     /// Resolved claims, highest epoch first: their groups have refused them or are lost.
     pub resolved: Vec<HomeClaim>,
-    /// Implied claims reported by holders, once per holder.
-    pub implied: Vec<HomeClaim>,
-    /// Number of holders that reported each claim in the last lookup.
-    pub votes: BTreeMap<HomeClaim, usize>,
-    /// Whether the lookup waits for all holders rather than a quorum, and whether all five
-    /// responded.
-    pub needs_all_holders: bool,
-    pub all_responded: bool,
+    /// Implied claims of groups outside the table. Such a group is skipped if it does not respond.
+    pub optional: Vec<HomeClaim>,
+    /// The newest delete that the directory has recorded.
+    pub deleted: Option<Version>,
+    /// The table by which the last claim was granted.
+    pub grant: Option<TableVersion>,
+    /// Whether the home was searched for without the directory.
+    pub has_searched: bool,
+    /// Whether the published copies were read.
+    pub has_copies: bool,
     /// Whether a group was queried since the last lookup.
     pub has_queried_group: bool,
-    /// Claims of unreachable groups that were skipped.
-    pub skipped: Vec<HomeClaim>,
     /// Copies from holders, and from registers sealed for a lost group.
     pub copies: Vec<FoundCopy>,
-    /// Signed refusals to pass on to the holders.
-    pub refusals: Vec<Signed<ClaimRefusal>>,
-    /// The holders of the last lookup or claim.
-    pub holders: Vec<NodeId>,
+    /// Claims to revoke in the directory.
+    pub refused: Vec<HomeClaim>,
     /// The latest loss time among the lost groups that may have had the object.
     pub lost: Option<UnixMs>,
     /// The most likely of those groups.
@@ -78,41 +72,6 @@ impl FoundCopy {
     }
 }
 
-/// Tally of the holders' responses to a claim or lookup.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct HolderTally {
-    new: usize,
-    pub yes: usize,
-    pub no: usize,
-    pub no_response: usize,
-}
-
-impl HolderTally {
-    pub fn new(new: usize) -> Self {
-        Self { new, yes: 0, no: 0, no_response: 0 }
-    }
-
-    /// Returns the number of grants that a claim needs.
-    pub fn grant_quorum(self) -> usize {
-        if self.new >= HOLDERS { GRANT_QUORUM } else { self.new / 2 + 1 }
-    }
-
-    /// Returns the number of responses that a lookup needs.
-    pub fn lookup_quorum(self) -> usize {
-        if self.new >= HOLDERS { LOOKUP_QUORUM } else { self.new / 2 + 1 }
-    }
-
-    /// Returns whether responses are outstanding.
-    pub fn is_waiting(self) -> bool {
-        self.yes + self.no + self.no_response < self.new
-    }
-
-    /// Returns the number of positive responses received or still possible.
-    pub fn possible_yes(self) -> usize {
-        self.new.saturating_sub(self.no + self.no_response)
-    }
-}
-
 impl LookupState {
     /// Returns the highest known home epoch.
     pub fn highest(&self) -> HomeEpoch {
@@ -124,7 +83,12 @@ impl LookupState {
     /// Returns the lower bound, exclusive, for the next home epoch.
     pub fn top(&self) -> Version {
         let versions = self.copies.iter().map(|copy| copy.version).max().unwrap_or_default();
-        self.highest().max(self.local_top).max(self.forwarded).0.max(versions)
+        self.highest()
+            .max(self.local_top)
+            .max(self.forwarded)
+            .0
+            .max(versions)
+            .max(self.deleted.unwrap_or_default())
     }
 
     /// Records the local register's top. Ignores [`HomeEpoch::LAST`], the floor of a draining
@@ -141,47 +105,14 @@ impl LookupState {
         self.lost_group.get_or_insert_with(|| group.clone());
     }
 
-    /// Returns whether too few holders know a claim for it to have been granted: that takes four
-    /// grants, of which at most two are lost by replacement.
-    pub fn is_minority_claim(&self, claim: &HomeClaim) -> bool {
-        self.all_responded && claim.epoch != HomeEpoch::FIRST && self.votes.get(claim) == Some(&1)
-    }
-
-    /// Returns whether a claim is known only as an implied one. If all holders responded, one
-    /// explicit report is tolerated.
-    pub fn is_only_implied(&self, claim: &HomeClaim) -> bool {
-        let votes = self.votes.get(claim).copied().unwrap_or_default();
-        claim.epoch == HomeEpoch::FIRST && votes <= usize::from(self.all_responded)
-    }
-
-    /// Marks the queried claims as resolved, except skipped ones that only one holder reported: if
-    /// such a claim is valid after all, the other holders deny ours.
+    /// Marks the queried claims as resolved.
     pub fn mark_resolved(&mut self) {
-        let skipped = &self.skipped;
-        self.claims.retain(|claim| claim.epoch == HomeEpoch::FIRST || !skipped.contains(claim));
         self.resolved.append(&mut self.claims);
         self.resolved.sort_unstable_by(|a, b| b.cmp(a));
         self.resolved.dedup();
     }
 
-    /// Merges a holder's location record.
-    pub fn merge_response(&mut self, known: HolderResponse) {
-        let HolderResponse::Known { claims, record, implied } = known else { return };
-        let record = record.map(|record| record.payload);
-        let of_record = record.as_ref().map(|record| record.claim.clone());
-        let claims = claims.into_iter().map(|claim| claim.payload.claim);
-        let reported: BTreeSet<_> = claims.chain(of_record).collect();
-        for claim in &reported {
-            *self.votes.entry(claim.clone()).or_default() += 1;
-        }
-        self.claims.extend(reported);
-        self.implied.extend(implied);
-        if let Some(record) = record {
-            self.add_copy(record);
-        }
-    }
-
-    fn add_copy(&mut self, record: PublishedObject) {
+    pub fn add_copy(&mut self, record: PublishedObject) {
         let PublishedObject { claim, version, copy, at, .. } = record;
         let value = match copy {
             PublishedValue::Whole(object) => Value::Live(object),
@@ -198,7 +129,9 @@ impl LookupState {
         let lost = self.lost.unwrap_or(now).0;
         let is_valid = |copy: &&FoundCopy| {
             let is_late = copy.at.0.saturating_add(RECORD_TTL_MS) < lost;
-            !is_late && lost.saturating_add(ADOPTION_WINDOW_MS) >= now.0
+            !is_late
+                && self.deleted < Some(copy.version)
+                && lost.saturating_add(ADOPTION_WINDOW_MS) >= now.0
         };
         let mut valid = self.copies.iter().filter(is_valid);
         let newest = match is_any {
@@ -212,7 +145,7 @@ impl LookupState {
                 (copy.value.clone(), adopted)
             }
             None => {
-                let version = self.highest().0;
+                let version = self.highest().0.max(self.deleted.unwrap_or_default());
                 let group = self.lost_group.clone().unwrap_or_else(|| "".into());
                 let nothing =
                     Adopted { group, epoch: HomeEpoch::NONE, version: Version::default() };

@@ -3,13 +3,14 @@
 //! lost.
 //!
 //! Invariant: an operation may stop between any two steps; another one can resume from the state of
-//! the registers and holders.
+//! the registers and the directory.
 //!
 //! `lookup` finds the home (home rule 10), `claim` makes this group the home (home rules 5, 12 and
 //! 13), `transfer_out` and `transfer_in` are the two sides of a transfer, and `fork` ends one of
-//! two homes (home rule 18).
+//! two homes (home rule 18). `directory` sends their requests to the owner of the object's slot.
 
 mod claim;
+mod directory;
 mod fork;
 mod lookup;
 mod lookup_state;
@@ -25,18 +26,23 @@ use super::{
     group_message::{
         GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus, TransferPayload,
     },
-    holder_message::{HolderRequest, HolderResponse},
+    holder_message::{HomeClaim, PublishedObject},
     unreachable_groups::UnreachableGroups,
 };
 use crate::{
     model::{
-        backoff, hlc::HybridClock, node_id::NodeId, object::ObjectId, time::MonotonicUs,
+        backoff,
+        hlc::HybridClock,
+        object::{ObjectId, Version},
+        time::MonotonicUs,
         trace::IdempotencyKey,
     },
+    network::directory::EntryOp,
     register::{RegisterOp, RegisterOutcome},
-    state_machine::{NoResponse, Now, Ticket},
+    state_machine::{Now, Ticket},
 };
-use lookup_state::{HolderTally, LookupState};
+use directory::{DirectoryPurpose, Search};
+use lookup_state::LookupState;
 pub(super) use transfer_out::Transfer;
 
 #[derive(Debug)]
@@ -66,6 +72,10 @@ pub(super) struct HomeOp {
     is_host_chosen: bool,
     /// Start time of the first lookup, and the number of round trips since.
     lookup: Option<(MonotonicUs, u64)>,
+    /// Until when a failure that may soon pass is retried.
+    retry_until: MonotonicUs,
+    /// The last such failure, which a timeout reports.
+    last_error: Option<HomeError>,
 }
 
 #[derive(Debug, Clone)]
@@ -76,10 +86,12 @@ pub(super) enum HomeOpKind {
     TransferOut(Transfer),
     /// Receive the object from another group.
     TransferIn(Box<TransferPayload>),
-    /// Withdraw a claim of this group that failed, so that no other group has to resolve it.
+    /// Withdraw a claim of this group that is void, so that no other group has to resolve it.
     Withdraw(HomeEpoch),
     /// Release the receipts of transfers whose source groups have not acknowledged them.
     ReleaseReceipts(Vec<TransferReceipt>),
+    /// Record a delete in the directory, before its tombstone is purged.
+    RecordDelete { epoch: HomeEpoch, version: Version },
 }
 
 /// The step that an operation waits for.
@@ -94,18 +106,18 @@ enum HomeOpState {
     Requery,
     /// Response of the presumed home.
     TryHome(GroupName),
-    /// Response of the group that creates the object if it is absent: the successor, or the owner
-    /// of the object's cell.
-    Host { group: GroupName, is_successor: bool },
-    /// The list of holders.
-    FindHolders(HolderPurpose),
-    /// The holders' responses to a lookup.
-    Lookup(HolderTally),
+    /// Response of the group that creates the object if it is absent: one that must, because this
+    /// group cannot, or the owner of the object's cell.
+    Host { group: GroupName, is_required: bool },
+    /// Response of the owner of the object's slot.
+    Directory { purpose: DirectoryPurpose, owner: GroupName },
+    /// Responses of the groups that may be the home, or the copies that name them.
+    Search(Search),
+    /// The published copies of an object to be adopted.
+    ReadCopies,
     /// Response of the group whose claim has index `at`. In the final pass it must refuse the
     /// claim.
     QueryGroup { at: usize, is_last: bool },
-    /// The holders' responses to a claim.
-    Claim { epoch: HomeEpoch, tally: HolderTally },
     /// The local register becoming the home.
     CommitClaim,
     /// A stage of an outgoing transfer.
@@ -118,18 +130,10 @@ enum HomeOpState {
     ReleaseReceipts,
 }
 
-#[derive(Debug, Clone)]
-enum HolderPurpose {
-    Lookup,
-    Claim(HomeEpoch),
-    Revoke,
-}
-
 /// The completion of an effect, as delivered to an operation.
 #[derive(Debug)]
 pub(super) enum HomeOpInput {
-    Holders { nodes: Vec<NodeId>, are_new: bool },
-    Holder(Result<HolderResponse, NoResponse>),
+    Copies(Option<Vec<PublishedObject>>),
     Group(Result<GroupResponse, GroupRpcError>),
     LocalRegister(RegisterOutcome),
     Persisted(bool),
@@ -168,7 +172,12 @@ impl HomeOpContext<'_> {
     fn record_reachability(&mut self, group: &GroupName, has_responded: bool) {
         match has_responded {
             true => self.unreachable.record_success(group),
-            false => self.unreachable.record_failure(self.now.monotonic, group),
+            false => {
+                if !self.unreachable.is_backing_off(self.now.monotonic, group) {
+                    self.out.push(HomeEffect::CheckGroup(group.clone()));
+                }
+                self.unreachable.record_failure(self.now.monotonic, group);
+            }
         }
     }
 
@@ -202,12 +211,19 @@ impl HomeOp {
             adopted: None,
             is_host_chosen: false,
             lookup: None,
+            retry_until: MonotonicUs(0),
+            last_error: None,
         }
     }
 
     /// Marks an operation for which another group has already chosen this one as the host.
     pub fn with_host_chosen(self) -> Self {
         Self { is_host_chosen: true, ..self }
+    }
+
+    /// Lets the operation wait for a directory that is briefly unavailable.
+    pub fn with_retries_until(self, retry_until: MonotonicUs) -> Self {
+        Self { retry_until, ..self }
     }
 
     pub fn id(&self) -> &ObjectId {
@@ -237,6 +253,11 @@ impl HomeOp {
             HomeOpKind::TransferOut(_) => self.seal(cx),
             HomeOpKind::TransferIn(_) => self.check_arrival(cx),
             HomeOpKind::ReleaseReceipts(_) => self.query_source(cx),
+            HomeOpKind::RecordDelete { epoch, version } => {
+                let home = HomeClaim { epoch: *epoch, group: own };
+                let record = EntryOp::RecordDelete { home, version: *version };
+                self.ask_directory(cx, DirectoryPurpose::RecordDelete, record)
+            }
             HomeOpKind::Withdraw(epoch) => {
                 let refuse = OwnershipChange::Refuse { epoch: *epoch };
                 self.execute_local(cx, HomeOpState::Withdraw, RegisterOp::ChangeOwnership(refuse))
@@ -284,27 +305,24 @@ impl HomeOp {
             return None;
         }
         match (mem::take(&mut self.state), input) {
-            // The new holders have not received the handoff yet (home rule 15).
-            (HomeOpState::FindHolders(_), HomeOpInput::Holders { are_new: true, .. }) => {
-                self.fail(cx, HomeError::NewHolders)
+            (HomeOpState::Directory { purpose, owner }, HomeOpInput::Group(response)) => {
+                self.on_directory_response(cx, (purpose, &owner), response)
             }
-            (HomeOpState::FindHolders(purpose), HomeOpInput::Holders { nodes, .. }) => {
-                self.on_holders_found(cx, purpose, &nodes)
+            (HomeOpState::Search(search), HomeOpInput::Group(response)) => {
+                self.on_search_response(cx, (search, ticket), response)
             }
-            (HomeOpState::Lookup(tally), HomeOpInput::Holder(response)) => {
-                self.on_lookup_response(cx, tally, response)
+            (HomeOpState::Search(search), HomeOpInput::Copies(copies)) => {
+                self.on_search_copies(cx, search, &copies.unwrap_or_default())
             }
-            (HomeOpState::Claim { epoch, tally }, HomeOpInput::Holder(response)) => {
-                self.on_claim_response(cx, epoch, tally, response)
-            }
+            (HomeOpState::ReadCopies, HomeOpInput::Copies(copies)) => self.on_copies(cx, copies),
             (HomeOpState::CommitClaim, HomeOpInput::LocalRegister(outcome)) => {
                 self.on_claim_committed(cx, outcome)
             }
             (HomeOpState::TryHome(group), input) => {
                 self.on_group_response(cx, &group, None, into_group_response(input)?)
             }
-            (HomeOpState::Host { group, is_successor }, input) => {
-                self.on_host_response(cx, &group, is_successor, into_group_response(input)?)
+            (HomeOpState::Host { group, is_required }, input) => {
+                self.on_host_response(cx, &group, is_required, into_group_response(input)?)
             }
             (HomeOpState::QueryGroup { at, is_last }, input) => {
                 let group = self.lookup_state.claims.get(at)?.group.clone();
@@ -351,12 +369,12 @@ impl HomeOp {
 
     /// Ends the operation at its deadline, withdrawing a claim in flight.
     fn time_out(&mut self, cx: &mut HomeOpContext<'_>) -> HomeOpResult {
-        if let HomeOpState::Claim { epoch, .. } = self.state {
+        if let HomeOpState::Directory { purpose: DirectoryPurpose::Claim(epoch), .. } = self.state {
             cx.follow_ups.push(HomeOpKind::Withdraw(epoch));
         }
         match self.may_have_applied {
             true => self.end(None, Ok(RegisterOutcome::Unknown)),
-            false => self.end(None, Err(HomeError::TimedOut)),
+            false => self.end(None, Err(self.last_error.clone().unwrap_or(HomeError::TimedOut))),
         }
     }
 
@@ -375,9 +393,12 @@ impl HomeOp {
                 | HomeOpKind::ReleaseReceipts(_),
                 _,
             ) => HomeOpResult::Background,
-            (HomeOpKind::Object(_) | HomeOpKind::TransferOut(_), result) => {
-                HomeOpResult::Object(HomeOutcome { home, result, adopted: self.adopted.clone() })
-            }
+            (
+                HomeOpKind::Object(_)
+                | HomeOpKind::TransferOut(_)
+                | HomeOpKind::RecordDelete { .. },
+                result,
+            ) => HomeOpResult::Object(HomeOutcome { home, result, adopted: self.adopted.clone() }),
         }
     }
 
@@ -464,58 +485,15 @@ impl HomeOp {
         None
     }
 
-    fn find_holders(
-        &mut self,
-        cx: &mut HomeOpContext<'_>,
-        purpose: HolderPurpose,
-    ) -> Option<HomeOpResult> {
-        self.transition(HomeOpState::FindHolders(purpose));
-        let (ticket, id) = (self.ticket(cx), self.id.clone());
-        cx.out.push(HomeEffect::FindHolders { ticket, id });
-        None
-    }
-
-    /// Sends the same request to each holder.
-    fn ask_holders(
+    fn read_copies(
         &mut self,
         cx: &mut HomeOpContext<'_>,
         state: HomeOpState,
-        nodes: &[NodeId],
-        request: &HolderRequest,
     ) -> Option<HomeOpResult> {
         self.transition_remote(state);
-        for node in nodes {
-            let (ticket, request) = (self.ticket(cx), request.clone());
-            cx.out.push(HomeEffect::AskHolder { ticket, node: *node, request });
-        }
+        let (ticket, id) = (self.ticket(cx), self.id.clone());
+        cx.out.push(HomeEffect::ReadCopies { ticket, id });
         None
-    }
-
-    fn on_holders_found(
-        &mut self,
-        cx: &mut HomeOpContext<'_>,
-        purpose: HolderPurpose,
-        nodes: &[NodeId],
-    ) -> Option<HomeOpResult> {
-        if nodes.is_empty() {
-            return self.fail(cx, HomeError::NoHolderQuorum { responded: 0, needed: 1 });
-        }
-        let tally = HolderTally::new(nodes.len());
-        match purpose {
-            HolderPurpose::Lookup => {
-                let with_value = self.wants_copies();
-                let request = HolderRequest::Lookup { id: self.id.clone(), with_value };
-                self.lookup_state.holders = nodes.to_vec();
-                self.lookup_state.votes.clear();
-                self.ask_holders(cx, HomeOpState::Lookup(tally), nodes, &request)
-            }
-            HolderPurpose::Claim(epoch) => self.send_claims(cx, epoch, tally, nodes),
-            HolderPurpose::Revoke => {
-                self.lookup_state.holders = nodes.to_vec();
-                self.revoke_claims(cx);
-                Some(HomeOpResult::Background)
-            }
-        }
     }
 }
 
@@ -524,9 +502,9 @@ fn into_group_response(input: HomeOpInput) -> Option<Result<GroupResponse, Group
     match input {
         HomeOpInput::Group(response) => Some(response),
         HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)) => {
-            Some(Ok(GroupResponse::Ownership(Box::new(OwnershipStatus::from_state(*state, None)))))
+            Some(Ok(GroupResponse::Ownership(Box::new(OwnershipStatus::from_state(*state)))))
         }
         HomeOpInput::LocalRegister(outcome) => Some(Ok(GroupResponse::Executed(Box::new(outcome)))),
-        HomeOpInput::Holders { .. } | HomeOpInput::Holder(_) | HomeOpInput::Persisted(_) => None,
+        HomeOpInput::Copies(_) | HomeOpInput::Persisted(_) => None,
     }
 }

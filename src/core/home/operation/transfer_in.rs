@@ -34,7 +34,7 @@ impl HomeOp {
         self.execute_local(
             cx,
             HomeOpState::TransferIn { has_claimed: true },
-            RegisterOp::ChangeOwnership(arrive),
+            self.with_grant(RegisterOp::ChangeOwnership(arrive)),
         )
     }
 

@@ -33,9 +33,11 @@ pub(in crate::home) struct Transfer {
     pub(super) is_target_reachable: bool,
     /// The local claim and value at the time of the probe.
     pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
-    /// Set for a fork check instead of a transfer: the home that holders give precedence, which may
-    /// or may not still exist (home rule 18).
+    /// Set for a fork check instead of a transfer: another group's claim, which may or may not be
+    /// that of a home (home rule 18).
     pub(super) rival: Option<HomeClaim>,
+    /// Whether the rival has published the object, and so certainly was its home.
+    pub(super) was_rival_home: bool,
 }
 
 /// The content of a sealed register.
@@ -70,8 +72,8 @@ impl Transfer {
     }
 
     /// Returns a check of whether a local object has a second home.
-    pub fn fork_check(rival: HomeClaim) -> Self {
-        Self { rival: Some(rival.clone()), ..Self::from_local(rival.group) }
+    pub fn fork_check(rival: HomeClaim, was_rival_home: bool) -> Self {
+        Self { rival: Some(rival.clone()), was_rival_home, ..Self::from_local(rival.group) }
     }
 
     /// Returns whether the target has refused too often or is gone.
@@ -105,6 +107,13 @@ impl HomeOp {
     /// Returns whether this operation is the transfer sealed for epoch `next`.
     pub(super) fn is_transferring(&self, next: HomeEpoch) -> bool {
         matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
+    }
+
+    /// Continues once both the target and the directory have responded.
+    pub(super) fn on_ready_to_seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        transfer.is_target_reachable = true;
+        self.seal(cx)
     }
 
     /// Seals the local register once the target is known to be reachable; until then only reads its
@@ -143,7 +152,9 @@ impl HomeOp {
             ) => self.on_sealed(cx, *state),
             (TransferStage::Probe, input) => match (into_group_response(input)?, &mut self.kind) {
                 (Ok(GroupResponse::Ownership(remote)), HomeOpKind::TransferOut(transfer)) => {
-                    transfer.is_target_reachable = true;
+                    // A check of a mere claim never moves the object.
+                    transfer.is_target_reachable =
+                        transfer.rival.is_none() || transfer.was_rival_home;
                     self.on_probe_response(cx, &remote)
                 }
                 (_, HomeOpKind::TransferOut(Transfer { target: Some(to), .. })) => {
@@ -227,7 +238,8 @@ impl HomeOp {
                 let to = transfer.target.clone()?;
                 let claim = HomeClaim { epoch: ownership.epoch, group: own.clone() };
                 let ended = transfer.rival.clone().filter(|_| cx.env.has_ended(&to));
-                if let Some(rival) = ended.filter(|rival| *rival > claim) {
+                if let Some(rival) = ended.filter(|rival| transfer.was_rival_home && *rival > claim)
+                {
                     // The ended rival's object was deleted or transferred since, and the holders
                     // follow that outcome.
                     transfer.local_copy = Some(Box::new((claim, value)));
@@ -310,7 +322,7 @@ impl HomeOp {
         self.lookup(cx)
     }
 
-    /// Planted bug: unseals the object without consulting the holders.
+    /// Planted bug: unseals the object without consulting the directory.
     fn unseal_without_claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let top = Some(self.lookup_state.top());
         let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));

@@ -44,6 +44,8 @@ pub(in crate::membership) struct Federation {
     published: BTreeMap<NodeId, u64>,
     /// Time since which the successor group has been missing.
     successor_missing_since: Option<ActiveTime>,
+    /// Whether the draining group has no objects left. It never gets new ones.
+    is_drained: bool,
 }
 
 /// Returns whether two groups must stay separate: neither has capacity for the other, both have a
@@ -92,7 +94,18 @@ impl Membership {
 
     /// Returns whether a group founded now would have neighbors.
     pub(in crate::membership) fn knows_other_groups(&self) -> bool {
-        self.other_groups().next().is_some()
+        let mut listed = self.network.iter().flat_map(|network| network.live_groups());
+        self.other_groups().next().is_some() || listed.any(|(group, _)| !self.has_ended(group))
+    }
+
+    /// Returns whether the network table says that a group has ended or is lost.
+    pub(in crate::membership) fn is_gone(&self, group: &str) -> bool {
+        self.network.as_ref().is_some_and(|network| network.is_gone(group))
+    }
+
+    /// Returns whether this node leads a draining group that has transferred all its objects.
+    pub fn is_drained(&self) -> bool {
+        self.lead.as_ref().is_some_and(|lead| lead.federation.is_drained)
     }
 
     /// Returns the epoch of the current group since which this node has published all its objects.
@@ -113,12 +126,13 @@ impl Membership {
     pub(in crate::membership) fn run_federation(&mut self, table: &GroupTable) {
         let configuration = table.configuration();
         if configuration.is_federated() {
+            self.raise_table_floor(table);
             self.run_drain(table);
             self.finish_publishing(table);
             self.raise_floor(table);
             return;
         }
-        if !self.knows_other_groups() {
+        if self.other_groups().next().is_none() {
             if let Some(lead) = &mut self.lead {
                 lead.federation.neighbor_since = None;
             }
@@ -133,6 +147,20 @@ impl Membership {
         let is_due = stays || self.clock.is_due(since.plus(MERGE_WAIT_US));
         if is_due && !is_busy && self.clock.is_due(change_at) && table.super_peer == self.node() {
             self.propose_change(TableCommand::Federate { floor: HomeEpoch::NONE });
+        }
+    }
+
+    /// Raises the table floor to what the network protocol has asked for.
+    fn raise_table_floor(&mut self, table: &GroupTable) {
+        let configuration = table.configuration();
+        let is_reached = |floor| configuration.table_floor.is_some_and(|own| own.includes(floor));
+        self.wanted_floor.take_if(|(group, floor)| *group != table.name || is_reached(*floor));
+        let (Some(lead), Some((_, floor))) = (&self.lead, self.wanted_floor.clone()) else {
+            return;
+        };
+        let (is_busy, change_at) = (lead.is_changing() || configuration.is_joint(), lead.change_at);
+        if !is_busy && table.super_peer == self.node() && self.clock.is_due(change_at) {
+            self.propose_change(TableCommand::RaiseTableFloor { floor });
         }
     }
 
@@ -193,16 +221,18 @@ impl Membership {
         best.map(|advert| advert.group.clone())
     }
 
-    /// Dissolves a draining group once it is empty. If the successor disappears, another is chosen;
-    /// if there is none, the members salvage the objects.
+    /// Dissolves a draining group once it is empty and the network has released it. If the
+    /// successor disappears, another is chosen; if there is none, the members salvage the objects.
     fn run_drain(&mut self, table: &GroupTable) {
         let Some(into) = table.draining_into.clone() else { return };
-        if self.all_published(table) {
+        if self.released.as_ref() == Some(&table.name) {
             return self.propose_end(TableCommand::Dissolve { into: Some(into) });
         }
+        let is_drained = self.all_published(table);
         let is_match = |advert: &GroupAdvert| advert.group == into && !advert.is_draining();
         let (is_present, now) = (self.other_groups().any(is_match), self.clock.now());
         let Some(lead) = &mut self.lead else { return };
+        lead.federation.is_drained |= is_drained;
         if is_present {
             lead.federation.successor_missing_since = None;
             return;
@@ -289,6 +319,9 @@ mod tests {
         );
         let epoch = harness.log.table.as_ref().unwrap().epoch();
         let mut ends = harness.step(MembershipEvent::PublishedSince { group: GROUP.into(), epoch });
+        ends.extend(harness.wait(S));
+        assert_eq!(proposed(&ends), None, "the group may still have slots");
+        let mut ends = harness.step(MembershipEvent::Released { group: GROUP.into() });
         ends.extend(harness.wait(S));
         let into = Some(OTHER.into());
         assert_eq!(proposed(&ends), Some(TableCommand::Dissolve { into }));

@@ -135,6 +135,8 @@ impl Membership {
     pub(super) fn step_down(&mut self) {
         let Some(lead) = self.lead.take() else { return };
         self.detector.forget_reports();
+        // A later super-peer may move the floor to another network.
+        self.wanted_floor = None;
         let this = self.node();
         let leader = self.log.leader.filter(|leader| *leader != this);
         let leader = leader.and_then(|leader| Some((leader, self.address_of(leader)?)));

@@ -149,6 +149,7 @@ impl Scenario {
             replication_factor: 3,
             old: None,
             federated: None,
+            table_floor: None,
         };
         let options = RegisterOptions { faults, ..RegisterOptions::default() };
         let actors = (0..count).map(|n| Actor {
@@ -200,6 +201,7 @@ impl Scenario {
             replication_factor: last.replication_factor,
             old: Some(old),
             federated: last.federated,
+            table_floor: last.table_floor,
         };
         self.chain.push(next);
     }
