@@ -51,7 +51,8 @@ pub struct Node {
     pub id: String,
     /// `host:port` of the REST listener.
     pub rest: String,
-    storage: String,
+    /// `host:port` of the storage listener.
+    pub storage: String,
     peer: String,
     dir: PathBuf,
 }
@@ -62,6 +63,8 @@ pub struct Nodes {
     network: String,
     bootstrap: String,
     started: usize,
+    /// `node.maxPeers`.
+    group_size: usize,
     /// Whether the nodes' allocators collect statistics.
     counts_allocations: bool,
     /// The running nodes.
@@ -92,12 +95,21 @@ impl Nodes {
         self.nodes.iter().map(|node| node.process.pid()).collect()
     }
 
+    /// Returns a network without nodes. Those that are added form groups of `group_size`.
+    pub fn empty(group_size: usize, dir: &Path) -> Result<Self> {
+        Ok(Self {
+            dir: dir.to_owned(),
+            network: format!("bench-{}-{}", std::process::id(), free_port()?),
+            bootstrap: format!("127.0.0.1:{}", free_port()?),
+            started: 0,
+            group_size,
+            counts_allocations: false,
+            nodes: Vec::new(),
+        })
+    }
+
     async fn start_with(count: usize, dir: &Path, counts_allocations: bool) -> Result<Self> {
-        let network = format!("bench-{}-{}", std::process::id(), free_port()?);
-        let bootstrap = format!("127.0.0.1:{}", free_port()?);
-        let dir = dir.to_owned();
-        let mut group =
-            Self { dir, network, bootstrap, started: 0, counts_allocations, nodes: Vec::new() };
+        let mut group = Self { counts_allocations, ..Self::empty(8, dir)? };
         for _ in 0..count {
             group.add()?;
         }
@@ -114,7 +126,8 @@ impl Nodes {
         // Keep the caller's environment from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
         command.env("LOG_LEVEL", "info").env("LOG_FORMAT", "json").env("BOOTSTRAP_MDNS", "false");
-        command.env("NETWORK_NAME", &self.network).env("NODE_MAXPEERS", "8");
+        command.env("NETWORK_NAME", &self.network);
+        command.env("NODE_MAXPEERS", self.group_size.to_string());
         let remove_after = format!("{}s", REMOVE_AFTER.as_secs());
         command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");

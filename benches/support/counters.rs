@@ -45,7 +45,7 @@ pub async fn scrape(rest: &str) -> Result<Counters> {
 }
 
 /// The sum of all samples of a metric, whatever their labels.
-fn sample(text: &str, name: &str) -> Option<u64> {
+pub fn sample(text: &str, name: &str) -> Option<u64> {
     let samples = text.lines().filter_map(|line| {
         let rest = line.strip_prefix(name)?;
         if !rest.starts_with(['{', ' ']) {
