@@ -32,7 +32,7 @@ use nomad_core::{
     model::time::{MonotonicUs, UnixMs},
     network::{
         event::{NetworkEffect, NetworkEvent},
-        message::{NetworkRequest, NetworkResponse, Peer},
+        message::{NetworkRequest, NetworkResponse, Peer, TableSync},
         node::{NetworkNode, NetworkOptions},
         status::NetworkError,
         table::NetworkTable,
@@ -174,8 +174,10 @@ impl Worker for NetworkTableActor {
                 let refused = Outcome::Refused("the group is not federated");
                 return Ok(reply.end(Err(NetworkError::NotJoined), refused));
             }
-            NetworkTableMsg::PeerRequest { .. } if self.env.is_none() => {
-                return Ok(Outcome::Refused("the group is not federated"));
+            NetworkTableMsg::PeerRequest { reply, .. } if self.env.is_none() => {
+                // A group that is about to found a network must learn that this one has none.
+                let response = NetworkResponse::Synced(TableSync::default());
+                return Ok(reply.end(response, Outcome::Refused("the group is not federated")));
             }
             NetworkTableMsg::Confirm { reply } => {
                 self.callers.insert(op, reply);
@@ -274,8 +276,15 @@ impl NetworkTableActor {
                 self.driver.spawn_blocking(cx, read, event);
             }
             NetworkEffect::RaiseFloor(floor) => {
-                let group = own.to_string();
-                cx.tell(&self.args.membership, MembershipMsg::TableFloorWanted { group, floor });
+                let (tables, membership) =
+                    (Arc::clone(&self.args.tables), self.args.membership.clone());
+                let (group, from) = (own.to_string(), Arc::clone(cx.me.name()));
+                cx.tasks.spawn_blocking(move || {
+                    // After a crash, a group with a floor and no table could not even be adopted.
+                    tables.flush();
+                    let wanted = MembershipMsg::TableFloorWanted { group, floor };
+                    membership.tell(&from, RequestContext::default(), wanted);
+                });
             }
             NetworkEffect::Release => {
                 cx.tell(&self.args.membership, MembershipMsg::Released { group: own.to_string() });

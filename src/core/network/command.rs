@@ -343,6 +343,11 @@ impl<'a> TableDraft<'a> {
             let entry = self.groups.entry(group.clone()).or_insert(new);
             if entry.is_live() && theirs.is_live() {
                 entry.state = importing;
+            } else if entry.is_live() && entry.info.is_none() {
+                match state {
+                    EntryState::Lost { at } => self.lose(group, at),
+                    _ => self.insert(group, state),
+                }
             }
         }
         self.header.absorbed.insert(other.network());

@@ -58,7 +58,7 @@ pub enum NetworkResponse {
 }
 
 /// One side's state in a comparison of tables.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TableSync {
     /// The version of the sender's table.
     pub head: Option<TableVersion>,

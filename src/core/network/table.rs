@@ -149,6 +149,7 @@ struct Index {
     /// The owner of each range, by its first slot.
     owners: BTreeMap<u16, GroupName>,
     importing: Vec<GroupName>,
+    last_import: TableVersion,
     has_full_sized_group: bool,
 }
 
@@ -280,6 +281,11 @@ impl NetworkTable {
         &self.index().importing
     }
 
+    /// Returns the oldest version that lists all those groups.
+    pub fn last_import(&self) -> TableVersion {
+        self.index().last_import
+    }
+
     /// Returns whether a group may receive new objects. A provisional group with fewer members than
     /// replicas may not while a full-sized group exists (network rule 11).
     pub fn can_host(&self, group: &str) -> bool {
@@ -321,8 +327,9 @@ impl NetworkTable {
             for (group, entry) in self.live_groups() {
                 let starts = entry.slots.iter().map(|slots| (slots.range.start, group.clone()));
                 index.owners.extend(starts);
-                if matches!(entry.state, EntryState::Importing { .. }) {
+                if let EntryState::Importing { since } = entry.state {
                     index.importing.push(group.clone());
+                    index.last_import = index.last_import.max(since);
                 }
                 let info = entry.info.as_ref().filter(|info| !info.is_draining);
                 index.has_full_sized_group |= info.is_some_and(GroupInfo::is_full_sized);

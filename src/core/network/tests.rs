@@ -1,1 +1,226 @@
+//! Tests of the table's changes, its deltas and the directory's entries. The simulation in
+//! `sim/homes` covers the state machines.
 
+use std::sync::Arc;
+
+use proptest::prelude::*;
+
+use super::{
+    NetworkFaults, NetworkId,
+    command::{FormerState, NetworkCommand, TableDraft},
+    directory::entry_id,
+    slot::{SLOTS, slot_of},
+    status::NetworkError,
+    table::{EntryState, GROUPS_MAX, GroupInfo, NetworkTable},
+    update::{SignedTable, table_id},
+};
+use crate::{
+    home::{GroupName, holder_message::Signed},
+    model::{object::ObjectId, time::UnixMs},
+    world::{Position, World},
+};
+
+fn info(member_count: u32) -> GroupInfo {
+    GroupInfo {
+        site: Position::default(),
+        world: World { width: 10.0, height: 10.0 },
+        contacts: Vec::new(),
+        member_count,
+        replication_factor: 3,
+        is_permanent: false,
+        is_draining: false,
+        forced: 0,
+    }
+}
+
+fn name(n: usize) -> GroupName {
+    format!("g{n}").into()
+}
+
+fn describe(info: GroupInfo) -> NetworkCommand {
+    NetworkCommand::Describe { info, epoch: 1, former: Vec::new() }
+}
+
+fn try_apply(
+    table: &mut NetworkTable,
+    from: usize,
+    command: &NetworkCommand,
+) -> Result<(), NetworkError> {
+    let mut draft = TableDraft::new(table, NetworkFaults::NONE);
+    let result = draft.apply(&name(from), command);
+    if let Some(next) = draft.finish() {
+        *table = next;
+    }
+    result
+}
+
+fn apply(table: &mut NetworkTable, from: usize, command: &NetworkCommand) {
+    try_apply(table, from, command).unwrap();
+}
+
+/// Sends the commands that the groups would, until none is left. Returns the number of handovers.
+fn settle(table: &mut NetworkTable) -> usize {
+    let mut handovers = 0;
+    loop {
+        let next = table.live_groups().find_map(|(group, entry)| {
+            let command = match (entry.state, &entry.handover, table.header.rebuild) {
+                (_, _, Some(generation)) if entry.must_report => {
+                    NetworkCommand::Reported { generation }
+                }
+                (EntryState::Importing { since }, ..) => NetworkCommand::Imported { since },
+                (_, Some(it), _) if it.fenced_at.is_none() => {
+                    NetworkCommand::Fence { generation: it.generation }
+                }
+                (_, Some(it), _) => NetworkCommand::HandedOver { generation: it.generation },
+                _ => return None,
+            };
+            Some((group[1..].parse().unwrap(), command))
+        });
+        let Some((from, command)) = next else { return handovers };
+        handovers += usize::from(matches!(command, NetworkCommand::HandedOver { .. }));
+        apply(table, from, &command);
+    }
+}
+
+fn network(groups: usize) -> NetworkTable {
+    let mut table = NetworkTable::found(NetworkId(7), name(0), info(3));
+    (1..groups).for_each(|n| apply(&mut table, n, &describe(info(3))));
+    settle(&mut table);
+    table
+}
+
+fn signed(table: &NetworkTable) -> SignedTable {
+    let signature = Signed::unsigned(table.digest(table.root().clone()));
+    SignedTable { table: Arc::new(table.clone()), signature }
+}
+
+fn slot_counts(table: &NetworkTable) -> Vec<u32> {
+    table.live_groups().map(|(_, entry)| entry.slot_count()).collect()
+}
+
+/// The expected values come from the reference implementation of XXH3.
+#[test]
+fn slots_match_test_vectors() {
+    for (id, slot) in [
+        ("a", 3_615),
+        ("b", 1_087),
+        ("c", 14_363),
+        ("d", 10_186),
+        ("e", 2_680),
+        ("player:42", 7_666),
+        ("Zürich", 10_062),
+    ] {
+        assert_eq!(slot_of(&ObjectId::parse(id).unwrap()), slot, "{id}");
+    }
+}
+
+#[test]
+fn longest_id_has_readable_entry_id() {
+    let id = ObjectId::parse(&"/".repeat(ObjectId::BYTES_MAX)).unwrap();
+    for key in [entry_id(NetworkId(1), &id), table_id(NetworkId(1))] {
+        assert!(key.is_hidden() && key.is_network_state());
+        assert_eq!(ObjectId::read(key.as_str().as_bytes()), Ok(key));
+    }
+}
+
+#[test]
+fn new_group_costs_few_handovers_and_slots_stay_balanced() {
+    let (mut table, mut handovers) = (network(1), 0);
+    for n in 1..100 {
+        apply(&mut table, n, &describe(info(3)));
+        handovers += settle(&mut table);
+        let counts = slot_counts(&table);
+        let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+        assert!(2 * most <= 3 * least + 2, "{counts:?}");
+    }
+    assert!(handovers < 5 * 100, "{handovers}");
+}
+
+#[test]
+fn undersized_group_gets_no_slots_and_no_objects_beside_full_sized_one() {
+    let mut table = NetworkTable::found(NetworkId(7), name(0), info(1));
+    apply(&mut table, 1, &describe(info(2)));
+    settle(&mut table);
+    assert!(slot_counts(&table) == [8_192, 8_192] && table.can_host("g0"));
+    apply(&mut table, 1, &describe(info(3)));
+    settle(&mut table);
+    assert_eq!((slot_counts(&table), table.root()), (vec![0, 16_384], &name(1)));
+    assert!(!table.can_host("g0") && table.can_host("g1"));
+}
+
+#[test]
+fn group_ends_only_after_giving_up_slots_and_root() {
+    let mut table = network(2);
+    apply(&mut table, 0, &describe(GroupInfo { is_draining: true, ..info(3) }));
+    assert_eq!(try_apply(&mut table, 0, &NetworkCommand::End), Err(NetworkError::Busy));
+    settle(&mut table);
+    apply(&mut table, 0, &NetworkCommand::End);
+    apply(&mut table, 0, &describe(info(3)));
+    assert!(table.has_ended("g0") && *table.root() == name(1));
+}
+
+#[test]
+fn second_loss_restarts_rebuild() {
+    let mut table = network(4);
+    let lose = |n| NetworkCommand::DeclareLost { groups: vec![name(n)], at: UnixMs(1) };
+    apply(&mut table, 0, &lose(1));
+    let generation = table.header.rebuild.unwrap();
+    apply(&mut table, 0, &NetworkCommand::Reported { generation });
+    apply(&mut table, 0, &lose(2));
+    apply(&mut table, 3, &NetworkCommand::Reported { generation });
+    assert_eq!(table.unreported().cloned().collect::<Vec<_>>(), [name(0), name(3)]);
+    let unknown = NetworkError::NoSuchGroup { group: name(9) };
+    assert_eq!(try_apply(&mut table, 0, &lose(9)), Err(unknown));
+}
+
+#[test]
+fn table_refuses_more_groups_than_its_limit() {
+    let mut table = network(1);
+    let former = (1..GROUPS_MAX).map(|n| (name(n), FormerState::Named)).collect();
+    apply(&mut table, 0, &NetworkCommand::Describe { info: info(3), epoch: 1, former });
+    assert_eq!(table.live_groups().count(), GROUPS_MAX);
+    let full = NetworkError::Full { groups: GROUPS_MAX as u32 };
+    assert_eq!(try_apply(&mut table, GROUPS_MAX, &describe(info(3))), Err(full));
+}
+
+#[test]
+fn delta_has_only_changed_groups_and_must_match_the_signed_hash() {
+    let old = network(8);
+    let mut new = old.clone();
+    apply(&mut new, 5, &describe(info(4)));
+    let mut update = *signed(&new).update_for(Some(old.version())).unwrap();
+    assert_eq!(update.groups.len(), 1);
+    assert_eq!(update.clone().apply(Some(&old)), Some(signed(&new)));
+    assert_eq!(update.clone().apply(Some(&network(2))), None, "the base is too old");
+    update.groups[0].1.slots.clear();
+    assert_eq!(update.apply(Some(&old)), None);
+    assert_eq!(signed(&new).update_for(Some(new.version())), None);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn every_slot_has_one_live_owner(steps in prop::collection::vec((0..6_usize, 0..6_u32), 1..40)) {
+        let mut table = network(2);
+        for (n, action) in steps {
+            let before = table.clone();
+            let command = match action {
+                0 => NetworkCommand::DeclareLost { groups: vec![name(n)], at: UnixMs(1) },
+                1 => describe(GroupInfo { is_draining: true, ..info(3) }),
+                2 => NetworkCommand::End,
+                size => describe(info(size - 2)),
+            };
+            if try_apply(&mut table, n, &command).is_ok() && n % 2 == 0 {
+                settle(&mut table);
+            }
+            prop_assert_eq!(slot_counts(&table).iter().sum::<u32>(), u32::from(SLOTS));
+            prop_assert!((0..SLOTS).step_by(61).all(|slot| table.owner(slot).is_some()));
+            prop_assert!(table.is_live(table.root()));
+            if let Some(update) = signed(&table).update_for(Some(before.version())) {
+                prop_assert_eq!(update.apply(Some(&before)), Some(signed(&table)));
+            }
+            prop_assert_eq!(SignedTable::decode(&signed(&table).encode()), Some(signed(&table)));
+        }
+    }
+}

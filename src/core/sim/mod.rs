@@ -6,6 +6,7 @@
     reason = "the linearizability checker is shared with the tests of real processes"
 )]
 
+mod homes;
 #[path = "../../../tests/support/linearizability.rs"]
 mod linearizability;
 mod membership;

@@ -89,7 +89,10 @@ impl HomeOp {
             && cx.unreachable.is_backing_off(cx.now.monotonic, owner.group);
         let floor = cx.env.floor().filter(|floor| floor.network == table.network());
         let group = if stands_in { &cx.options.group } else { owner.group };
-        Ok((group.clone(), floor.unwrap_or_default().max(owner.slots.generation)))
+        Ok((
+            group.clone(),
+            floor.unwrap_or_default().max(owner.slots.generation).max(table.last_import()),
+        ))
     }
 
     pub(super) fn ask_directory(
@@ -105,6 +108,7 @@ impl HomeOp {
         if cx.unreachable.is_backing_off(cx.now.monotonic, &owner) && self.may_search() {
             return self.search(cx, None);
         }
+        self.lookup_state.optional = cx.env.unlisted_claims();
         let request = DirectoryRequest { floor, op: DirectoryOp::Entry(self.id.clone(), op) };
         let state = HomeOpState::Directory { purpose, owner: owner.clone() };
         cx.stats.directory_requests += 1;

@@ -299,7 +299,6 @@ impl HomeOp {
         let base = self.base();
         let found = &mut self.lookup_state;
         found.deleted = found.deleted.max(homes.deleted);
-        found.optional = cx.env.unlisted_claims();
         found.optional.retain(|claim| homes.claims.iter().all(|it| it.group != claim.group));
         found.claims = [homes.claims, found.optional.clone()].concat();
         // Query a locally sealed register like the others: it may have the last copy.

@@ -18,7 +18,7 @@ pub(super) struct LookupState {
     pub claims: Vec<HomeClaim>,
     /// Resolved claims, highest epoch first: their groups have refused them or are lost.
     pub resolved: Vec<HomeClaim>,
-    /// Implied claims of groups outside the table. Such a group is skipped if it does not respond.
+    /// Implied claims of the groups that were outside the table when the directory was last asked. Such a group is skipped if it does not respond.
     pub optional: Vec<HomeClaim>,
     /// The newest delete that the directory has recorded.
     pub deleted: Option<Version>,
@@ -130,7 +130,7 @@ impl LookupState {
         let is_valid = |copy: &&FoundCopy| {
             let is_late = copy.at.0.saturating_add(RECORD_TTL_MS) < lost;
             !is_late
-                && self.deleted < Some(copy.version)
+                && self.deleted <= Some(copy.version)
                 && lost.saturating_add(ADOPTION_WINDOW_MS) >= now.0
         };
         let mut valid = self.copies.iter().filter(is_valid);

@@ -76,12 +76,6 @@ impl Follower {
         self.peers.get(&Peer::Group(group.clone())).copied()
     }
 
-    /// Returns whether a comparison with another group is queued or in flight.
-    pub fn is_syncing_groups(&self) -> bool {
-        let mut peers = self.queue.iter().chain(&self.in_flight);
-        peers.any(|peer| matches!(peer, Peer::Group(_)))
-    }
-
     pub fn is_unreachable(&self, group: &str) -> bool {
         self.suspects.get(group).is_some_and(|suspect| suspect.failures >= FAILURES_MAX)
     }

@@ -19,6 +19,8 @@ use crate::{
 
 /// How long a group leaves the founding of a network to one that precedes it.
 const FOUNDING_DELAY_US: u64 = 3_000_000;
+/// How long it waits for an advertised group that does not respond, and so may have a table.
+const SILENCE_MAX_US: u64 = 30_000_000;
 /// Maximum number of groups asked for their table at a time.
 const ASKED_MAX: usize = 4;
 /// Time for which the groups may respond with their numbers of objects.
@@ -48,7 +50,6 @@ impl Step<'_> {
         let order = |(group, is_unpublished): &(GroupName, bool)| (!is_unpublished, group.clone());
         let mut others = self.env.advertised().to_vec();
         others.sort_by_key(order);
-        let has_searched = agent.joining.searches > 0;
         let is_searching =
             self.search(agent, others.iter().map(|(group, _)| group.clone()).collect());
         if let Some(floor) = facts.floor {
@@ -62,12 +63,18 @@ impl Step<'_> {
         let named = former.iter().filter(|(_, state)| *state == FormerState::Named);
         let own = order(&(self.own().clone(), facts.is_unpublished));
         let is_first = others.first().is_none_or(|other| own < order(other))
-            && named.map(|(group, _)| group).all(|group| own.1 < *group)
-            && has_searched
-            && !self.node.follower.is_syncing_groups();
-        let is_due = is_first || self.is_due(since.plus_us(FOUNDING_DELAY_US));
-        if is_due && is_prepared && !agent.joining.is_founding {
+            && named.map(|(group, _)| group).all(|group| own.1 < *group);
+        let is_candidate = is_first || self.is_due(since.plus_us(FOUNDING_DELAY_US));
+        if !is_candidate || !is_prepared || agent.joining.is_founding {
+            return;
+        }
+        let is_unknown =
+            |group: &&GroupName| self.node.follower.peer(group).is_none_or(|it| it.head.is_some());
+        let unknown: Vec<_> = others.iter().map(|(group, _)| group).filter(is_unknown).collect();
+        if unknown.is_empty() || self.is_due(since.plus_us(SILENCE_MAX_US)) {
             self.found(agent, former);
+        } else if is_searching {
+            unknown.into_iter().for_each(|group| self.sync(Peer::Group(group.clone())));
         }
     }
 
@@ -163,7 +170,11 @@ impl Step<'_> {
     ) -> Option<(GroupName, NetworkCommand)> {
         let own = self.own().clone();
         let advertised = self.env.advertised().iter().map(|(group, _)| group);
-        let unlisted: Vec<_> = advertised.filter(|it| table.entry(it).is_none()).cloned().collect();
+        // A group that is only named may be in another network.
+        let is_unlisted = |group: &&GroupName| {
+            table.entry(group).is_none_or(|it| it.is_live() && it.info.is_none())
+        };
+        let unlisted: Vec<_> = advertised.filter(is_unlisted).cloned().collect();
         if *table.root() != own {
             agent.joining = Joining::default();
             return None;

@@ -170,12 +170,16 @@ impl Step<'_> {
             (phase, Completion::Network(Ok(NetworkResponse::Synced(sync)))) => {
                 let network = it.caller.1.network;
                 let promised = sync.floor.filter(|it| it.network == network).map(|it| it.term);
+                let is_elsewhere = sync.floor.is_some_and(|floor| floor.network != network);
                 let has_majority = sync.has_majority;
                 it.highest = it.highest.max(promised.unwrap_or(0));
                 self.receive(&Peer::Group(group.clone()), sync);
                 match phase {
                     Phase::Promise(floor) if promised > Some(floor.term) => Err(NetworkError::Busy),
-                    Phase::Promise(floor) => Ok(promised == Some(floor.term)),
+                    Phase::Promise(floor) => {
+                        // One in another network has no slots here, and must report before it acts.
+                        Ok(promised == Some(floor.term) || is_elsewhere)
+                    }
                     _ => Ok(has_majority),
                 }
             }

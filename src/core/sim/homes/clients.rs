@@ -3,11 +3,7 @@
 use bytes::Bytes;
 use rand::Rng;
 
-use super::{
-    S, World, WorldEvent,
-    events::{Sender, SimEvent},
-    objects,
-};
+use super::{S, World, WorldEvent, events::SimEvent, objects};
 use crate::{
     home::{
         event::{HomeEvent, HomeOutcome},
@@ -22,7 +18,6 @@ use crate::{
     },
     register::{OpId, RegisterOutcome, Value},
     sim::linearizability::{Action, Condition as ModelCondition, Token},
-    state_machine::Ticket,
     world::Position,
 };
 
@@ -35,6 +30,8 @@ pub enum PendingRequest {
     },
     Drain(usize),
     Transfer,
+    /// The record of a delete, after which its group purges the tombstone.
+    Purge(usize, ObjectId, Version),
     /// A read after healing, with its result once it has completed.
     FinalRead(Option<Option<Token>>),
 }
@@ -72,11 +69,14 @@ impl World {
         }
     }
 
-    fn draw_group(&mut self) -> Option<usize> {
+    pub fn draw_group(&mut self) -> Option<usize> {
         // Until the others discover the first group, it is the only one with clients.
-        let is_standalone = !self.groups[0].is_known && !self.plan.has_forks;
+        let is_standalone =
+            !self.groups[0].is_known && !self.groups[0].is_published && !self.plan.has_forks;
         let count = if is_standalone { 1 } else { self.groups.len() };
-        let up: Vec<_> = (0..count).filter(|n| self.groups[*n].is_up(self.now)).collect();
+        let is_up =
+            |group: &super::Group| group.is_up(self.now) && (group.is_known || !group.is_published);
+        let up: Vec<_> = (0..count).filter(|n| is_up(&self.groups[*n])).collect();
         (!up.is_empty()).then(|| up[self.rng.random_range(0..up.len())])
     }
 
@@ -91,8 +91,7 @@ impl World {
         self.next_op += 1;
         let op = self.next_op;
         self.requests.insert(op, pending);
-        let member = self.rng.random_range(0..self.groups[group].members.len());
-        let generation = self.groups[group].members[member].generation;
+        let member = self.draw_member();
         let wait = if self.is_healed { 100 * S } else { self.rng.random_range(S..10 * S) };
         let deadline = MonotonicUs(self.now + wait);
         let event = HomeEvent::Begin {
@@ -103,7 +102,7 @@ impl World {
             ownership: None,
             deadline,
         };
-        self.tell(Sender { group, member, generation, ticket: Ticket(0) }, event);
+        self.tell(self.address(group, member), event);
         op
     }
 
@@ -235,7 +234,10 @@ impl World {
                     matches!(end.result, Ok(RegisterOutcome::Done) | Err(HomeError::Outdated));
                 self.outbox[n].is_done |= is_done;
             }
-            PendingRequest::Transfer => {}
+            PendingRequest::Purge(group, id, version) if end.result.is_ok() => {
+                self.purge(group, &id, Some(version));
+            }
+            PendingRequest::Transfer | PendingRequest::Purge(..) => {}
             PendingRequest::FinalRead(_) => {
                 let found = match &end.result {
                     Ok(RegisterOutcome::Read(object)) => {

@@ -3,7 +3,7 @@
 use rand::Rng;
 
 use super::{
-    Group, S, World, WorldEvent, holder_id,
+    Group, MEMBERS, S, World, WorldEvent,
     register::{AtomicRegister, GroupRules},
 };
 use crate::{
@@ -11,12 +11,14 @@ use crate::{
         OwnershipChange,
         event::{GroupRpcError, HomeEffect, HomeEvent},
         group_message::{GroupRequest, GroupResponse, ObjectOp},
-        holder::{ADOPTION_WINDOW_MS, handle_request_with_faults},
-        holder_message::{GRANT_QUORUM, HOLDERS, HolderRequest, PublishedValue},
-        publisher::PublishOutcome,
+        holder::ADOPTION_WINDOW_MS,
     },
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
-    register::{OpId, RegisterOp, RegisterOutcome},
+    model::{object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
+    network::{
+        event::NetworkEvent,
+        message::{NetworkRequest, Peer},
+    },
+    register::{RegisterOp, RegisterOutcome},
     state_machine::{NoResponse, StateMachine as _, Ticket},
 };
 
@@ -27,6 +29,8 @@ pub struct Sender {
     pub member: usize,
     pub generation: u64,
     pub ticket: Ticket,
+    /// Whether it is the member's `NetworkNode` rather than its coordinator.
+    pub is_network: bool,
 }
 
 #[derive(Debug)]
@@ -40,8 +44,10 @@ pub enum SimEvent {
         operation: RegisterOp,
         idempotency_key: Option<IdempotencyKey>,
     },
-    /// A request to a holder.
-    Holder { n: usize, request: HolderRequest, by: Option<Sender> },
+    /// An event for a member's `NetworkNode`.
+    Network { to: Sender, event: NetworkEvent },
+    /// A request to it.
+    NetworkRequest { to: (usize, usize), from: Peer, request: Box<NetworkRequest>, by: Sender },
     /// A request to a group.
     Group { n: usize, request: Box<GroupRequest>, by: Sender },
     /// A client action, a fault or background work.
@@ -51,10 +57,10 @@ pub enum SimEvent {
 impl World {
     pub fn dispatch(&mut self, sim_event: SimEvent) {
         let at = match &sim_event {
-            SimEvent::Coordinator { to, .. } => Some(to.group),
+            SimEvent::Coordinator { to, .. } | SimEvent::Network { to, .. } => Some(to.group),
             SimEvent::Register { by, .. } => Some(by.group),
-            SimEvent::Group { n, .. } => Some(*n),
-            SimEvent::Holder { .. } | SimEvent::World(_) => None,
+            SimEvent::Group { n, .. } | SimEvent::NetworkRequest { to: (n, _), .. } => Some(*n),
+            SimEvent::World(_) => None,
         };
         if let Some(group) = at.map(|n| &self.groups[n]) {
             if group.is_gone {
@@ -62,7 +68,8 @@ impl World {
             }
             if group.sleeps_until > self.now {
                 let later = group.sleeps_until + self.rng.random_range(0..S);
-                return self.schedule(later, sim_event);
+                self.schedule(later, sim_event);
+                return self.paused.push((later, self.sequence));
             }
         }
         match sim_event {
@@ -70,10 +77,21 @@ impl World {
             SimEvent::Register { by, id, operation, idempotency_key } => {
                 let outcome = self.run_register(by.group, &id, &operation, idempotency_key);
                 let delay = self.delay() / 4;
-                let event = HomeEvent::Executed { ticket: by.ticket, outcome };
-                self.schedule(self.now + delay, SimEvent::Coordinator { to: by, event });
+                let (to, ticket) = (by, by.ticket);
+                let event = match by.is_network {
+                    true => {
+                        SimEvent::Network { to, event: NetworkEvent::Executed { ticket, outcome } }
+                    }
+                    false => {
+                        SimEvent::Coordinator { to, event: HomeEvent::Executed { ticket, outcome } }
+                    }
+                };
+                self.schedule(self.now + delay, event);
             }
-            SimEvent::Holder { n, request, by } => self.ask_holder(n, &request, by),
+            SimEvent::Network { to, event } => self.tell_network(to, event),
+            SimEvent::NetworkRequest { to, from, request, by } => {
+                self.on_network_request(to, from, request, by)
+            }
             SimEvent::Group { n, request, by } => self.ask_group(n, request, by),
             SimEvent::World(world_event) => self.apply_world_event(world_event),
         }
@@ -95,11 +113,20 @@ impl World {
             group: &group.name,
             is_federated: group.is_federated,
             floor: group.floor,
+            table_floor: group.table_floor,
+            takes_old_grants: self.bugs.network.old_grants_accepted,
             clock: &mut group.clock,
             takes_any_epoch: self.bugs.takes_any_epoch,
             returns_win: self.bugs.returns_win,
         };
         let outcome = register.execute(now, id, operation, idempotency_key, &mut rules);
+        if id.is_hidden() {
+            return outcome;
+        }
+        let operation = match operation {
+            RegisterOp::Granted { operation, .. } => operation,
+            operation => operation,
+        };
         if let (RegisterOp::Salvage(salvaged), RegisterOutcome::Done) = (operation, &outcome) {
             self.oracle.record_retained(id, &salvaged.value);
         }
@@ -124,7 +151,7 @@ impl World {
         let RegisterOp::ChangeOwnership(OwnershipChange::Adopt { adopted, .. }) = operation else {
             return;
         };
-        if self.plan.has_forks {
+        if self.oracle.counts_forks {
             return;
         }
         let lost = self.groups.iter().filter_map(|group| group.declared_lost).max();
@@ -143,7 +170,20 @@ impl World {
     /// generation are dropped.
     pub fn tell(&mut self, to: Sender, event: HomeEvent) {
         let now = self.clock_reading(to.group);
-        let env = self.env(to.group);
+        let env = self.env(to.group, to.member);
+        // A group with objects that the table does not list yet is another network.
+        let is_ignored = |group: &Group| {
+            let is_listed =
+                env.table.as_ref().is_some_and(|table| table.entry(&group.name).is_some());
+            let has_failed = matches!(event, HomeEvent::GroupResponded { response: Err(_), .. });
+            let is_asked =
+                env.unlisted.iter().any(|claim| claim.group == group.name) && !has_failed;
+            group.began_standalone && !is_listed && !is_asked
+        };
+        let is_other = |(n, group): (usize, &Group)| n != to.group && is_ignored(group);
+        if env.table.is_some() && self.groups.iter().enumerate().any(is_other) {
+            self.oracle.allow_forks();
+        }
         let member = &mut self.groups[to.group].members[to.member];
         if member.generation != to.generation {
             return;
@@ -169,43 +209,25 @@ impl World {
 
     fn execute(&mut self, of: Sender, effect: HomeEffect) {
         match effect {
-            HomeEffect::FindHolders { ticket, .. } => {
-                let mut nodes: Vec<NodeId> = (0..HOLDERS).map(holder_id).collect();
-                nodes.rotate_left(self.rng.random_range(0..HOLDERS));
-                let event = HomeEvent::HoldersFound { ticket, nodes, are_new: false };
-                self.respond(Sender { ticket, ..of }, event);
+            HomeEffect::ReadCopies { ticket, id } => {
+                let has_failed = self.rng.random_bool(self.loss());
+                let copies = self.copies(&id).map(|(copy, _)| copy.clone());
+                let event = HomeEvent::CopiesRead {
+                    ticket,
+                    copies: (!has_failed).then(|| copies.collect()),
+                };
+                let at = self.now + self.delay();
+                self.schedule(at, SimEvent::Coordinator { to: of, event });
             }
-            HomeEffect::AskHolder { ticket, node, request } => {
-                let by = Sender { ticket, ..of };
-                let n = (0..HOLDERS).find(|n| holder_id(*n) == node).unwrap();
-                let event = HomeEvent::HolderResponded { ticket, response: Err(NoResponse) };
-                self.schedule(self.now + S, SimEvent::Coordinator { to: by, event });
-                self.send(|by| SimEvent::Holder { n, request: request.clone(), by }, by, true);
+            HomeEffect::CheckGroup(group) => {
+                let to = self.network_address(of.group, of.member);
+                self.schedule(
+                    self.now,
+                    SimEvent::Network { to, event: NetworkEvent::Check { group } },
+                );
             }
             HomeEffect::AskGroup { ticket, group, request, deadline } => {
-                let by = Sender { ticket, ..of };
-                let n = self.groups.iter().position(|other| other.name == group).unwrap();
-                let is_undelivered =
-                    self.groups[n].is_gone || self.rng.random_bool(self.loss() / 2.0);
-                let (error, at) = match is_undelivered {
-                    true => (GroupRpcError::NotDelivered, self.now + self.delay()),
-                    false => (GroupRpcError::NoResponse, deadline.0),
-                };
-                let event = HomeEvent::GroupResponded { ticket, response: Err(error) };
-                self.schedule(at, SimEvent::Coordinator { to: by, event });
-                if is_undelivered {
-                    return;
-                }
-                // Links deliver a change at most once.
-                let may_duplicate = !matches!(
-                    &*request,
-                    GroupRequest::Execute {
-                        operation: ObjectOp::Change(_) | ObjectOp::Transfer { .. },
-                        ..
-                    } | GroupRequest::ExecuteOrCreate { operation: ObjectOp::Change(_), .. }
-                );
-                let send = |_| SimEvent::Group { n, request: request.clone(), by };
-                self.send(send, by, may_duplicate);
+                self.send_group_request(Sender { ticket, ..of }, &group, request, deadline.0);
             }
             HomeEffect::Execute { ticket, id, operation, idempotency_key, .. } => {
                 let by = Sender { ticket, ..of };
@@ -214,110 +236,111 @@ impl World {
             }
             HomeEffect::PersistLoser { ticket, id, value, .. } => {
                 self.oracle.record_retained(&id, &value);
-                self.respond(of, HomeEvent::LoserPersisted { ticket, is_persisted: true });
+                let event = HomeEvent::LoserPersisted { ticket, is_persisted: true };
+                self.deliver(of.group, of.group, SimEvent::Coordinator { to: of, event });
             }
             HomeEffect::Yielded { .. } => self.oracle.forks += 1,
             HomeEffect::Adopted { .. } => {}
             HomeEffect::Complete { op, outcome } => self.on_complete(op, &outcome),
-            HomeEffect::Respond { op, response } => self.reply(op, response),
+            HomeEffect::Respond { op, response } => {
+                let Some(by) = self.group_requests.remove(&op) else { return };
+                self.deliver(of.group, by.group, group_response(by, Ok(response)));
+            }
         }
     }
 
-    fn loss(&self) -> f64 {
+    pub fn send_group_request(
+        &mut self,
+        by: Sender,
+        group: &str,
+        request: Box<GroupRequest>,
+        deadline: u64,
+    ) {
+        let n = self.index_of(group);
+        let is_cut_off =
+            self.groups[n].side != self.groups[by.group].side && self.rng.random_bool(0.5);
+        let is_undelivered =
+            self.groups[n].is_gone || is_cut_off || self.rng.random_bool(self.loss() / 2.0);
+        let (error, at) = match is_undelivered {
+            true => (GroupRpcError::NotDelivered, self.now + self.delay()),
+            false => (GroupRpcError::NoResponse, deadline),
+        };
+        self.schedule(at, group_response(by, Err(error)));
+        if is_undelivered {
+            return;
+        }
+        // Links deliver a change at most once.
+        let may_duplicate = !matches!(
+            &*request,
+            GroupRequest::Execute {
+                operation: ObjectOp::Change(_) | ObjectOp::Transfer { .. },
+                ..
+            } | GroupRequest::ExecuteOrCreate { operation: ObjectOp::Change(_), .. }
+        );
+        let message = || SimEvent::Group { n, request: request.clone(), by };
+        self.send((by.group, n), message, may_duplicate);
+    }
+
+    pub fn loss(&self) -> f64 {
         if self.is_healed { 0.0 } else { self.plan.loss }
     }
 
-    /// Sends a message, which may be lost, or duplicated with a long delay.
-    fn send(
+    /// Sends a request, which may be lost, or duplicated with a long delay.
+    pub fn send(
         &mut self,
-        message: impl Fn(Option<Sender>) -> SimEvent,
-        by: Sender,
+        (from, to): (usize, usize),
+        message: impl Fn() -> SimEvent,
         may_duplicate: bool,
     ) {
-        if !self.rng.random_bool(self.loss()) {
-            let at = self.now + self.delay();
-            self.schedule(at, message(Some(by)));
-        }
-        if may_duplicate && !self.is_healed && self.rng.random_bool(self.plan.duplicates) {
+        self.deliver(from, to, message());
+        let is_connected = self.groups[from].side == self.groups[to].side;
+        if may_duplicate
+            && is_connected
+            && !self.is_healed
+            && self.rng.random_bool(self.plan.duplicates)
+        {
             let max = if self.rng.random_bool(0.5) { self.length() / 2 } else { 5 * S };
             let at = self.now + self.rng.random_range(0..max);
-            self.schedule(at, message(None));
+            self.schedule(at, message());
         }
     }
 
-    /// Sends a response, which may be lost.
-    fn respond(&mut self, to: Sender, event: HomeEvent) {
-        if !self.rng.random_bool(self.loss()) {
+    /// Sends a message between groups, unless it is lost or they are partitioned.
+    pub fn deliver(&mut self, from: usize, to: usize, message: SimEvent) {
+        if self.groups[from].side == self.groups[to].side && !self.rng.random_bool(self.loss()) {
             let at = self.now + self.delay();
-            self.schedule(at, SimEvent::Coordinator { to, event });
+            self.schedule(at, message);
         }
     }
 
-    fn ask_holder(&mut self, n: usize, request: &HolderRequest, by: Option<Sender>) {
-        let is_record = matches!(request, HolderRequest::Publish { .. });
-        if is_record && self.plan.deaf_holder == Some(n) && !self.is_healed {
-            return;
-        }
-        let (now, implied) = (self.holder_wall(), self.implied(None));
-        let id = request.id().unwrap().clone();
-        let location = self.holders[n].locations.entry(id.clone()).or_default();
-        if let Some(aged) = location.without_expired_with_faults(self.bugs.faults, now) {
-            *location = aged;
-        }
-        let (response, next) =
-            handle_request_with_faults(self.bugs.faults, now, location, request, &implied);
-        if let Some(next) = next {
-            let has_new_record = next.record != location.record;
-            *location = next;
-            if has_new_record {
-                self.holders[n].since.insert(id.clone(), self.now);
-                self.record_published_deletion(&id);
-            }
-        }
-        if let HolderRequest::Publish { claim, .. } = request {
-            let home = &claim.payload.claim;
-            if let Some(rival) = PublishOutcome::from_responses(home, HOLDERS, [&response]).rival {
-                let n = self.groups.iter().position(|other| other.name == home.group).unwrap();
-                let generation = self.groups[n].members[0].generation;
-                let to = Sender { group: n, member: 0, generation, ticket: Ticket(0) };
-                self.respond(to, HomeEvent::RivalHome { id: id.clone(), home: rival });
-            }
-        }
-        if let Some(by) = by {
-            self.respond(
-                by,
-                HomeEvent::HolderResponded { ticket: by.ticket, response: Ok(response) },
-            );
-        }
+    pub fn draw_member(&mut self) -> usize {
+        self.serving_member.unwrap_or_else(|| self.rng.random_range(0..MEMBERS))
     }
 
-    fn record_published_deletion(&mut self, id: &ObjectId) {
-        let records =
-            self.holders.iter().filter_map(|holder| holder.locations.get(id)?.record.as_ref());
-        let deletions = records.filter(|record| record.payload.copy == PublishedValue::Tombstone);
-        let mut versions: Vec<_> = deletions.map(|record| record.payload.version).collect();
-        versions.sort_unstable();
-        if let Some(version) = versions.iter().rev().nth(GRANT_QUORUM - 1) {
-            self.oracle.deletion_is_published(id, *version);
-        }
+    /// Returns the address of a member's current coordinator.
+    pub fn address(&self, group: usize, member: usize) -> Sender {
+        let generation = self.groups[group].members[member].generation;
+        Sender { group, member, generation, ticket: Ticket(0), is_network: false }
     }
 
     fn ask_group(&mut self, n: usize, request: Box<GroupRequest>, by: Sender) {
         self.next_op += 1;
         let op = self.next_op;
         self.group_requests.insert(op, by);
-        let member = self.rng.random_range(0..self.groups[n].members.len());
-        let generation = self.groups[n].members[member].generation;
         let deadline = MonotonicUs(self.now + 10 * S);
         let from = self.groups[by.group].name.clone();
-        let event = HomeEvent::GroupRequest { op, from, request, deadline };
-        self.tell(Sender { group: n, member, generation, ticket: Ticket(0) }, event);
+        let member = self.draw_member();
+        self.tell(self.address(n, member), HomeEvent::GroupRequest { op, from, request, deadline });
     }
+}
 
-    fn reply(&mut self, op: OpId, response: GroupResponse) {
-        let Some(by) = self.group_requests.remove(&op) else { return };
-        self.respond(by, HomeEvent::GroupResponded { ticket: by.ticket, response: Ok(response) });
+fn group_response(to: Sender, response: Result<GroupResponse, GroupRpcError>) -> SimEvent {
+    let ticket = to.ticket;
+    if to.is_network {
+        let response = response.map_err(|_| NoResponse);
+        return SimEvent::Network { to, event: NetworkEvent::HomesResponded { ticket, response } };
     }
+    SimEvent::Coordinator { to, event: HomeEvent::GroupResponded { ticket, response } }
 }
 
 impl Group {

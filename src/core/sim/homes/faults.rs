@@ -1,12 +1,13 @@
-//! Fault injection, and the groups' background work: publishing, draining and garbage collection.
+//! Fault injection, and the groups' background work: draining and garbage collection.
 
 use rand::Rng;
 
 use super::{
-    Group, HOUR, Holder, Member, S, World,
+    Group, HOUR, MEMBERS, S, World,
     clients::{OutboxEntry, PendingRequest},
-    events::{Sender, SimEvent},
-    holder_id, objects,
+    events::SimEvent,
+    network::REPLICATION_FACTOR,
+    objects,
     register::AtomicRegister,
 };
 use crate::{
@@ -14,21 +15,15 @@ use crate::{
         HomeEpoch, OwnershipPhase,
         event::HomeEvent,
         group_message::{GroupRequest, ObjectOp},
-        holder::{LocationRecord, RECORD_TTL_MS, handle_request_with_faults},
-        holder_message::{
-            ClaimRefusal, GRANT_QUORUM, HOLDERS, HolderRequest, HomeClaim, ObjectClaim,
-            PublishedObject, PublishedValue, Signed,
-        },
-        known_peers::KnownPeers,
-        lost_groups::{LossDeclaration, LostGroups},
+        holder_message::PublishedObject,
         publisher::DrainTask,
     },
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
+    network::{TableVersion, event::NetworkEvent},
     register::{SalvagedValue, Value},
-    state_machine::Ticket,
 };
 
 #[derive(Debug)]
@@ -36,51 +31,72 @@ pub enum WorldEvent {
     Client,
     Transfer,
     Drain(usize),
+    /// One member restarts from its disk.
     Crash,
+    /// All groups stop, and restart in any order.
+    ColdStart,
     Pause,
+    /// Some groups are cut off from the others.
+    Partition,
+    Reconnect,
+    /// A member misses table changes for a while.
+    Deafen,
+    /// Another member leads a group.
+    Election,
+    /// A group falls below its replication factor, or reaches it again. Its slots follow.
+    Resize,
+    /// A forced change loses a group's directory entries and its table register.
+    Force,
     GroupLost,
-    /// An operator declares a group lost.
-    DeclareLost(usize),
-    /// Holders scan for orphans; the value counts the scans.
-    ScanOrphans(usize),
+    /// An operator declares all groups lost that are gone, and repeats that until it is done.
+    DeclareLost,
+    ScanOrphans,
     /// The members of a group that was declared lost return.
     Returned(usize),
-    /// A holder is replaced by an empty one.
-    ReplaceHolder,
-    /// A new holder has received the handoff.
-    HandoffDone(usize),
-    /// A holder restarts.
-    RestartHolder,
     Publish {
         group: usize,
         id: ObjectId,
         is_regular: bool,
     },
+    StoreCopy(usize, PublishedObject),
     CollectGarbage,
     /// A group starts draining.
     BeginDrain,
     /// A draining group transfers its objects.
     DrainStep(usize),
-    /// A draining group has no objects left, and ends.
+    /// The network has released a draining group.
     Ended(usize),
-    /// The three steps of federation: others discover a standalone group, it learns of them, and it
-    /// has published all its objects.
+    /// Others discover a group.
     Discovered(usize),
+    /// A group learns of the others.
     Federated(usize),
-    Published(usize),
+    RaiseFloor {
+        group: usize,
+        by: usize,
+        floor: TableVersion,
+    },
+    /// A group's joint configuration ends.
+    ChangeDone {
+        group: usize,
+        epoch: u64,
+    },
 }
 
 impl World {
     pub fn schedule_faults(&mut self) {
-        let length = self.length();
-        let some: [(usize, fn() -> WorldEvent); 7] = [
-            (self.plan.crashes, || WorldEvent::Crash),
-            (self.plan.sleeps, || WorldEvent::Pause),
-            (self.plan.losses, || WorldEvent::GroupLost),
-            (self.plan.replacements, || WorldEvent::ReplaceHolder),
-            (if self.bugs.holders_forget { 20 } else { 0 }, || WorldEvent::RestartHolder),
+        let (length, plan) = (self.length(), &self.plan);
+        let some: [(usize, fn() -> WorldEvent); 11] = [
+            (plan.crashes, || WorldEvent::Crash),
+            (plan.cold_starts, || WorldEvent::ColdStart),
+            (plan.sleeps, || WorldEvent::Pause),
+            (plan.partitions, || WorldEvent::Partition),
+            (plan.stale_members, || WorldEvent::Deafen),
+            (plan.crashes, || WorldEvent::Election),
+            (plan.resizes, || WorldEvent::Resize),
+            (plan.forces, || WorldEvent::Force),
+            (plan.losses.min(1), || WorldEvent::GroupLost),
             (12, || WorldEvent::CollectGarbage),
-            (self.plan.ends, || WorldEvent::BeginDrain),
+            (plan.ends, || WorldEvent::BeginDrain),
         ];
         for (count, world_event) in some {
             for _ in 0..count {
@@ -92,75 +108,190 @@ impl World {
             let at = self.now + self.rng.random_range(0..8 * HOUR);
             self.schedule(at, SimEvent::World(WorldEvent::Publish { group, id, is_regular: true }));
         }
-        let standalone: Vec<_> =
+        let unknown: Vec<_> =
             (0..self.groups.len()).filter(|n| !self.groups[*n].is_known).collect();
-        for n in standalone {
-            let mut times = [0; 3].map(|_| self.rng.random_range(0..length));
+        for n in unknown {
+            let mut times = [0; 2].map(|_| self.rng.random_range(0..length));
             times.sort_unstable();
-            let steps =
-                [WorldEvent::Discovered(n), WorldEvent::Federated(n), WorldEvent::Published(n)];
-            for (at, world_event) in times.into_iter().zip(steps) {
-                self.schedule(self.now + at, SimEvent::World(world_event));
+            if self.groups[n].is_published {
+                // It is founded among the others.
+                times[1] = times[0];
             }
+            for (at, event) in
+                times.into_iter().zip([WorldEvent::Discovered(n), WorldEvent::Federated(n)])
+            {
+                self.schedule(self.now + at, SimEvent::World(event));
+            }
+        }
+        if self.groups.iter().any(|group| group.side != 0) {
+            let at = self.now + self.rng.random_range(0..length);
+            self.schedule(at, SimEvent::World(WorldEvent::Reconnect));
         }
     }
 
     pub fn apply_world_event(&mut self, world_event: WorldEvent) {
+        let n = self.rng.random_range(0..self.groups.len());
+        let member = self.rng.random_range(0..MEMBERS);
         match world_event {
             WorldEvent::Client => self.client(),
             WorldEvent::Transfer => self.transfer_object(),
             WorldEvent::Drain(n) => self.drain_again(n),
             WorldEvent::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),
-            WorldEvent::ScanOrphans(scans) => self.scan_orphans(scans),
-            WorldEvent::DeclareLost(n) => {
-                self.groups[n].declared_lost = Some(self.holder_wall());
-                self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans(1)));
-                if self.rng.random_bool(0.7) {
-                    let at = self.now + self.rng.random_range(0..self.length() / 2);
-                    self.schedule(at, SimEvent::World(WorldEvent::Returned(n)));
-                }
-            }
+            WorldEvent::StoreCopy(holder, record) => self.store_copy(holder, record),
+            WorldEvent::ScanOrphans => self.scan_orphans(),
+            WorldEvent::DeclareLost => self.declare_lost(),
             WorldEvent::Returned(n) => self.return_lost_group(n),
-            WorldEvent::HandoffDone(n) => self.handoff(n),
-            WorldEvent::Discovered(n) => self.groups[n].is_known = true,
-            WorldEvent::Federated(n) => self.groups[n].is_federated = true,
-            WorldEvent::Published(n) => self.check_published(n),
+            WorldEvent::Discovered(n) => {
+                self.groups[n].is_known = true;
+                self.notify_all();
+            }
+            WorldEvent::Federated(n) => {
+                self.groups[n].is_federated = true;
+                self.notify_members(n);
+                objects().iter().for_each(|id| self.publish_soon(n, id));
+            }
             WorldEvent::CollectGarbage => self.collect_garbage(),
             WorldEvent::DrainStep(n) => self.drain_step(n),
             WorldEvent::Ended(n) => self.end_group(n),
-            _ if self.is_healed => {}
-            WorldEvent::Crash => {
-                let n = self.rng.random_range(0..self.groups.len());
-                let member = self.rng.random_range(0..self.groups[n].members.len());
+            WorldEvent::RaiseFloor { group, by, floor } => self.raise_floor(group, by, floor),
+            WorldEvent::ChangeDone { group: n, epoch } => {
                 let group = &mut self.groups[n];
-                let generation = group.members[member].generation + 1;
-                let faults = (self.bugs, self.plan.has_forks);
-                group.members[member] = Member::new(&group.name, (n, member), faults, generation);
+                if group.epoch == epoch {
+                    (group.epoch, group.is_stable) = (epoch + 1, true);
+                    self.notify_members(n);
+                }
             }
-            WorldEvent::Pause => {
-                let n = self.rng.random_range(0..self.groups.len());
-                self.groups[n].sleeps_until = self.now + self.rng.random_range(0..self.plan.sleep);
+            WorldEvent::Reconnect => {
+                self.groups.iter_mut().for_each(|group| group.side = 0);
+                self.notify_all();
+            }
+            _ if self.is_healed => {}
+            WorldEvent::Crash => self.crash(n, member),
+            WorldEvent::ColdStart => {
+                for n in 0..self.groups.len() {
+                    self.groups[n].sleeps_until = self.now + self.draw_duration();
+                    (0..MEMBERS).for_each(|member| self.crash(n, member));
+                }
+            }
+            WorldEvent::Pause => self.groups[n].sleeps_until = self.now + self.draw_duration(),
+            WorldEvent::Partition => {
+                for n in 0..self.groups.len() {
+                    self.groups[n].side = self.rng.random_range(0..2);
+                }
+                let at = self.now + 2 * self.draw_duration();
+                self.schedule(at, SimEvent::World(WorldEvent::Reconnect));
+            }
+            WorldEvent::Deafen => {
+                self.groups[n].members[member].deaf_until = self.now + 2 * self.draw_duration();
+            }
+            WorldEvent::Election => {
+                self.groups[n].leader = member;
+                self.notify_members(n);
+            }
+            WorldEvent::Resize => {
+                let is_full_sized = self.groups[n].member_count == REPLICATION_FACTOR;
+                self.resize(n, if is_full_sized { 1 } else { REPLICATION_FACTOR });
+            }
+            WorldEvent::Force if self.groups[n].table_floor.is_none() => {}
+            WorldEvent::Force => {
+                self.groups[n].forced += 1;
+                self.groups[n].registers.retain(|id, _| !id.is_network_state());
+                self.resize(n, self.groups[n].member_count);
             }
             WorldEvent::GroupLost => {
-                let n = self.rng.random_range(0..self.groups.len());
-                self.groups[n].is_gone = true;
+                for n in
+                    (n..n + self.plan.losses).map(|n| n % self.groups.len()).collect::<Vec<_>>()
+                {
+                    self.lose(n);
+                }
                 let is_late = self.plan.is_long && self.rng.random_bool(0.7);
-                let max = if is_late { 20 * HOUR } else { 5 * S };
-                let at = self.now + self.rng.random_range(S / 2..max);
-                self.schedule(at, SimEvent::World(WorldEvent::DeclareLost(n)));
+                let at = self.now
+                    + self.rng.random_range(S / 2..if is_late { 20 * HOUR } else { 5 * S });
+                self.schedule(at, SimEvent::World(WorldEvent::DeclareLost));
             }
-            WorldEvent::BeginDrain => self.begin_drain(),
-            WorldEvent::ReplaceHolder => self.replace_holder(),
-            WorldEvent::RestartHolder => {
-                let n = self.rng.random_range(0..HOLDERS);
-                self.holders[n].locations.values_mut().for_each(|location| location.claims.clear());
+            WorldEvent::BeginDrain => self.begin_drain(n),
+        }
+    }
+
+    fn draw_duration(&mut self) -> u64 {
+        self.rng.random_range(0..self.plan.sleep)
+    }
+
+    fn notify_all(&mut self) {
+        (0..self.groups.len()).for_each(|n| self.notify_members(n));
+    }
+
+    pub fn crash(&mut self, n: usize, member: usize) {
+        let it = &mut self.groups[n].members[member];
+        (it.generation, it.alarm, it.table) = (it.generation + 1, None, it.disk.clone());
+        self.start_member(n, member);
+    }
+
+    /// Changes the members of a group.
+    pub fn resize(&mut self, n: usize, member_count: u32) {
+        self.groups[n].member_count = member_count;
+        self.begin_change(n);
+        self.groups[n].layout_epoch = self.groups[n].epoch;
+    }
+
+    pub fn lose(&mut self, n: usize) {
+        self.groups[n].is_gone = true;
+        for id in objects() {
+            if self.groups[n].registers.get(&id).is_some_and(AtomicRegister::is_home) {
+                self.oracle.on_home_lost(&id);
             }
+        }
+        self.notify_all();
+    }
+
+    pub fn declare_lost(&mut self) {
+        let mut is_done = true;
+        let first = self.rng.random_range(0..self.groups.len() * MEMBERS);
+        let members =
+            (0..self.groups.len() * MEMBERS).map(|it| (it + first) % (self.groups.len() * MEMBERS));
+        for (n, member) in members.map(|it| (it / MEMBERS, it % MEMBERS)).collect::<Vec<_>>() {
+            let table = self.groups[n].members[member].table.as_ref().map(|it| &it.table);
+            let is_missing =
+                |it: &&Group| it.is_gone && table.is_some_and(|table| table.is_live(&it.name));
+            let groups: Vec<_> =
+                self.groups.iter().filter(is_missing).map(|it| it.name.clone()).collect();
+            if self.groups[n].is_gone || groups.is_empty() {
+                continue;
+            }
+            is_done = false;
+            if self.groups[n].is_up(self.now)
+                && self.groups[n].members[member].deaf_until <= self.now
+            {
+                self.tell_network(
+                    self.network_address(n, member),
+                    NetworkEvent::DeclareLost { op: 0, groups },
+                );
+                // Sometimes a second operator does the same at another node.
+                if self.is_healed || self.rng.random_bool(0.7) {
+                    break;
+                }
+            }
+        }
+        let delay = if self.plan.is_long && !self.is_healed { 3 * HOUR } else { 10 * S };
+        if !is_done && !self.is_healed {
+            self.schedule(self.now + delay, SimEvent::World(WorldEvent::DeclareLost));
+        }
+    }
+
+    pub fn on_declared_lost(&mut self, n: usize) {
+        self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans));
+        if self.plan.losses > 0 && !self.is_healed && self.rng.random_bool(0.7) {
+            let at = self.now + self.rng.random_range(0..self.length() / 2);
+            self.schedule(at, SimEvent::World(WorldEvent::Returned(n)));
         }
     }
 
     /// The members of a lost group return, learn of the declaration, join another group and send
     /// their values to the current homes.
     pub fn return_lost_group(&mut self, n: usize) {
+        if self.is_healed {
+            return;
+        }
         if self.bugs.returns_serving {
             self.groups[n].is_gone = false;
             return;
@@ -173,7 +304,9 @@ impl World {
         }
         let (group, from) =
             (others[self.rng.random_range(0..others.len())], self.groups[n].name.clone());
-        for (id, register) in self.groups[n].registers.clone() {
+        for (id, register) in
+            self.groups[n].registers.clone().into_iter().filter(|(id, _)| !id.is_hidden())
+        {
             let is_sealed = register
                 .ownership
                 .as_ref()
@@ -196,30 +329,29 @@ impl World {
         }
     }
 
-    /// Resumes all paused groups, and declares all gone groups lost.
+    /// Ends all pauses and partitions, and restarts the network protocol with short intervals.
     pub fn wake_all(&mut self) {
         for n in 0..self.outbox.len() {
             self.drain_again(n);
         }
-        let wall = self.holder_wall();
+        let waiting = std::mem::take(&mut self.paused);
         for n in 0..self.groups.len() {
             let group = &mut self.groups[n];
-            if group.has_ended {
-                continue;
-            }
-            if group.is_gone {
-                group.declared_lost.get_or_insert(wall);
-                continue;
-            }
-            group.sleeps_until = self.now;
+            (group.sleeps_until, group.side) = (self.now, 0);
             if group.successor.is_some() {
                 // From now on it drains at short intervals.
                 self.schedule(self.now, SimEvent::World(WorldEvent::DrainStep(n)));
             }
-            for member in 0..self.groups[n].members.len() {
-                let generation = self.groups[n].members[member].generation;
-                let to = Sender { group: n, member, generation, ticket: Ticket(0) };
+            for member in 0..MEMBERS {
+                self.groups[n].members[member].deaf_until = 0;
+                self.start_network_node(n, member);
+                let to = self.address(n, member);
                 self.schedule(self.now, SimEvent::Coordinator { to, event: HomeEvent::Tick });
+            }
+        }
+        for key in waiting {
+            if let Some(sim_event) = self.queue.remove(&key) {
+                self.schedule(self.now, sim_event);
             }
         }
     }
@@ -228,231 +360,58 @@ impl World {
         UnixMs(super::START_MS + self.now / super::MS)
     }
 
-    /// Replaces a holder. Unless forks are allowed, at most two of the five await their handoff at
-    /// a time.
-    fn replace_holder(&mut self) {
-        let old: Vec<_> = (0..HOLDERS).filter(|n| !self.holders[*n].is_new).collect();
-        if old.len() <= if self.plan.has_forks { 0 } else { HOLDERS - 2 } {
-            return;
-        }
-        let n = old[self.rng.random_range(0..old.len())];
-        self.holders[n] = Holder { is_new: true, ..Holder::default() };
-        let at = self.now + self.rng.random_range(S / 10..30 * S);
-        self.schedule(at, SimEvent::World(WorldEvent::HandoffDone(n)));
-    }
-
-    fn handoff(&mut self, n: usize) {
-        let now = self.holder_wall();
-        let locations = |holder: &Holder| holder.locations.clone().into_iter().collect::<Vec<_>>();
-        let others = (0..HOLDERS).filter(|other| *other != n);
-        let all: Vec<_> = others.flat_map(|other| locations(&self.holders[other])).collect();
-        for (id, location) in all {
-            let LocationRecord { claims, record } =
-                location.without_expired(now).unwrap_or(location);
-            let request = HolderRequest::Handoff { claims, record };
-            if request.id().is_none() {
-                continue;
-            }
-            let location = self.holders[n].locations.entry(id).or_default();
-            if let Some(next) =
-                handle_request_with_faults(self.bugs.faults, now, location, &request, &[]).1
-            {
-                *location = next;
-                self.holders[n].since.insert(request.id().unwrap().clone(), self.now);
-            }
-        }
-        self.holders[n].is_new = false;
-    }
-
-    /// Returns the newest copy that every lookup since `before` must have seen: two holders already
-    /// had it then.
-    pub fn certain_copy(
-        &self,
-        id: &ObjectId,
-        lost: UnixMs,
-        before: u64,
-    ) -> Option<(HomeEpoch, Version)> {
-        let mut known: Vec<_> = self
-            .holders
-            .iter()
-            .filter_map(|holder| {
-                let record = &holder.locations.get(id)?.record.as_deref()?.payload;
-                let is_valid = record.at.0 + RECORD_TTL_MS >= lost.0;
-                (is_valid && *holder.since.get(id)? < before)
-                    .then_some((record.claim.epoch, record.version))
-            })
-            .collect();
-        known.sort_unstable();
-        known.iter().rev().nth(1).copied()
-    }
-
-    /// Counts the holders that have a record of this epoch and version, or a later one.
-    fn holders_with_version(&self, id: &ObjectId, epoch: HomeEpoch, value: &Value) -> usize {
-        let has = |holder: &&Holder| {
-            let record = holder.locations.get(id).and_then(|location| location.record.as_deref());
-            record.is_some_and(|record| {
-                (record.payload.claim.epoch, Some(record.payload.version))
-                    >= (epoch, value.version())
-            })
-        };
-        self.holders.iter().filter(has).count()
-    }
-
-    /// Returns the orphans whose adoption holder `n` triggers, as one of the `among` closest.
-    pub fn orphans(&self, n: usize, among: usize) -> Vec<ObjectId> {
-        let mut lost = LostGroups::default();
-        let gone = self.groups.iter().filter_map(|group| Some((group, group.declared_lost?)));
-        let declarations = gone.map(|(group, at)| {
-            let (lost, by) = (group.name.clone(), "declarer".into());
-            Signed::unsigned(LossDeclaration { lost, by, node: holder_id(n), at })
-        });
-        lost.merge(declarations.collect());
-        let (me, all) = (holder_id(n), (0..HOLDERS).map(holder_id));
-        let known_peers = KnownPeers::new(me, all);
-        let locations = self.holders[n].locations.iter();
-        let orphans =
-            locations.filter(|location| lost.is_orphan(*location, (me, among), &known_peers));
-        orphans.map(|(id, _)| id.clone()).collect()
-    }
-
-    fn scan_orphans(&mut self, scans: usize) {
-        if self.bugs.leaves_orphans {
-            return;
-        }
-        let up: Vec<_> = (0..self.groups.len())
-            .filter(|n| self.groups[*n].is_up(self.now) && self.groups[*n].is_federated)
-            .collect();
-        let mut is_done = true;
-        for n in 0..HOLDERS {
-            for id in self.orphans(n, scans.min(HOLDERS)) {
-                is_done = false;
-                if !up.is_empty() {
-                    // A safe read triggers the adoption.
-                    self.begin(up[n % up.len()], id, ObjectOp::Read, PendingRequest::Transfer);
-                }
-            }
-        }
-        let delay = if is_done && scans >= HOLDERS { HOUR } else { 60 * S };
-        if self.now < self.length() || self.is_healed {
-            self.schedule(self.now + delay, SimEvent::World(WorldEvent::ScanOrphans(scans + 1)));
-        }
-    }
-
-    pub fn publish_soon(&mut self, group: usize, id: &ObjectId) {
-        let at = self.now + self.rng.random_range(S / 100..5 * S);
-        let id = id.clone();
-        self.schedule(at, SimEvent::World(WorldEvent::Publish { group, id, is_regular: false }));
-    }
-
-    fn publish(&mut self, n: usize, id: &ObjectId, is_regular: bool) {
-        if is_regular {
-            // Republish after a third of the record's time to live.
-            let (at, id) = (self.now + 8 * HOUR, id.clone());
-            self.schedule(at, SimEvent::World(WorldEvent::Publish { group: n, id, is_regular }));
-        }
-        let group = &self.groups[n];
-        let Some(register) = group.registers.get(id).filter(|register| register.is_home()) else {
-            return;
-        };
-        if group.is_gone || !group.is_federated {
-            return;
-        }
-        if !group.is_up(self.now) {
-            let (at, id) = (group.sleeps_until, id.clone());
-            let later = WorldEvent::Publish { group: n, id, is_regular: false };
-            return self.schedule(at, SimEvent::World(later));
-        }
-        let version = register.value.version().unwrap_or_default();
-        let copy = match &register.value {
-            Value::Live(object) => PublishedValue::Whole(object.clone()),
-            _ => PublishedValue::Tombstone,
-        };
-        let claim =
-            HomeClaim { epoch: register.ownership(group.floor).epoch, group: group.name.clone() };
-        let record = PublishedObject {
-            id: id.clone(),
-            claim: claim.clone(),
-            version,
-            copy,
-            at: self.wall(n),
-        };
-        let request = HolderRequest::Publish {
-            claim: Signed::unsigned(ObjectClaim { id: id.clone(), claim }),
-            record: Box::new(Signed::unsigned(record)),
-        };
-        for holder in 0..HOLDERS {
-            self.send_to_holder(holder, &request);
-        }
-    }
-
-    fn send_to_holder(&mut self, n: usize, request: &HolderRequest) {
-        let loss = if self.is_healed { 0.0 } else { self.plan.loss };
-        if !self.rng.random_bool(loss) {
-            let at = self.now + self.delay();
-            self.schedule(at, SimEvent::Holder { n, request: request.clone(), by: None });
-        }
-        if !self.is_healed && self.rng.random_bool(self.plan.duplicates) {
-            let at = self.now + self.rng.random_range(0..self.length());
-            self.schedule(at, SimEvent::Holder { n, request: request.clone(), by: None });
-        }
-    }
-
-    fn begin_drain(&mut self) {
-        let n = self.rng.random_range(0..self.groups.len());
+    fn begin_drain(&mut self, n: usize) {
         let successor = (n + 1) % self.groups.len();
-        let is_federated = |n: usize| self.groups[n].is_federated && self.groups[n].is_published;
-        if !is_federated(n) || !is_federated(successor) {
+        if !self.groups[n].is_federated || !self.groups[successor].is_federated {
             return;
         }
         self.groups[n].successor = Some(successor);
         if !self.bugs.creates_while_draining {
             self.groups[n].floor = HomeEpoch::LAST;
         }
+        self.begin_change(n);
         self.drain_step(n);
     }
 
-    /// Transfers the remaining objects of a draining group (home rule 19). The group ends with a
-    /// delay after nothing is left.
+    /// Transfers the remaining objects of a draining group (home rule 19).
     fn drain_step(&mut self, n: usize) {
-        let Group { registers, members, successor, name, has_ended, floor, .. } = &self.groups[n];
-        if *has_ended {
-            return;
+        let Group { registers, successor, name, floor, .. } = &self.groups[n];
+        let (from, to) = (name.clone(), self.groups[successor.unwrap()].name.clone());
+        let visible = registers.iter().filter(|(id, _)| !id.is_hidden());
+        let tasks: Vec<_> = visible
+            .map(|(id, it)| (id.clone(), DrainTask::from_state(&it.state(*floor))))
+            .collect();
+        if tasks.iter().all(|(_, task)| task.is_done()) || self.bugs.ends_early {
+            self.groups[n].is_drained = true;
+            return self.notify_members(n);
         }
-        let to = self.groups[successor.unwrap()].name.clone();
-        let (from, generation) = (name.clone(), members[0].generation);
-        let drain_task = |register: &AtomicRegister| DrainTask::from_state(&register.state(*floor));
-        let is_over = registers.values().all(|register| drain_task(register).is_done());
-        let left = registers.iter().filter(|(_, register)| drain_task(register).needs_transfer);
-        let left: Vec<_> = left.map(|(id, _)| id.clone()).collect();
-        let max = if self.plan.is_long && !self.is_healed { 600 * S } else { 5 * S };
+        let max = if self.plan.is_long && !self.is_healed { 2 * HOUR } else { 10 * S };
         let later = self.now + self.rng.random_range(S / 10..max);
-        if is_over || self.bugs.ends_early {
-            return self.schedule(later, SimEvent::World(WorldEvent::Ended(n)));
-        }
         self.schedule(later, SimEvent::World(WorldEvent::DrainStep(n)));
         if !self.groups[n].is_up(self.now) {
             return;
         }
         self.resume_transfers();
-        for id in left {
+        for (id, _) in tasks.into_iter().filter(|(_, task)| task.needs_transfer) {
             self.next_op += 1;
             let operation = ObjectOp::Transfer { to: to.clone() };
             let request = Box::new(GroupRequest::Execute { id, operation, idempotency_key: None });
             let deadline = MonotonicUs(self.now + 30 * S);
             let event =
                 HomeEvent::GroupRequest { op: self.next_op, from: from.clone(), request, deadline };
-            self.tell(Sender { group: n, member: 0, generation, ticket: Ticket(0) }, event);
+            self.tell(self.address(n, 0), event);
         }
     }
 
     /// Ends a group. Its members join the successor, with their outboxes.
     fn end_group(&mut self, n: usize) {
-        let successor = self.groups[n].successor.unwrap();
+        let Some(successor) = self.groups[n].successor else { return };
         (self.groups[n].is_gone, self.groups[n].has_ended) = (true, true);
         self.outbox
             .iter_mut()
             .filter(|outbox_entry| outbox_entry.group == n)
             .for_each(|outbox_entry| outbox_entry.group = successor);
+        self.notify_all();
     }
 
     /// Members scan for unfinished transfers and resume them.
@@ -463,73 +422,61 @@ impl World {
                 group.registers.iter().filter(|(_, register)| !register.has_no_transfer());
             let ids: Vec<_> = unfinished.map(|(id, _)| id.clone()).collect();
             if !ids.is_empty() && group.is_federated && group.is_up(self.now) {
-                let generation = group.members[0].generation;
-                let to = Sender { group: n, member: 0, generation, ticket: Ticket(0) };
-                self.tell(to, HomeEvent::UnfinishedTransfers { ids });
+                self.tell(self.address(n, 0), HomeEvent::UnfinishedTransfers { ids });
             }
         }
     }
 
-    /// Groups purge the registers that are no longer needed. The floor prevents their resurrection
-    /// (home rule 9).
+    /// Groups purge the registers that are no longer needed. A tombstone must be published, and
+    /// recorded in the directory (home rule 9).
     fn collect_garbage(&mut self) {
         if !self.bugs.abandons_transfers {
             self.resume_transfers();
         }
-        for n in 0..self.groups.len() {
-            for id in objects() {
-                let env = self.env(n);
-                let is_lost = |group: &str| env.lost.contains_key(group);
-                let group = &self.groups[n];
-                let Some(register) = group.registers.get(&id) else { continue };
-                let ownership = register.ownership(group.floor);
-                let is_tombstone = matches!(register.value, Value::Tombstone(_));
-                let is_published = !is_tombstone
-                    || self.holders_with_version(&id, ownership.epoch, &register.value)
-                        >= GRANT_QUORUM
-                    || self.bugs.drops_unpublished;
-                let may = register.may_be_dropped(is_lost, self.bugs.forgets_receipts);
-                if !group.is_federated || !group.is_up(self.now) {
-                    continue;
+        self.expire_copies();
+        for (n, id) in (0..self.groups.len()).flat_map(|n| objects().map(|id| (n, id))) {
+            let group = &self.groups[n];
+            let is_active = group.is_federated && group.is_up(self.now);
+            let Some(register) = group.registers.get(&id).filter(|_| is_active) else { continue };
+            let (epoch, version) =
+                (register.ownership(group.floor).epoch, register.value.version());
+            match version.filter(|_| register.is_home() && !self.bugs.drops_unpublished) {
+                None => self.purge(n, &id, version),
+                Some(version)
+                    if register.value.object().is_none()
+                        && self.is_published(&id, epoch, &register.value) =>
+                {
+                    self.next_op += 1;
+                    let (op, deadline) = (self.next_op, MonotonicUs(self.now + 5 * S));
+                    self.requests.insert(op, PendingRequest::Purge(n, id.clone(), version));
+                    self.tell(
+                        self.address(n, 0),
+                        HomeEvent::RecordDelete { op, id, epoch, version, deadline },
+                    );
                 }
-                if !may || !is_published {
-                    continue;
-                }
-                let name = group.name.clone();
-                let group = &mut self.groups[n];
-                group.registers.remove(&id);
-                if !self.bugs.no_floor {
-                    group.floor = group.floor.max(ownership.top);
-                }
-                if is_tombstone && self.rng.random_bool(0.5) {
-                    let claim = HomeClaim { epoch: ownership.epoch, group: name };
-                    let refusal = Signed::unsigned(ClaimRefusal { id, claim });
-                    let request = HolderRequest::Revoke(refusal);
-                    (0..HOLDERS).for_each(|holder| self.send_to_holder(holder, &request));
-                }
+                Some(_) => {}
             }
         }
     }
 
-    /// Marks a formerly standalone group as published once the holders have all its objects.
-    fn check_published(&mut self, n: usize) {
-        let Group { registers, floor, is_federated, .. } = &self.groups[n];
-        // Sealed objects count too: possibly no other group knows of them.
-        let is_all_published = registers.iter().all(|(id, register)| {
-            let ownership = register.ownership(*floor);
-            register.value == Value::Absent
-                || self.holders_with_version(id, ownership.epoch, &register.value) >= GRANT_QUORUM
+    /// Purges a register if it still has this version. The floor prevents its resurrection.
+    pub fn purge(&mut self, n: usize, id: &ObjectId, version: Option<Version>) {
+        let is_lost = |name: &str| self.groups[self.index_of(name)].declared_lost.is_some();
+        let register = self.groups[n].registers.get(id).filter(|register| {
+            register.value.version() == version
+                && register.may_be_dropped(is_lost, self.bugs.forgets_receipts)
         });
-        if *is_federated && is_all_published {
-            self.groups[n].is_published = true;
-            return;
+        let Some(ownership) = register.map(|it| it.ownership(self.groups[n].floor)) else { return };
+        let group = &mut self.groups[n];
+        let was_tombstone =
+            matches!(group.registers.remove(id).unwrap().value, Value::Tombstone(_));
+        if !self.bugs.no_floor {
+            group.floor = group.floor.max(ownership.top);
         }
-        if *is_federated {
-            for id in objects() {
-                self.publish_soon(n, &id);
-            }
+        if was_tombstone && self.rng.random_bool(0.7) {
+            let (to, event) =
+                (self.address(n, 0), HomeEvent::Purged { id: id.clone(), epoch: ownership.epoch });
+            self.schedule(self.now, SimEvent::Coordinator { to, event });
         }
-        let again = if self.plan.is_long { 600 * S } else { 7 * S };
-        self.schedule(self.now + again, SimEvent::World(WorldEvent::Published(n)));
     }
 }

@@ -1,38 +1,47 @@
-//! Deterministic simulation of the protocol between groups, with the real coordinator and holder
-//! logic. Clients at all groups create, change, transfer and delete objects; groups are lost and
-//! their objects adopted.
+//! Deterministic simulation of the protocols between groups, with the real coordinator, directory
+//! and network state machines. Clients at all groups create, change, transfer and delete objects.
+//! Groups join, shrink, end and are lost, so slots are handed over and rebuilt, the root is taken
+//! over, and networks merge.
 //!
 //! Registers are atomic here, since `sim/registers` covers the inside of a group. Everything else
-//! is asynchronous: messages are delayed, duplicated or lost, members crash between any two steps,
-//! groups pause, and up to two of five holders are replaced before the handoff. A run spans seconds
-//! or days of simulated time.
+//! is asynchronous: messages are delayed, duplicated or lost, members crash between any two steps
+//! and restart with an older table, and groups pause or are partitioned. A run spans seconds or
+//! days of simulated time.
 
 mod clients;
 mod events;
 mod faults;
+mod network;
+mod network_schedules;
 mod oracle;
+mod overlay;
 mod register;
 mod schedules;
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
+use crate::sim::linearizability::{Action, Condition};
 use crate::{
-    group::{clock_skew::ClockStatus, credentials::GroupCredentials},
+    group::clock_skew::ClockStatus,
     home::{
         GroupName, HomeEpoch, HomeFaults,
         coordinator::HomeCoordinator,
         event::{HomeEnv, HomeOptions},
-        holder::LocationRecord,
-        holder_message::{ClaimRefusal, HOLDERS, HomeClaim, ObjectClaim, Signed},
+        holder_message::HomeClaim,
     },
     model::{
         hlc::{HybridClock, Skew},
-        node_id::NodeId,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
+    },
+    network::{
+        NetworkFaults, TableVersion, node::NetworkNode, table::NetworkTable, update::SignedTable,
     },
     register::OpId,
     state_machine::Now,
@@ -41,7 +50,9 @@ use crate::{
 use clients::{OutboxEntry, PendingRequest};
 use events::{Sender, SimEvent};
 use faults::WorldEvent;
+use network::REPLICATION_FACTOR;
 use oracle::Oracle;
+use overlay::{HOLDERS, Holder};
 use register::AtomicRegister;
 
 const MS: u64 = 1_000;
@@ -56,6 +67,7 @@ const MEMBERS: usize = 2;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlantedBugs {
     pub faults: HomeFaults,
+    pub network: NetworkFaults,
     /// Home rule 3: a register accepts an arriving object regardless of its top.
     pub takes_any_epoch: bool,
     /// Home rule 4: members do not scan for interrupted transfers.
@@ -64,10 +76,8 @@ pub struct PlantedBugs {
     pub forgets_receipts: bool,
     /// Home rule 9: purging a register does not raise the floor.
     pub no_floor: bool,
-    /// Home rule 9: a tombstone is purged before a quorum of holders has its record.
+    /// Home rule 9: a tombstone is purged before the overlay and the directory know of it.
     pub drops_unpublished: bool,
-    /// Home rule 5: a holder forgets its grants on restart.
-    pub holders_forget: bool,
     /// Home rule 12: an unreachable group is treated as lost.
     pub adopts_unreachable: bool,
     /// Home rule 12: holders do not trigger the adoption of orphans.
@@ -80,32 +90,29 @@ pub struct PlantedBugs {
     pub ends_early: bool,
     /// Home rule 19: a draining group creates objects.
     pub creates_while_draining: bool,
-    /// The implied claims of groups that have not published all their objects are ignored.
-    pub ignores_unpublished: bool,
 }
 
 impl PlantedBugs {
     /// All bugs off.
     pub const NONE: Self = Self {
         faults: HomeFaults::NONE,
+        network: NetworkFaults::NONE,
         takes_any_epoch: false,
         abandons_transfers: false,
         forgets_receipts: false,
         no_floor: false,
         drops_unpublished: false,
-        holders_forget: false,
         adopts_unreachable: false,
         leaves_orphans: false,
         returns_win: false,
         returns_serving: false,
         ends_early: false,
         creates_while_draining: false,
-        ignores_unpublished: false,
     };
 }
 
 /// The parameters of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Scenario {
     /// Whether the run spans days instead of seconds.
     is_long: bool,
@@ -118,22 +125,37 @@ struct Scenario {
     sleeps: usize,
     /// Maximum pause of a group, in microseconds.
     sleep: u64,
-    /// Number of groups that are permanently lost.
+    /// Number of groups that are permanently lost, at the same time.
     losses: usize,
     /// Number of groups that drain and end. Zero if a group is lost, since that could be the
     /// successor.
     ends: usize,
-    /// Number of holder replacements.
-    replacements: usize,
-    /// Whether the first group starts standalone.
-    begins_standalone: bool,
+    cold_starts: usize,
+    partitions: usize,
+    stale_members: usize,
+    resizes: usize,
+    forces: usize,
+    start: Start,
+    /// Whether the last group is founded during the run.
+    has_late_group: bool,
     fast: f64,
-    /// A holder that receives no published records.
-    deaf_holder: Option<usize>,
-    /// Whether forks are possible: several groups start standalone, or more holders are replaced at
-    /// once than claims tolerate. The run then checks only that one home yields and that no value
-    /// is silently lost (home rule 18).
+    /// Whether forks are possible from the start. The run then checks only that one home yields and
+    /// that no value is silently lost (home rule 18).
     has_forks: bool,
+}
+
+/// The state in which the groups begin.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Start {
+    /// Empty, at the same time.
+    #[default]
+    Together,
+    /// The first one is standalone; with forks, all are.
+    Standalone,
+    /// With objects of a release without a table.
+    Upgraded,
+    /// In two partitions, so that they form two networks.
+    Apart,
 }
 
 pub struct World {
@@ -145,7 +167,14 @@ pub struct World {
     sequence: u64,
     queue: BTreeMap<(u64, u64), SimEvent>,
     groups: Vec<Group>,
+    objects: [ObjectId; 2],
     holders: Vec<Holder>,
+    /// Every table that any member has had.
+    tables: BTreeMap<TableVersion, Arc<NetworkTable>>,
+    /// The keys of the events that were postponed for a paused group.
+    paused: Vec<(u64, u64)>,
+    /// The member that serves all requests about objects; `None` for a random one.
+    serving_member: Option<usize>,
     requests: BTreeMap<OpId, PendingRequest>,
     /// The sender of each group request in flight.
     group_requests: BTreeMap<OpId, Sender>,
@@ -154,6 +183,7 @@ pub struct World {
     pub oracle: Oracle,
     pub steps: u64,
     is_healed: bool,
+    has_long_delays: bool,
     /// Whether every event is printed.
     is_traced: bool,
 }
@@ -167,7 +197,7 @@ struct Group {
     /// Offset of the group's wall clock.
     skew_ms: i64,
     is_federated: bool,
-    /// Whether the holders have all its objects.
+    /// Whether it was founded among others, or has imported its objects.
     is_published: bool,
     /// Whether other groups know of it.
     is_known: bool,
@@ -176,8 +206,22 @@ struct Group {
     declared_lost: Option<UnixMs>,
     /// Set once the group is draining.
     successor: Option<usize>,
-    /// Whether it has ended; all groups learn that at once.
+    is_drained: bool,
     has_ended: bool,
+    /// Whether it was in the network before there was a table.
+    is_upgraded: bool,
+    began_standalone: bool,
+    /// Groups of different sides cannot reach each other.
+    side: u8,
+    leader: usize,
+    /// The size that it reports. It always runs [`MEMBERS`] members.
+    member_count: u32,
+    is_permanent: bool,
+    forced: u64,
+    epoch: u64,
+    layout_epoch: u64,
+    is_stable: bool,
+    table_floor: Option<TableVersion>,
 }
 
 struct Member {
@@ -186,34 +230,48 @@ struct Member {
     generation: u64,
     /// Time of its next tick.
     alarm: Option<u64>,
-}
-
-#[derive(Default)]
-struct Holder {
-    locations: BTreeMap<ObjectId, LocationRecord>,
-    /// When the holder received each object's current record.
-    since: BTreeMap<ObjectId, u64>,
-    /// Whether it has replaced another holder and awaits the handoff.
-    is_new: bool,
+    network: Option<NetworkNode>,
+    network_generation: u64,
+    network_alarm: Option<u64>,
+    /// Its table in memory, and the possibly older one on its disk.
+    table: Option<Arc<SignedTable>>,
+    disk: Option<Arc<SignedTable>>,
+    deaf_until: u64,
 }
 
 /// The environment of a member's coordinator.
 struct SimEnv {
-    lost: BTreeMap<String, UnixMs>,
-    ended: BTreeSet<GroupName>,
+    table: Option<Arc<NetworkTable>>,
+    floor: Option<TableVersion>,
+    forced: u64,
+    is_undersized: bool,
+    /// The groups that a planted bug treats as lost.
+    presumed_lost: BTreeMap<GroupName, UnixMs>,
     successor: Option<GroupName>,
     /// The cell owners, indexed by x coordinate.
     cells: Vec<GroupName>,
-    implied: Vec<HomeClaim>,
+    unlisted: Vec<HomeClaim>,
 }
 
 impl HomeEnv for SimEnv {
-    fn lost_at(&self, group: &str) -> Option<UnixMs> {
-        self.lost.get(group).copied()
+    fn table(&self) -> Option<&Arc<NetworkTable>> {
+        self.table.as_ref()
     }
 
-    fn has_ended(&self, group: &str) -> bool {
-        self.ended.contains(group)
+    fn floor(&self) -> Option<TableVersion> {
+        self.floor
+    }
+
+    fn forced(&self) -> u64 {
+        self.forced
+    }
+
+    fn is_undersized(&self) -> bool {
+        self.is_undersized
+    }
+
+    fn lost_at(&self, group: &str) -> Option<UnixMs> {
+        self.presumed_lost.get(group).copied().or_else(|| self.table.as_ref()?.lost_at(group))
     }
 
     fn successor(&self) -> Option<GroupName> {
@@ -224,38 +282,29 @@ impl HomeEnv for SimEnv {
         self.cells.get(index.x as usize).cloned()
     }
 
-    fn implied_claims(&self) -> Vec<HomeClaim> {
-        self.implied.clone()
-    }
-
-    fn credentials(&self) -> Option<&GroupCredentials> {
-        None
-    }
-
-    fn sign_claim(&self, claim: ObjectClaim) -> Option<Signed<ObjectClaim>> {
-        Some(Signed::unsigned(claim))
-    }
-
-    fn sign_refusal(&self, refusal: ClaimRefusal) -> Option<Signed<ClaimRefusal>> {
-        Some(Signed::unsigned(refusal))
+    fn unlisted_claims(&self) -> Vec<HomeClaim> {
+        self.unlisted.clone()
     }
 }
 
+/// The first is in a slot that a founder keeps, the second in one that it hands over.
 fn objects() -> [ObjectId; 2] {
-    ["a", "b"].map(|id| ObjectId::parse(id).unwrap())
-}
-
-fn holder_id(n: usize) -> NodeId {
-    NodeId::from_key([n as u8 + 1; 32])
+    ["a", "c"].map(|id| ObjectId::parse(id).unwrap())
 }
 
 impl World {
     pub fn new(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_long = rng.random_bool(0.4);
-        let has_losses = rng.random_bool(0.5);
         let few = |rng: &mut SmallRng, max: usize| rng.random_range(0..=max);
-        let mut plan = Scenario {
+        let sometimes = |rng: &mut SmallRng, p: f64, max| {
+            if rng.random_bool(p) { rng.random_range(1..=max) } else { 0 }
+        };
+        let count = [2, 3, 3, 3, 4][rng.random_range(0..5)];
+        let losses = sometimes(&mut rng, 0.4, 2).min(count - 1);
+        let starts =
+            [Start::Together, Start::Together, Start::Together, Start::Standalone, Start::Upgraded];
+        let plan = Scenario {
             is_long,
             operations: rng.random_range(4..24),
             transfers: if rng.random_bool(0.7) { few(&mut rng, 6) } else { 0 },
@@ -264,23 +313,22 @@ impl World {
             crashes: few(&mut rng, 3),
             sleeps: few(&mut rng, 2),
             sleep: if is_long { [6, 30, 110][rng.random_range(0..3)] * HOUR } else { 6 * S },
-            losses: usize::from(has_losses && rng.random_bool(0.6)),
-            ends: 0,
-            replacements: few(&mut rng, 4),
-            begins_standalone: rng.random_bool(0.2),
+            losses,
+            ends: usize::from(losses == 0 && rng.random_bool(0.3)),
+            cold_starts: sometimes(&mut rng, 0.2, 1),
+            partitions: sometimes(&mut rng, 0.3, 2),
+            stale_members: sometimes(&mut rng, 0.4, 3),
+            resizes: sometimes(&mut rng, 0.4, 3),
+            forces: sometimes(&mut rng, 0.1, 1),
+            start: starts[rng.random_range(0..starts.len())],
+            has_late_group: count > 2 && rng.random_bool(0.3),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
-            deaf_holder: rng.random_bool(0.3).then(|| rng.random_range(0..HOLDERS)),
             has_forks: false,
         };
-        let count = if rng.random_bool(0.7) { 3 } else { 2 };
-        plan.ends = usize::from(plan.losses == 0 && rng.random_bool(0.3));
-        let mut world = Self::with_plan(seed, rng, plan, count, bugs);
-        world.schedule_faults();
-        world.schedule_clients();
-        world
+        Self::with_plan(seed, rng, plan, count, bugs).with_schedule()
     }
 
-    /// Creates a world in which forks occur.
+    /// Creates a world in which networks meet.
     pub fn forked(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_long = rng.random_bool(0.3);
@@ -293,45 +341,46 @@ impl World {
             crashes: rng.random_range(0..=3),
             sleeps: rng.random_range(0..=2),
             sleep: if is_long { 6 * HOUR } else { 6 * S },
-            losses: 0,
             ends: usize::from(rng.random_bool(0.3)),
-            replacements: if rng.random_bool(0.5) { rng.random_range(3..12) } else { 0 },
-            begins_standalone: rng.random_bool(0.8),
+            stale_members: rng.random_range(0..=1),
+            resizes: rng.random_range(0..=1),
+            start: if rng.random_bool(0.5) { Start::Standalone } else { Start::Apart },
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
-            deaf_holder: None,
             has_forks: true,
+            ..Scenario::default()
         };
-        let count = rng.random_range(2..=3);
-        let mut world = Self::with_plan(seed, rng, plan, count, bugs);
-        world.schedule_faults();
-        world.schedule_clients();
-        world
+        let count = rng.random_range(2..=4);
+        Self::with_plan(seed, rng, plan, count, bugs).with_schedule()
     }
 
-    /// Creates three groups without faults or clients, for directed schedules.
+    fn with_schedule(mut self) -> Self {
+        if self.plan.start == Start::Upgraded {
+            // Each object is in one group, and no directory knows of it.
+            for id in objects() {
+                let (n, token) = (self.rng.random_range(0..2), self.oracle.token());
+                self.groups[n].is_federated = false;
+                self.submit(n, &id, Action::Write { token, condition: Condition::Any });
+                self.groups[n].is_federated = true;
+            }
+        }
+        // Most faults should hit a network that has formed.
+        if self.rng.random_bool(0.7) {
+            self.run_until(self.now + 5 * S);
+        }
+        self.schedule_faults();
+        self.schedule_clients();
+        self
+    }
+
+    /// Creates a settled network of three groups without faults or clients, for directed schedules.
     fn quiet(bugs: PlantedBugs) -> Self {
-        Self::fault_free(bugs, false)
-    }
-
-    fn fault_free(bugs: PlantedBugs, has_forks: bool) -> Self {
-        let plan = Scenario {
-            is_long: true,
-            operations: 0,
-            transfers: 0,
-            loss: 0.0,
-            duplicates: 0.0,
-            crashes: 0,
-            sleeps: 0,
-            sleep: 0,
-            losses: 0,
-            ends: 0,
-            replacements: 0,
-            begins_standalone: false,
-            fast: 0.0,
-            deaf_holder: None,
-            has_forks,
-        };
-        Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, bugs)
+        let plan = Scenario { is_long: true, ..Scenario::default() };
+        let mut world = Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, bugs);
+        world.groups.iter_mut().for_each(|group| group.is_permanent = true);
+        world.has_long_delays = false;
+        world.run_until(world.now + 20 * S);
+        world.check_network_settled();
+        world
     }
 
     fn with_plan(
@@ -341,9 +390,9 @@ impl World {
         count: usize,
         bugs: PlantedBugs,
     ) -> Self {
-        let groups = (0..count).map(|n| Group::new(n, &plan, bugs, &mut rng)).collect();
+        let groups = (0..count).map(|n| Group::new((n, count), &plan, &mut rng)).collect();
         let has_forks = plan.has_forks;
-        Self {
+        let mut world = Self {
             seed,
             rng,
             plan,
@@ -352,7 +401,11 @@ impl World {
             sequence: 0,
             queue: BTreeMap::new(),
             groups,
+            objects: objects(),
             holders: (0..HOLDERS).map(|_| Holder::default()).collect(),
+            tables: BTreeMap::new(),
+            paused: Vec::new(),
+            serving_member: None,
             requests: BTreeMap::new(),
             group_requests: BTreeMap::new(),
             next_op: 0,
@@ -360,8 +413,27 @@ impl World {
             oracle: Oracle::new(has_forks),
             steps: 0,
             is_healed: false,
+            has_long_delays: true,
             is_traced: std::env::var_os("NOMAD_TRACE").is_some(),
+        };
+        for (n, member) in (0..count).flat_map(|n| (0..MEMBERS).map(move |member| (n, member))) {
+            world.start_member(n, member);
         }
+        world
+    }
+
+    fn start_member(&mut self, n: usize, member: usize) {
+        let Group { name, members, .. } = &mut self.groups[n];
+        // A unique tag makes epochs unique even if a clock was set back.
+        let tag = (n * 1_000 + member * 100) as u64 + members[member].generation;
+        let mut options = HomeOptions::new(name.clone(), tag);
+        options.faults = (self.bugs.faults, self.bugs.network);
+        members[member].coordinator = HomeCoordinator::new(options);
+        self.start_network_node(n, member);
+    }
+
+    fn index_of(&self, name: &str) -> usize {
+        self.groups.iter().position(|group| *group.name == *name).unwrap()
     }
 
     /// Returns the duration of the run in microseconds.
@@ -384,36 +456,35 @@ impl World {
         }
     }
 
-    /// Returns the implied claims, as seen by a holder or by the group `except`.
-    fn implied(&self, except: Option<usize>) -> Vec<HomeClaim> {
-        let groups = self
-            .groups
+    /// Returns the other groups whose adverts reach a group.
+    fn advertised(&self, to: usize) -> impl Iterator<Item = &Group> {
+        let own = &self.groups[to];
+        self.groups
             .iter()
-            .enumerate()
-            .filter(|(n, group)| Some(*n) != except && group.is_known && !group.is_published);
-        let claim = |(_, group): (usize, &Group)| HomeClaim {
-            epoch: HomeEpoch::FIRST,
-            group: group.name.clone(),
-        };
-        if self.bugs.ignores_unpublished { Vec::new() } else { groups.map(claim).collect() }
+            .filter(|it| it.name != own.name && it.is_known && !it.is_gone && it.side == own.side)
     }
 
-    fn env(&self, of: usize) -> SimEnv {
-        let lost = |group: &Group| {
-            let is_silent = self.bugs.adopts_unreachable && group.sleeps_until > self.now;
-            let at = group.declared_lost.or(is_silent.then(|| self.wall(of)));
-            at.map(|at| (group.name.to_string(), at))
-        };
-        let ended = self.groups.iter().filter(|group| group.has_ended);
+    fn env(&self, of: usize, member: usize) -> SimEnv {
+        let group = &self.groups[of];
+        let table = group.members[member].table.as_ref().map(|signed| Arc::clone(&signed.table));
+        let is_unlisted =
+            |it: &&Group| table.as_ref().is_none_or(|table| table.entry(&it.name).is_none());
+        let unlisted = self.advertised(of).filter(is_unlisted).filter(|it| !it.is_published);
+        let claim = |it: &Group| HomeClaim { epoch: HomeEpoch::FIRST, group: it.name.clone() };
+        let silent = self
+            .groups
+            .iter()
+            .filter(|it| self.bugs.adopts_unreachable && it.sleeps_until > self.now);
         let names = self.groups.iter().map(|group| group.name.clone());
         SimEnv {
-            lost: self.groups.iter().filter_map(lost).collect(),
-            ended: ended.map(|group| group.name.clone()).collect(),
-            successor: self.groups[of]
-                .successor
-                .map(|successor| self.groups[successor].name.clone()),
+            unlisted: unlisted.map(claim).collect(),
+            table,
+            floor: group.table_floor,
+            forced: group.forced,
+            is_undersized: group.member_count < REPLICATION_FACTOR && !group.is_permanent,
+            presumed_lost: silent.map(|it| (it.name.clone(), self.wall(of))).collect(),
+            successor: group.successor.map(|successor| self.groups[successor].name.clone()),
             cells: if self.has_cells() { names.collect() } else { Vec::new() },
-            implied: self.implied(Some(of)),
         }
     }
 
@@ -430,7 +501,7 @@ impl World {
     /// Draws a message delay.
     fn delay(&mut self) -> u64 {
         match self.rng.random_range(0..20) {
-            0 if !self.is_healed => self.rng.random_range(50 * MS..3 * S),
+            0 if self.has_long_delays && !self.is_healed => self.rng.random_range(50 * MS..3 * S),
             1..4 => self.rng.random_range(10 * MS..100 * MS),
             _ => self.rng.random_range(MS / 2..10 * MS),
         }
@@ -446,7 +517,7 @@ impl World {
                 println!("{:>9} ms {sim_event:?}", self.now / MS);
             }
             self.dispatch(sim_event);
-            if !self.plan.has_forks {
+            if !self.oracle.counts_forks {
                 self.check_homes();
             }
         }
@@ -455,9 +526,9 @@ impl World {
 
     /// Checks that each object has at most one home.
     fn check_homes(&self) {
-        for id in objects() {
+        for id in &self.objects {
             let is_home = |group: &&Group| {
-                !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
+                !group.is_gone && group.registers.get(id).is_some_and(AtomicRegister::is_home)
             };
             let homes: Vec<_> =
                 self.groups.iter().filter(is_home).map(|group| &group.name).collect();
@@ -478,13 +549,11 @@ impl World {
 
     /// Checks that every object of a lost group is adopted, even without client requests.
     fn check_orphans(&self) {
-        for n in 0..HOLDERS {
-            for id in self.orphans(n, HOLDERS) {
-                let is_home = |group: &Group| {
-                    !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
-                };
-                assert!(self.groups.iter().any(is_home), "no group has adopted {id}");
-            }
+        for id in self.orphans().into_iter().filter(|_| !self.oracle.counts_forks) {
+            let is_home = |group: &Group| {
+                !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
+            };
+            assert!(self.groups.iter().any(is_home), "no group has adopted {id}");
         }
     }
 
@@ -493,16 +562,20 @@ impl World {
     fn heal_and_check(&mut self) {
         self.is_healed = true;
         self.wake_all();
-        self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans(1)));
-        for pass in 1..=3 {
-            self.schedule(self.now + pass * 100 * S, SimEvent::World(WorldEvent::CollectGarbage));
+        for pass in 0..5 {
+            self.declare_lost();
+            self.run_until(self.now + 60 * S);
+            if pass > 0 {
+                self.apply_world_event(WorldEvent::CollectGarbage);
+            }
+            for (n, id) in (0..self.groups.len()).flat_map(|n| objects().map(|id| (n, id))) {
+                self.publish(n, &id, false);
+            }
         }
-        self.run_until(self.now + 400 * S);
-        if self.plan.has_forks {
-            // Wait until every group has republished all objects and the forks are resolved.
-            self.run_until(self.now + 17 * HOUR);
-            self.check_homes();
-        }
+        self.scan_orphans();
+        self.run_until(self.now + 70 * S);
+        self.check_network_settled();
+        self.check_homes();
         self.check_transfers_finished();
         self.check_orphans();
         for (n, outbox_entry) in self.outbox.iter().enumerate() {
@@ -532,43 +605,48 @@ impl World {
 }
 
 impl Group {
-    fn new(n: usize, plan: &Scenario, bugs: PlantedBugs, rng: &mut SmallRng) -> Self {
+    fn new((n, count): (usize, usize), plan: &Scenario, rng: &mut SmallRng) -> Self {
         let name: GroupName = format!("g{n}").into();
-        let is_standalone = plan.begins_standalone && (n == 0 || plan.has_forks);
-        let member = |member| Member::new(&name, (n, member), (bugs, plan.has_forks), 0);
+        let is_standalone = plan.start == Start::Standalone && (n == 0 || plan.has_forks);
+        let is_late = plan.has_late_group && n == count - 1;
+        let member = |_| Member {
+            coordinator: HomeCoordinator::new(HomeOptions::new(name.clone(), 0)),
+            generation: 0,
+            alarm: None,
+            network: None,
+            network_generation: 0,
+            network_alarm: None,
+            table: None,
+            disk: None,
+            deaf_until: 0,
+        };
         Self {
             members: (0..MEMBERS).map(member).collect(),
             registers: BTreeMap::new(),
             floor: HomeEpoch::NONE,
             clock: HybridClock::new(1_000 + n as u64, None),
             skew_ms: rng.random_range(-1_500..1_500),
-            is_federated: !is_standalone,
+            is_federated: !is_standalone && !is_late,
             is_published: !is_standalone,
-            is_known: !is_standalone,
+            is_known: !is_standalone && !is_late,
             sleeps_until: 0,
             is_gone: false,
             declared_lost: None,
             successor: None,
+            is_drained: false,
             has_ended: false,
+            is_upgraded: plan.start == Start::Upgraded && !is_late,
+            began_standalone: is_standalone,
+            side: if plan.start == Start::Apart { n as u8 % 2 } else { 0 },
+            leader: 0,
+            member_count: REPLICATION_FACTOR,
+            is_permanent: rng.random_bool(0.5),
+            forced: 0,
+            epoch: 1,
+            layout_epoch: 0,
+            is_stable: true,
+            table_floor: None,
             name,
         }
-    }
-}
-
-impl Member {
-    fn new(
-        group: &GroupName,
-        (n, member): (usize, usize),
-        (bugs, has_forks): (PlantedBugs, bool),
-        generation: u64,
-    ) -> Self {
-        // A unique tag makes epochs unique even if a clock was set back.
-        let tag = (n * 1_000 + member * 100) as u64 + generation;
-        let mut options = HomeOptions::new(group.clone(), tag);
-        options.faults = bugs.faults;
-        if !has_forks {
-            options.skip_unreachable_after_us = u64::MAX;
-        }
-        Self { coordinator: HomeCoordinator::new(options), generation, alarm: None }
     }
 }

@@ -25,7 +25,7 @@ const SEARCH_MAX: usize = 200_000;
 pub struct Oracle {
     /// Set if forks are possible. The oracle then checks only that no value is silently lost when a
     /// home yields.
-    counts_forks: bool,
+    pub counts_forks: bool,
     /// Values that were persisted as conflict losers, or that the winning home had seen.
     retained: BTreeSet<(ObjectId, Version)>,
     pub forks: u64,
@@ -34,7 +34,7 @@ pub struct Oracle {
     tokens: BTreeMap<(ObjectId, Version), Token>,
     /// The newest effective delete of each object.
     deleted: BTreeMap<ObjectId, Version>,
-    /// The newest delete of each object that a quorum of holders has received.
+    /// The newest delete of each object that the overlay has received.
     published: BTreeMap<ObjectId, Version>,
     /// Writes that clients have observed, with their versions.
     pub observed: BTreeMap<ObjectId, Vec<(Version, Token)>>,
@@ -62,6 +62,18 @@ pub fn decode_token(value: &[u8]) -> Token {
 impl Oracle {
     pub fn new(counts_forks: bool) -> Self {
         Self { counts_forks, ..Self::default() }
+    }
+
+    /// Switches to the checks for forks, since the run has come to a state that permits them.
+    pub fn allow_forks(&mut self) {
+        self.counts_forks = true;
+    }
+
+    /// Records the loss of an object's home. Without a copy or a claim, the object is gone, and so
+    /// is an unpublished delete.
+    pub fn on_home_lost(&mut self, id: &ObjectId) {
+        self.push(id, Action::Delete { condition: Condition::Any }, None, 99);
+        self.deleted.insert(id.clone(), self.published.get(id).copied().unwrap_or_default());
     }
 
     pub fn token(&mut self) -> Token {
@@ -239,7 +251,7 @@ impl Oracle {
         }
     }
 
-    /// Records that a quorum of holders has received a delete.
+    /// Records that the overlay has received a delete.
     pub fn deletion_is_published(&mut self, id: &ObjectId, version: Version) {
         let published = self.published.entry(id.clone()).or_default();
         *published = version.max(*published);

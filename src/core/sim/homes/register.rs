@@ -9,6 +9,7 @@ use crate::{
         object::ObjectId,
         trace::IdempotencyKey,
     },
+    network::TableVersion,
     register::{
         GroupVersionVector, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvageOutcome,
         SalvagedValue, Tombstone, Value,
@@ -31,6 +32,9 @@ pub struct GroupRules<'a> {
     pub group: &'a str,
     pub is_federated: bool,
     pub floor: HomeEpoch,
+    pub table_floor: Option<TableVersion>,
+    /// Network rule 6: a register takes grants from below the table floor.
+    pub takes_old_grants: bool,
     pub clock: &'a mut HybridClock,
     /// Home rule 3: a register accepts an arriving object regardless of its top.
     pub takes_any_epoch: bool,
@@ -63,6 +67,17 @@ impl AtomicRegister {
         rules: &mut GroupRules<'_>,
     ) -> RegisterOutcome {
         let (create_epoch, operation) = match operation {
+            RegisterOp::Granted { table, operation } => {
+                let is_valid = rules.table_floor.is_some_and(|floor| table.includes(floor));
+                let query =
+                    RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+                let operation = match &**operation {
+                    operation if is_valid || rules.takes_old_grants => operation,
+                    RegisterOp::Create { operation, .. } => operation,
+                    _ => &query,
+                };
+                return self.execute(now, id, operation, idempotency_key, rules);
+            }
             RegisterOp::ChangeOwnership(ownership_change) => {
                 return self.apply_change(ownership_change, rules);
             }
@@ -70,7 +85,7 @@ impl AtomicRegister {
             operation => (None, operation),
         };
         let ownership = self.ownership(rules.floor);
-        let may_begin = !rules.is_federated && self.ownership.is_none();
+        let may_begin = id.is_hidden() || (!rules.is_federated && self.ownership.is_none());
         let is_created = !self.is_home()
             && create_epoch.is_some_and(|epoch| ownership.can_become_home(&self.value, epoch));
         if !self.is_home() && !may_begin && !is_created {

@@ -4,50 +4,65 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{
-    HOUR, PlantedBugs, S, World, WorldEvent,
-    clients::PendingRequest,
-    events::{Sender, SimEvent},
-    objects,
+    HOUR, PlantedBugs, S, World, WorldEvent, clients::PendingRequest, events::SimEvent, objects,
 };
 use crate::{
     home::{
         HomeEpoch, HomeFaults,
         event::HomeEvent,
-        group_message::{GroupResponse, ObjectOp},
-        holder_message::{HolderRequest, HomeClaim, ObjectClaim, Signed},
+        group_message::{GroupRequest, GroupResponse, ObjectOp},
     },
-    model::{
-        hlc,
-        object::{ObjectId, Version},
-        time::UnixMs,
-    },
+    model::object::{ObjectId, Version},
+    network::directory::{DirectoryOp, DirectoryRequest, EntryOp},
+    register::RegisterOp,
     sim::linearizability::{Action, Condition},
-    state_machine::Ticket,
 };
 
 impl World {
     /// Submits a client operation and waits for the response.
-    fn ask(&mut self, group: usize, id: &ObjectId, action: Action) {
+    pub(super) fn ask(&mut self, group: usize, id: &ObjectId, action: Action) {
         self.submit(group, id, action);
         self.run_until(self.now + 8 * S);
     }
 
-    fn write(&mut self, group: usize, id: &ObjectId) {
+    pub(super) fn write(&mut self, group: usize, id: &ObjectId) {
         let token = self.oracle.token();
         self.ask(group, id, Action::Write { token, condition: Condition::Any });
     }
 
-    fn sleep(&mut self, group: usize, time: u64) {
+    pub(super) fn sleep(&mut self, group: usize, time: u64) {
         self.groups[group].sleeps_until = self.now + time;
     }
 
-    fn lose(&mut self, group: usize) {
-        self.groups[group].is_gone = true;
-        self.groups[group].declared_lost = Some(self.holder_wall());
+    pub(super) fn create(&mut self, group: usize, id: &ObjectId) {
+        let token = self.oracle.token();
+        self.submit(group, id, Action::Write { token, condition: Condition::Absent });
+    }
+
+    /// Loses a group, declares that, and waits for the rebuild.
+    pub(super) fn lose_and_declare(&mut self, group: usize) {
+        self.lose(group);
+        self.declare_lost();
+        self.run_until(self.now + 5 * S);
+    }
+
+    /// Gives all slots, and so the root role, to one group.
+    pub(super) fn give_slots_to(&mut self, owner: usize) {
+        for n in 0..self.groups.len() {
+            self.resize(n, if n == owner { 3 } else { 1 });
+        }
+        self.run_until(self.now + 20 * S);
+    }
+
+    /// Takes the first event that matches out of the queue, as soon as there is one.
+    pub(super) fn hold(&mut self, matches: impl Fn(&SimEvent) -> bool) -> SimEvent {
+        self.run_until_true(|world| world.queue.values().any(&matches));
+        let key = *self.queue.iter().find(|(_, sim_event)| matches(sim_event)).unwrap().0;
+        self.queue.remove(&key).unwrap()
     }
 
     /// Processes events one by one until `condition` holds.
-    fn run_until_true(&mut self, condition: impl Fn(&Self) -> bool) {
+    pub(super) fn run_until_true(&mut self, condition: impl Fn(&Self) -> bool) {
         while !condition(self) {
             let (next, _) = *self.queue.first_key_value().expect("the event queue is not empty").0;
             self.run_until(next);
@@ -56,6 +71,7 @@ impl World {
 
     /// Transfers an object from group 0 to group 1; group 0 pauses before it receives the response.
     fn transfer_without_ack(&mut self, id: &ObjectId) {
+        self.give_slots_to(2);
         self.write(0, id);
         let to = self.groups[1].name.clone();
         self.begin(0, id.clone(), ObjectOp::Transfer { to }, PendingRequest::Transfer);
@@ -71,10 +87,10 @@ fn write_in_target_that_is_then_lost(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     world.transfer_without_ack(&id);
     world.write(1, &id);
-    world.lose(1);
-    world.run_until(world.now + 2 * HOUR);
-    let to = Sender { group: 0, member: 0, generation: 0, ticket: Ticket(0) };
-    world.tell(to, HomeEvent::UnfinishedTransfers { ids: vec![id.clone()] });
+    world.bugs.leaves_orphans = true;
+    world.lose_and_declare(1);
+    world.run_until(world.now + 9 * HOUR);
+    world.tell(world.address(0, 0), HomeEvent::UnfinishedTransfers { ids: vec![id.clone()] });
     world.run_until(world.now + 20 * S);
     world.ask(0, &id, Action::Read);
     world.oracle.check();
@@ -84,6 +100,7 @@ fn write_in_target_that_is_then_lost(bugs: PlantedBugs) {
 /// object.
 fn late_refusal_from_lost_target(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
+    world.give_slots_to(2);
     world.write(0, &id);
     let future = Version { time: u64::MAX / 2, node: 0 };
     world.groups[1].floor = HomeEpoch(future);
@@ -97,11 +114,12 @@ fn late_refusal_from_lost_target(bugs: PlantedBugs) {
         };
         matches!(response, Ok(GroupResponse::Refused))
     };
-    world.run_until_true(|world| world.queue.values().any(is_refusal));
-    let held = *world.queue.iter().find(|(_, sim_event)| is_refusal(sim_event)).unwrap().0;
-    let refusal = world.queue.remove(&held).unwrap();
-    world.schedule(world.now + S / 2, refusal);
+    let refusal = world.hold(is_refusal);
+    world.schedule(world.now + S * 3 / 4, refusal);
+    world.groups[0].members.iter_mut().for_each(|member| member.deaf_until = u64::MAX);
     world.lose(1);
+    world.declare_lost();
+    world.run_until(world.now + S / 3);
     world.submit(2, &id, Action::Read);
     world.run_until(world.now + 20 * S);
     world.oracle.check();
@@ -121,15 +139,18 @@ fn delete_before_receipt_release(bugs: PlantedBugs) {
 /// A writer pauses with its fast write until all traces of a later delete have expired.
 fn fast_write_delayed_for_days(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
+    world.give_slots_to(2);
     world.sleep(0, 80 * HOUR);
     world.write_fast(0, &id);
     world.write(1, &id);
     world.ask(1, &id, Action::Delete { condition: Condition::Any });
     for _ in 0..4 {
-        // With probability one half, the group also revokes its claim at the holders.
         world.apply_world_event(WorldEvent::CollectGarbage);
-        world.run_until(world.now + 20 * HOUR);
+        world.run_until(world.now + 19 * HOUR);
     }
+    // The entry expires. These registers do not model that.
+    world.groups[2].registers.retain(|key, _| !key.as_str().ends_with("/a"));
+    world.run_until(world.now + 12 * HOUR);
     world.run_until(world.now + HOUR);
     world.oracle.check();
 }
@@ -138,98 +159,43 @@ fn fast_write_delayed_for_days(bugs: PlantedBugs) {
 /// behind, has become the home at an epoch below the refused one.
 fn claim_resolving_higher_epoch(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
-    let time = hlc::from_wall(UnixMs(world.holder_wall().0 + 1_000));
-    let epoch = HomeEpoch(Version { time, node: 1 });
-    let claim = HomeClaim { epoch, group: world.groups[1].name.clone() };
-    let claim = Signed::unsigned(ObjectClaim { id: id.clone(), claim });
-    for holder in &mut world.holders[..2] {
-        holder.locations.entry(id.clone()).or_default().claims.push(claim.clone());
-    }
+    world.give_slots_to(1);
+    // Group 1 gets a grant, and stops before it becomes the home.
+    world.groups[1].skew_ms = 1_500;
+    world.create(1, &id);
+    world.hold(|it| matches!(it, SimEvent::Register { id: of, operation: RegisterOp::Granted { .. }, .. } if *of == id));
     world.groups[0].skew_ms = -1_500;
-    // Disable long message delays.
-    world.is_healed = true;
-    let create = |world: &mut World, group| {
-        let token = world.oracle.token();
-        world.submit(group, &id, Action::Write { token, condition: Condition::Absent });
-    };
-    create(&mut world, 2);
-    let is_claim = |sim_event: &SimEvent| {
-        let SimEvent::Holder { request: HolderRequest::Claim { resolved, .. }, .. } = sim_event
-        else {
-            return false;
-        };
-        !resolved.is_empty()
-    };
-    world.run_until_true(|world| world.queue.values().any(is_claim));
-    let held: Vec<_> = world.queue.extract_if(.., |_, sim_event| is_claim(sim_event)).collect();
-    let is_revoke = |sim_event: &SimEvent| {
-        matches!(sim_event, SimEvent::Holder { request: HolderRequest::Revoke(_), .. })
-    };
-    world.run_until_true(|world| !world.queue.values().any(is_revoke));
-    create(&mut world, 0);
-    let is_home = |world: &World| world.groups[0].registers.get(&id).is_some_and(|it| it.is_home());
-    world.run_until_true(is_home);
-    for (_, held_claim) in held {
-        world.schedule(world.now, held_claim);
-    }
+    world.create(2, &id);
+    let claim = world.hold(|sim_event| {
+        let SimEvent::Group { request, .. } = sim_event else { return false };
+        matches!(&**request, GroupRequest::Directory(DirectoryRequest {
+            op: DirectoryOp::Entry(_, EntryOp::Claim { resolved, .. }), ..
+        }) if !resolved.is_empty())
+    });
+    // The refused claim is revoked meanwhile.
+    world.run_until(world.now + S / 2);
+    world.create(0, &id);
+    world.run_until(world.now + S / 2);
+    world.schedule(world.now, claim);
     world.run_until(world.now + 20 * S);
     world.oracle.check();
 }
 
-/// Goal: a phantom group, which never responds, blocks no other group. Cases: a single holder has a
-/// claim of it; or it advertises itself as not having published all its objects.
+/// Goal: a group that advertises itself as having unpublished objects, but never responds and is
+/// not in the table, blocks no other group.
 #[test]
-fn phantom_group_does_not_block_others() {
+fn unlisted_silent_group_does_not_block_others() {
     let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
-    world.groups[2].is_gone = true;
+    let plan = super::Scenario::default();
+    let mut silent = super::Group::new((3, 4), &plan, &mut world.rng);
+    (silent.is_published, silent.sleeps_until) = (false, u64::MAX / 2);
+    world.groups.push(silent);
     world.write(0, &id);
-    let time = hlc::from_wall(world.holder_wall());
-    let epoch = HomeEpoch(Version { time, node: 99 });
-    let claim = HomeClaim { epoch, group: world.groups[2].name.clone() };
-    let claim = Signed::unsigned(ObjectClaim { id: id.clone(), claim });
-    world.holders[0].locations.get_mut(&id).unwrap().claims.insert(0, claim);
-    for group in [1, 0, 1] {
-        world.ask(group, &id, Action::Read);
-    }
-    assert_eq!((world.oracle.failed, world.oracle.completed), (0, 4));
-
-    let mut world = World::fault_free(PlantedBugs::NONE, true);
-    (world.groups[2].is_gone, world.groups[2].is_published) = (true, false);
-    for seconds in (0..80).step_by(8) {
-        world.write(0, &id);
-        let is_created =
-            world.groups[0].registers.get(&id).is_some_and(|register| register.is_home());
-        assert_eq!(is_created, seconds >= 32, "after {seconds} s");
-    }
-}
-
-/// Two standalone groups both had the object. One deleted it and has since ended. The holders
-/// follow that delete, so the other home must yield too; otherwise only its group would still read
-/// the object.
-#[test]
-fn fork_yields_to_delete_in_ended_group() {
-    let (mut world, [id, _]) = (World::fault_free(PlantedBugs::NONE, true), objects());
-    for group in [1, 2] {
-        world.groups[group].is_federated = false;
-        world.write(group, &id);
-    }
-    world.groups[2].is_federated = true;
-    world.ask(2, &id, Action::Delete { condition: Condition::Any });
-    world.apply_world_event(WorldEvent::CollectGarbage);
-    assert!(world.groups[2].registers.is_empty());
-    world.groups[2].successor = Some(0);
-    world.apply_world_event(WorldEvent::Ended(2));
-    world.groups[1].is_federated = true;
-    let is_home = |world: &World| world.groups[1].registers[&id].is_home();
-    assert!(is_home(&world));
-    world.apply_world_event(WorldEvent::Publish { group: 1, id: id.clone(), is_regular: false });
-    world.run_until(world.now + 20 * S);
-    assert!(!is_home(&world) && world.oracle.forks == 1);
-    world.oracle.check();
+    assert_eq!((world.oracle.failed, world.oracle.completed), (0, 1));
 }
 
 /// Runs a schedule without the planted bug, which must pass, and with it, which must fail.
-fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
+pub(super) fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
     schedule(PlantedBugs::NONE);
     let with_bug = catch_unwind(AssertUnwindSafe(|| schedule(bugs)));
     assert!(with_bug.is_err(), "{bugs:?} was not detected");
@@ -256,7 +222,7 @@ fn detects_forgotten_receipt() {
 }
 
 #[test]
-fn detects_holder_comparing_epochs_only() {
+fn detects_directory_comparing_epochs_only() {
     let faults = HomeFaults { compares_epochs_only: true, ..F };
     assert_detects(claim_resolving_higher_epoch, PlantedBugs { faults, ..M });
 }

@@ -3,13 +3,16 @@
 //! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N random ones; `NOMAD_SEED` runs
 //! a single one.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use rand::{TryRngCore, rngs::OsRng};
 
 use super::{PlantedBugs, World};
-use crate::home::HomeFaults;
 use crate::sim::seed_count;
+use crate::{home::HomeFaults, network::NetworkFaults};
 
 /// Size of the fixed range of seeds.
 const SEEDS: u64 = 4_000;
@@ -51,11 +54,19 @@ fn seeds() -> Vec<u64> {
 fn object_has_one_home_and_stays_linearizable() {
     let seeds = seeds();
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let (mut sums, mut broken) = ([0; 12], Vec::new());
+    let (mut sums, mut broken) = ([0; 16], Vec::new());
     for seed in seeds {
         match outcome((World::new, seed), PlantedBugs::default()) {
-            Ok(World { steps, oracle, .. }) => {
+            Ok(World { steps, oracle, tables, .. }) => {
+                let handovers = tables.values().flat_map(|table| table.groups().values());
+                let fences = handovers.filter_map(|entry| entry.handover.as_ref()?.fenced_at);
+                let rebuilds = tables.values().filter_map(|table| table.header.rebuild);
+                let terms = tables.keys().map(|version| version.term).filter(|term| *term > 0);
                 let of_run = [
+                    BTreeSet::from_iter(fences).len() as u64,
+                    BTreeSet::from_iter(rebuilds).len() as u64,
+                    BTreeSet::from_iter(terms).len() as u64,
+                    u64::from(oracle.counts_forks),
                     steps,
                     oracle.completed,
                     oracle.unknown,
@@ -79,6 +90,10 @@ fn object_has_one_home_and_stays_linearizable() {
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
     let [
+        handovers,
+        rebuilds,
+        takeovers,
+        with_forks,
         steps,
         completed,
         unknown,
@@ -96,13 +111,13 @@ fn object_has_one_home_and_stays_linearizable() {
         "{steps} steps, {completed} operations completed, {unknown} unknown, {failed} failed, \
          {creates} creates, {transfers} transfers, {unseals} unseals, {adoptions} adoptions, \
          {merges} merges, {returned} returned values, {concurrent} conflict losers, \
-         {gave_up} searches abandoned"
+         {gave_up} searches abandoned, {handovers} handovers, {rebuilds} rebuilds, \
+         {takeovers} takeovers, {with_forks} runs with more than one network"
     );
 }
 
 /// Goal: one of two homes yields, and no value is silently lost. Method: several groups start
-/// standalone with the same ids, and more holders are replaced at once than claims tolerate; then
-/// all faults heal.
+/// standalone or in separate networks, with the same ids; then all faults heal.
 #[test]
 fn fork_resolves_to_one_home() {
     let (seeds, mut forks, mut broken) = (seeds(), 0, Vec::new());
@@ -118,20 +133,6 @@ fn fork_resolves_to_one_home() {
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
     println!("{forks} forks resolved");
-}
-
-/// A lost group returns with an unpublished delete. The oracle must not treat that delete as older
-/// than itself.
-#[test]
-fn unpublished_delete_may_return_from_lost_group() {
-    run((World::new, 791_329_749_688_675_212), PlantedBugs::default());
-}
-
-/// The higher of two homes is sealed for a group that refuses it, and the lower one is sealed for
-/// the higher one. They must not deadlock.
-#[test]
-fn sealed_home_refuses_transfer_from_lower_home() {
-    run((World::forked, 16_962_534_543_679_702_874), PlantedBugs::default());
 }
 
 #[test]
@@ -178,23 +179,22 @@ macro_rules! bugs {
 
 const F: HomeFaults = HomeFaults::NONE;
 const M: PlantedBugs = PlantedBugs::NONE;
+const N: NetworkFaults = NetworkFaults::NONE;
 
 bugs! {
+    fn detects_owner_by_reachability: PlantedBugs { network: NetworkFaults { owner_by_reachability: true, ..N }, ..M }, 500, "";
+    fn detects_ignored_importing_group: PlantedBugs { network: NetworkFaults { ignores_importing: true, ..N }, ..M }, 500, "";
     fn detects_arrival_at_stale_epoch: PlantedBugs { takes_any_epoch: true, ..M }, 1_000, "";
     fn detects_abandoned_transfer: PlantedBugs { abandons_transfers: true, ..M }, 500, "never finishes";
     fn detects_transfer_without_seal: faults(HomeFaults { transfers_unsealed: true, ..F }), 50, "";
     fn detects_arrival_without_claim: faults(HomeFaults { arrives_unclaimed: true, ..F }), 200, "";
     fn detects_create_without_claim: faults(HomeFaults { creates_unclaimed: true, ..F }), 50, "";
-    fn detects_grant_quorum_of_two: faults(HomeFaults { few_grants: true, ..F }), 100, "";
-    fn detects_holder_storing_only_newest_claim: faults(HomeFaults { newest_claim_only: true, ..F }), 1_000, "";
-    fn detects_holder_granting_any_higher_claim: faults(HomeFaults { grants_any_higher: true, ..F }), 50, "";
-    fn detects_holder_forgetting_grants: PlantedBugs { holders_forget: true, ..M }, 200, "";
+    fn detects_directory_storing_only_newest_claim: faults(HomeFaults { newest_claim_only: true, ..F }), 1_000, "";
+    fn detects_directory_granting_any_higher_claim: faults(HomeFaults { grants_any_higher: true, ..F }), 50, "";
     fn detects_unpersisted_refusal: faults(HomeFaults { refusal_not_persisted: true, ..F }), 200, "";
     fn detects_unseal_on_timeout: faults(HomeFaults { timeout_unseals: true, ..F }), 1_000, "";
     fn detects_gc_without_floor: PlantedBugs { no_floor: true, ..M }, 3_000, "";
     fn detects_gc_of_unpublished_tombstone: PlantedBugs { drops_unpublished: true, ..M }, 1_500, "";
-    fn detects_single_holder_lookup: faults(HomeFaults { single_holder_lookup: true, ..F }), 200, "";
-    fn detects_safe_read_from_record: faults(HomeFaults { safe_reads_from_records: true, ..F }), 300, "";
     fn detects_missing_second_lookup: faults(HomeFaults { no_second_lookup: true, ..F }), 4_000, "";
     fn detects_timeout_treated_as_absent: faults(HomeFaults { timeout_means_absent: true, ..F }), 400, "";
     fn detects_adoption_of_unreachable_group: PlantedBugs { adopts_unreachable: true, ..M }, 50, "";
@@ -202,9 +202,7 @@ bugs! {
     fn detects_group_ending_before_drain: PlantedBugs { ends_early: true, ..M }, 300, "";
     fn detects_create_in_draining_group: PlantedBugs { creates_while_draining: true, ..M }, 4_000, "";
     fn detects_adoption_of_stale_copy: faults(HomeFaults { adopts_any_copy: true, ..F }), 4_000, "";
-    fn detects_claim_expiring_with_record: faults(HomeFaults { claim_expires_with_record: true, ..F }), 4_000, "";
     fn detects_blind_merge: faults(HomeFaults { merges_blindly: true, ..F }), 500, "";
     fn detects_returning_value_overwriting_newer: PlantedBugs { returns_win: true, ..M }, 1_000, "returned from a lost group";
     fn detects_lost_group_serving_again: PlantedBugs { returns_serving: true, ..M }, 1_000, "";
-    fn detects_ignored_unpublished_objects: PlantedBugs { ignores_unpublished: true, ..M }, 100, "";
 }
