@@ -14,7 +14,7 @@ struct Protocol {
     fault_flags: (&'static str, &'static str),
 }
 
-const PROTOCOLS: [Protocol; 2] = [
+const PROTOCOLS: [Protocol; 3] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
@@ -24,6 +24,11 @@ const PROTOCOLS: [Protocol; 2] = [
         file: "home/homes.md",
         rule: "Home rule",
         fault_flags: ("HomeFaults", "home/faults.rs"),
+    },
+    Protocol {
+        file: "network/network.md",
+        rule: "Network rule",
+        fault_flags: ("NetworkFaults", "network/faults.rs"),
     },
 ];
 
@@ -48,18 +53,22 @@ fn code_spans(text: &str) -> Vec<&str> {
 }
 
 /// Returns the rule numbers that a text cites, as in "rules 2, 4 to 6 and 9", across line breaks.
-/// Home rules are numbered separately.
-fn cited_rule_numbers(text: &str, wants_home_rules: bool) -> BTreeSet<u32> {
+/// Each protocol numbers its rules separately, and `rule` is its word for one.
+fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
     let lines = text.lines().map(|line| line.trim_start().trim_start_matches(['/', '!']));
     let text = lines.collect::<Vec<_>>().join(" ");
     let mut words = text.split_whitespace().peekable();
     let mut numbers = BTreeSet::new();
-    let mut is_after_home = false;
+    let mut cited = "Rule";
     while let Some(word) = words.next() {
         let word = word.trim_start_matches(|c: char| !c.is_alphabetic());
-        let is_home_rule = mem::replace(&mut is_after_home, matches!(word, "home" | "Home"));
-        if !matches!(word, "rule" | "rules" | "Rule" | "Rules") || is_home_rule != wants_home_rules
-        {
+        let next = match word {
+            "home" | "Home" => "Home rule",
+            "network" | "Network" => "Network rule",
+            _ => "Rule",
+        };
+        let is_wanted = mem::replace(&mut cited, next) == rule;
+        if !matches!(word, "rule" | "rules" | "Rule" | "Rules") || !is_wanted {
             continue;
         }
         while let Some(word) = words.peek() {
@@ -81,8 +90,8 @@ fn cited_rule_numbers(text: &str, wants_home_rules: bool) -> BTreeSet<u32> {
 #[test]
 fn rule_citations_parse_across_line_breaks() {
     let text = "//! (rules 2, 4 to\n//! 6 and 9), 7 of them\n/// See rule\n    /// 12. 3 more\n// no rule of 8 (home\n// rules 3 and 5)\n";
-    assert_eq!(cited_rule_numbers(text, false), [2, 4, 6, 9, 12].into());
-    assert_eq!(cited_rule_numbers(text, true), [3, 5].into());
+    assert_eq!(cited_rule_numbers(text, "Rule"), [2, 4, 6, 9, 12].into());
+    assert_eq!(cited_rule_numbers(text, "Home rule"), [3, 5].into());
 }
 
 #[test]
@@ -94,7 +103,7 @@ fn every_cited_rule_exists() {
         assert!(numbers.is_sorted_by(|one, next| one < next), "{numbers:?}");
         for path in files(&root(), &["rs", "md"]) {
             let content = fs::read_to_string(&path).unwrap();
-            for number in cited_rule_numbers(&content, protocol.rule == "Home rule") {
+            for number in cited_rule_numbers(&content, protocol.rule) {
                 if !numbers.contains(&number) {
                     wrong.push(format!("{} cites {} {number}", path.display(), protocol.rule));
                 }

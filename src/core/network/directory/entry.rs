@@ -152,3 +152,31 @@ impl DirectoryEntry {
         Change::Write { content, condition }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expired_claim_is_denied() {
+        let now = UnixMs(10 * RECORD_TTL_MS);
+        let claim_at = |at_ms| {
+            let epoch = HomeEpoch(Version { time: hlc::from_wall(UnixMs(at_ms)), node: 1 });
+            let claim = HomeClaim { epoch, group: "a".into() };
+            let op = EntryOp::Claim { claim, base: None, resolved: Vec::new(), deleted: None };
+            Homes::default().apply(now, &op, &[], HomeFaults::NONE)
+        };
+        assert_eq!(claim_at(now.0 - RECORD_TTL_MS), Verdict::Granted);
+        assert_eq!(claim_at(now.0 - RECORD_TTL_MS - 1), Verdict::Report);
+    }
+
+    #[test]
+    fn entry_without_claims_lasts_only_as_long_as_its_delete_matters() {
+        let deleted = Some(Version { time: hlc::from_wall(UnixMs(5_000)), node: 1 });
+        let entry =
+            DirectoryEntry { homes: Homes { claims: Vec::new(), deleted }, ..Default::default() };
+        let expiry = entry.to_change(UnixMs(6_000), Condition::Any).expires_at();
+        assert_eq!(expiry, Some(Expiry { secs: 5 + DELETE_RETENTION_MS / 1_000, ms: 0 }));
+        assert!(entry.to_change(UnixMs(5_000 + DELETE_RETENTION_MS), Condition::Any).is_delete());
+    }
+}

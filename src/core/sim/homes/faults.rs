@@ -360,7 +360,7 @@ impl World {
         UnixMs(super::START_MS + self.now / super::MS)
     }
 
-    fn begin_drain(&mut self, n: usize) {
+    pub fn begin_drain(&mut self, n: usize) {
         let successor = (n + 1) % self.groups.len();
         if !self.groups[n].is_federated || !self.groups[successor].is_federated {
             return;

@@ -8,11 +8,14 @@ use super::{
 };
 use crate::{
     home::{
-        HomeEpoch, HomeFaults,
+        HomeEpoch, HomeFaults, OwnershipChange,
         event::HomeEvent,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
     },
-    model::object::{ObjectId, Version},
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+    },
     network::directory::{DirectoryOp, DirectoryRequest, EntryOp},
     register::RegisterOp,
     sim::linearizability::{Action, Condition},
@@ -192,6 +195,57 @@ fn unlisted_silent_group_does_not_block_others() {
     world.groups.push(silent);
     world.write(0, &id);
     assert_eq!((world.oracle.failed, world.oracle.completed), (0, 1));
+}
+
+impl World {
+    /// Gives a group an object behind the directory's back, as if it came from another network.
+    fn write_standalone(&mut self, group: usize, id: &ObjectId) {
+        self.oracle.allow_forks();
+        self.groups[group].is_federated = false;
+        self.write(group, id);
+        self.groups[group].is_federated = true;
+    }
+
+    fn is_home(&self, group: usize, id: &ObjectId) -> bool {
+        self.groups[group].registers.get(id).is_some_and(|register| register.is_home())
+    }
+}
+
+/// The higher of two homes is sealed, and the lower one is sealed for it. They must not deadlock.
+#[test]
+fn sealed_home_refuses_transfer_from_lower_home() {
+    let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
+    [0, 1].into_iter().for_each(|group| world.write_standalone(group, &id));
+    for (from, to) in [(0, 1), (1, 0)] {
+        let (to, at) = (world.groups[to].name.clone(), world.wall(from));
+        let next = HomeEpoch(Version { time: hlc::from_wall(at), node: from as u64 });
+        let seal = RegisterOp::ChangeOwnership(OwnershipChange::Seal { to, next, at });
+        world.run_register(from, &id, &seal, None);
+    }
+    for _ in 0..3 {
+        world.apply_world_event(WorldEvent::CollectGarbage);
+        world.run_until(world.now + 70 * S);
+    }
+    world.check_transfers_finished();
+    assert_eq!((0..3).filter(|group| world.is_home(*group, &id)).count(), 1);
+}
+
+/// Two standalone groups both had the object. One deleted it and has since ended. The holders
+/// follow that delete, so the other home must yield too.
+#[test]
+fn fork_yields_to_delete_in_ended_group() {
+    let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
+    [1, 2].into_iter().for_each(|group| world.write_standalone(group, &id));
+    world.ask(2, &id, Action::Delete { condition: Condition::Any });
+    world.apply_world_event(WorldEvent::CollectGarbage);
+    world.run_until(world.now + S);
+    assert!(!world.is_home(2, &id));
+    world.begin_drain(2);
+    world.run_until(world.now + 20 * S);
+    assert!(world.groups[2].has_ended && world.is_home(1, &id));
+    world.publish(1, &id, false);
+    world.run_until(world.now + 20 * S);
+    assert!(!world.is_home(1, &id) && world.oracle.forks == 1);
 }
 
 /// Runs a schedule without the planted bug, which must pass, and with it, which must fail.

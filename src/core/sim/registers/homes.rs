@@ -9,6 +9,7 @@ use crate::{
         time::UnixMs,
         trace::{IdempotencyKey, TraceContext},
     },
+    network::{NetworkId, TableVersion},
     register::{RegisterFaults, RegisterOp, RegisterOutcome, Tombstone, Value},
     sim::linearizability::{Action, Condition},
 };
@@ -152,6 +153,35 @@ fn federated_create_requires_granted_epoch() {
     assert!(matches!(scenario.run_to_outcome(1, RegisterOp::Read), RegisterOutcome::Read(Some(_))));
     let state = scenario.change_ownership(1, OwnershipChange::Refuse { epoch: epoch(950) });
     assert_eq!((state.ownership.epoch, state.ownership.top), (epoch(800), epoch(800)));
+}
+
+/// Network rule 6.
+#[test]
+fn grant_below_table_floor_makes_no_home() {
+    let version = |network, number| TableVersion { network: NetworkId(network), term: 0, number };
+    let granted = |table, operation| RegisterOp::Granted { table, operation: Box::new(operation) };
+    let mut scenario = federated(HomeEpoch::NONE);
+    scenario.expect_not_home(0, granted(version(1, 5), create_op(600, create())));
+    scenario.enter_joint(&ALL);
+    scenario.chain.last_mut().unwrap().table_floor = Some(version(1, 5));
+    scenario.leave_joint();
+    ALL.iter().for_each(|n| scenario.configure(*n));
+    scenario.deliver_all();
+    for void in [version(1, 4), version(2, 9)] {
+        scenario.expect_not_home(1, granted(void, create_op(600, create())));
+        let arrive = RegisterOp::ChangeOwnership(OwnershipChange::Arrive {
+            from: "other".into(),
+            epoch: epoch(600),
+            value: Value::Tombstone(Tombstone { version: epoch(500).0 }),
+            idempotency_records: Vec::new(),
+        });
+        let outcome = scenario.run_to_outcome(2, granted(void, arrive));
+        assert!(
+            matches!(outcome, RegisterOutcome::Ownership(state) if state.value == Value::Absent)
+        );
+    }
+    let created = scenario.run_to_outcome(0, granted(version(1, 5), create_op(600, create())));
+    assert!(matches!(created, RegisterOutcome::Written { created: true, .. }), "{created:?}");
 }
 
 /// Home rule 9. A register stays while other groups may still ask about it, and is purged only once
