@@ -26,11 +26,11 @@ use nomad_core::{
     group::{
         Member, Settings,
         advert::GroupAdvert,
+        advert_cache::ReceivedAdvert,
         control::{
             ControlError, ControlRequest,
             decide::{ControlDecision, decide, decide_setting},
         },
-        directory::ReceivedAdvert,
         table::{GroupTable, MemberEntry, TableCommand},
         view::{Founder, Liveness, LivenessObservation, View},
     },

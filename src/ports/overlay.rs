@@ -1,4 +1,4 @@
-//! Port of the overlay network: peer discovery and the directory of groups.
+//! Port of the overlay network: discovery of peers and groups.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ pub use nomad_core::group::advert::FoundGroups;
 use nomad_core::{
     group::{
         advert::{GroupAdvert, Seeker, Whereabouts},
+        advert_cache::ReceivedAdvert,
         credentials::GroupCredentials,
-        directory::ReceivedAdvert,
     },
     home::holder_message::HomeClaim,
     model::{node_id::NodeId, time::MonotonicUs},

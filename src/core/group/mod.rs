@@ -1,11 +1,11 @@
 //! Group state: the replicated group table, a node's view of it, adverts and control requests.
 
 pub mod advert;
+pub mod advert_cache;
 pub mod advert_signature;
 pub mod clock_skew;
 pub mod control;
 pub mod credentials;
-pub mod directory;
 pub mod log_state;
 pub mod rejected_peers;
 #[deny(missing_docs, reason = "part of the library API")]

@@ -158,13 +158,7 @@ impl Links {
     }
 
     /// Identifies the node at an address. If it is a clone of this node, the handshake reveals that
-    /// to both sides.
-    pub fn identify<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, LinkError>> {
-        // Boxed, or the link client would be compiled again in the awaiting crate.
-        Box::pin(self.inner.open(address, None))
-    }
-
-    /// Runs [`identify`](Self::identify) on a task that ends with the links.
+    /// to both sides. The task ends with the links.
     pub fn spawn_identify(&self, address: String) {
         let inner = Arc::clone(&self.inner);
         self.inner.tasks.spawn(async move {

@@ -53,8 +53,8 @@ use self::{
 use nomad_core::{
     group::{
         advert::{ADVERTS_MAX, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        advert_cache::{ReceivedAdvert, merged},
         credentials::GroupCredentials,
-        directory::{ReceivedAdvert, merged},
     },
     home::holder_message::HomeClaim,
     model::node_id::NodeId,
@@ -248,7 +248,7 @@ impl Overlay for Libp2pOverlay {
     }
 
     fn advert_changes(&self) -> watch::Receiver<u64> {
-        self.shared.directory_changes.subscribe()
+        self.shared.advert_changes.subscribe()
     }
 
     fn state(&self) -> OverlayState {
@@ -275,7 +275,7 @@ impl GroupSearch {
         mut received: mpsc::Receiver<(NodeId, OverlayResponse)>,
         enough: Box<dyn Fn(&FoundGroups) -> bool + Send>,
     ) {
-        let mut changes = self.shared.directory_changes.subscribe();
+        let mut changes = self.shared.advert_changes.subscribe();
         loop {
             if enough(&self.found()) {
                 return;
@@ -309,12 +309,12 @@ impl GroupSearch {
             is_trying: self.shared.is_trying.load(Relaxed),
         };
         let is_reachable = |advert: &GroupAdvert| found.has_live_member(&advert.group);
-        let (now, directory) = (self.shared.clock.monotonic(), self.shared.directory.lock());
+        let (now, cache) = (self.shared.clock.monotonic(), self.shared.cache.lock());
         // A direct advert from a super-peer overrides relayed ones.
         let reported = self.responses.values().flat_map(|response| &response.adverts);
         let reported = reported
-            .filter(|reported| directory.by_super_peer(now, reported.super_peer).next().is_none());
-        let direct = directory.all(now).map(|signed| &signed.advert);
+            .filter(|reported| cache.by_super_peer(now, reported.super_peer).next().is_none());
+        let direct = cache.all(now).map(|signed| &signed.advert);
         let adverts = merged(self.near, direct.chain(reported), is_reachable, ADVERTS_MAX);
         found.adverts = adverts.into_iter().cloned().collect();
         found

@@ -18,9 +18,9 @@ use super::{
 use nomad_core::{
     group::{
         advert::{ADVERTS_MAX, Announcement, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        advert_cache::{AdvertCache, AnnounceOutcome, ReceivedAdvert, merged},
         advert_signature::{AdvertSignature, SignedAdvert},
         credentials::GroupCredentials,
-        directory::{AnnounceOutcome, Directory, ReceivedAdvert, merged},
     },
     home::{HomeEpoch, holder_message::HomeClaim},
     model::{node_id::NodeId, time::MonotonicUs},
@@ -108,13 +108,13 @@ pub struct SharedOverlayState {
     /// Time of the last clone check.
     clone_checked_at: Mutex<Option<MonotonicUs>>,
     /// Adverts received directly from their super-peers.
-    pub directory: Mutex<Directory>,
+    pub cache: Mutex<AdvertCache>,
     own: Mutex<LocalAnnouncements>,
     searches: Mutex<Vec<Arc<SearchHandle>>>,
     /// Written by the running swarm.
     pub state: watch::Sender<OverlayState>,
-    /// Counts changes of the directory.
-    pub directory_changes: watch::Sender<u64>,
+    /// Counts changes of the advert cache.
+    pub advert_changes: watch::Sender<u64>,
     /// Counts writes of the peer cache.
     pub saved: watch::Sender<u64>,
     /// Wakes the running swarm.
@@ -135,11 +135,11 @@ impl SharedOverlayState {
             hooks: OnceLock::new(),
             verifier: Mutex::default(),
             clone_checked_at: Mutex::default(),
-            directory: Mutex::default(),
+            cache: Mutex::default(),
             own: Mutex::default(),
             searches: Mutex::default(),
             state: watch::Sender::default(),
-            directory_changes: watch::Sender::new(0),
+            advert_changes: watch::Sender::new(0),
             saved: watch::Sender::new(0),
             wake: Notify::new(),
             holders: HolderService::new(node),
@@ -206,16 +206,16 @@ impl SharedOverlayState {
     pub fn on_announcement(&self, received: SignedAnnouncement) -> AnnounceOutcome {
         let (now, super_peer) = (self.clock.monotonic(), received.announcement.super_peer());
         let verdict = {
-            let mut directory = self.directory.lock();
-            directory.evict_unverified(super_peer, |node| self.has_verified_link(node));
+            let mut cache = self.cache.lock();
+            cache.evict_unverified(super_peer, |node| self.has_verified_link(node));
             match received.announcement {
-                Announcement::Advert(advert) => directory
+                Announcement::Advert(advert) => cache
                     .receive_advert(now, SignedAdvert { advert, signature: received.signature }),
-                withdrawn => directory.receive(now, withdrawn),
+                withdrawn => cache.receive(now, withdrawn),
             }
         };
         if verdict == AnnounceOutcome::New {
-            self.directory_changes.send_modify(|count| *count += 1);
+            self.advert_changes.send_modify(|count| *count += 1);
         }
         verdict
     }
@@ -227,26 +227,26 @@ impl SharedOverlayState {
 
     /// Removes expired adverts.
     pub fn expire(&self) {
-        self.directory.lock().expire(self.clock.monotonic());
+        self.cache.lock().expire(self.clock.monotonic());
     }
 
     pub fn adverts(&self) -> Vec<ReceivedAdvert> {
         let is_reachable = |advert: &GroupAdvert| self.has_verified_link(advert.super_peer);
-        self.directory.lock().received(self.clock.monotonic(), is_reachable)
+        self.cache.lock().received(self.clock.monotonic(), is_reachable)
     }
 
     pub fn known(&self, near: Position) -> Vec<GroupAdvert> {
         let is_reachable = |advert: &GroupAdvert| self.has_verified_link(advert.super_peer);
-        self.directory.lock().known(self.clock.monotonic(), near, is_reachable, ADVERTS_MAX)
+        self.cache.lock().known(self.clock.monotonic(), near, is_reachable, ADVERTS_MAX)
     }
 
     /// The implied claims of groups, including this node's, that have not published all their
     /// objects. Each applies to every object.
     pub fn unpublished(&self) -> Vec<HomeClaim> {
         let own = self.own().advert.clone();
-        let directory = self.directory.lock();
+        let cache = self.cache.lock();
         let adverts =
-            directory.all(self.clock.monotonic()).chain(&own).map(|received| &received.advert);
+            cache.all(self.clock.monotonic()).chain(&own).map(|received| &received.advert);
         let unpublished: BTreeSet<_> =
             adverts.filter(|advert| !advert.is_published).map(|advert| &advert.group).collect();
         let claim =
@@ -263,10 +263,9 @@ impl SharedOverlayState {
             let own = self.own();
             (own.advert.clone(), own.seeker, own.whereabouts.clone())
         };
-        let directory = self.directory.lock();
-        let of_asker = asked_by.into_iter().flat_map(|node| directory.by_super_peer(now, node));
-        let others =
-            directory.all(now).filter(|received| Some(received.advert.super_peer) != asked_by);
+        let cache = self.cache.lock();
+        let of_asker = asked_by.into_iter().flat_map(|node| cache.by_super_peer(now, node));
+        let others = cache.all(now).filter(|received| Some(received.advert.super_peer) != asked_by);
         let is_reachable = |advert: &GroupAdvert| {
             advert.super_peer == self.node || self.has_verified_link(advert.super_peer)
         };

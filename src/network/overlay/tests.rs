@@ -79,7 +79,7 @@ impl Running {
     async fn until(&self, what: &str, holds: impl Fn(&Libp2pOverlay) -> bool) {
         let shared = &self.overlay.shared;
         let (mut state, mut changes) =
-            (shared.state.subscribe(), shared.directory_changes.subscribe());
+            (shared.state.subscribe(), shared.advert_changes.subscribe());
         let holds = async {
             while !holds(&self.overlay) {
                 tokio::select! {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::{Densities, HomePath, ServiceCall};
 use nomad_actors::shared::group_view::GroupView;
 use nomad_core::{
-    group::{advert::GroupAdvert, directory::ReceivedAdvert, view::View},
+    group::{advert::GroupAdvert, advert_cache::ReceivedAdvert, view::View},
     home::{GroupName, remote_groups::MemberPosition},
     model::time::MonotonicUs,
     world::{Cells, Extent, Site},

@@ -7,8 +7,8 @@ use libp2p_identity::ed25519::{Keypair, SecretKey};
 use nomad_core::{
     group::{
         advert::{GroupAdvert, Seeker, Whereabouts},
+        advert_cache::ReceivedAdvert,
         credentials::{GroupCredentials, certificate_payload},
-        directory::ReceivedAdvert,
         table::{MemberEntry, TableCommand},
         view::{Founder, View},
     },

@@ -85,7 +85,7 @@ impl Sim {
         // The last advert of an electing group may be stale.
         let known = (0..self.nodes.len()).filter(|m| *m == n || self.can_talk(n, *m));
         let known = known.filter_map(|m| self.nodes[m].process.as_ref()).flat_map(|process| {
-            process.directory.known(MonotonicUs(self.now), HERE, |_| false, ADVERTS_MAX)
+            process.advert_cache.known(MonotonicUs(self.now), HERE, |_| false, ADVERTS_MAX)
         });
         let is_full = |advert: GroupAdvert| advert.group == name && advert.free_slots() == 0;
         is_joinable

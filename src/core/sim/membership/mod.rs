@@ -25,7 +25,7 @@ use crate::{
     group::{
         Member, RetrievalMode, Settings, StorageMode,
         advert::{GroupAdvert, Seeker, Whereabouts},
-        directory::Directory,
+        advert_cache::AdvertCache,
         log_state::LogState,
         table::GroupTable,
     },
@@ -120,7 +120,7 @@ pub struct Process {
     pub links: BTreeMap<NodeId, (bool, u64)>,
     pub advert: Option<GroupAdvert>,
     /// Adverts received directly from super-peers. A dead one's advert remains until it expires.
-    pub directory: Directory,
+    pub advert_cache: AdvertCache,
     pub seeker: Option<Seeker>,
     pub whereabouts: Option<Whereabouts>,
 }
@@ -381,7 +381,7 @@ impl Sim {
             link_targets: BTreeMap::new(),
             links: BTreeMap::new(),
             advert: None,
-            directory: Directory::default(),
+            advert_cache: AdvertCache::default(),
             seeker: None,
             whereabouts: None,
         });

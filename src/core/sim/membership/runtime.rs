@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     group::{
         advert::{ADVERTS_MAX, Announcement, FoundGroups, GroupAdvert},
-        directory::merged,
+        advert_cache::merged,
         table::GroupTable,
         view::RoleState,
     },
@@ -501,7 +501,7 @@ impl Sim {
                 continue;
             }
             let process = self.nodes[to].process.as_mut().unwrap();
-            process.directory.receive(MonotonicUs(seq), announcement.clone());
+            process.advert_cache.receive(MonotonicUs(seq), announcement.clone());
         }
     }
 
@@ -520,13 +520,13 @@ impl Sim {
             found.responders += 1;
             found.seekers.extend(process.seeker);
             found.whereabouts.extend(process.whereabouts.clone());
-            reported.extend(process.directory.known(now, near, |_| false, ADVERTS_MAX));
+            reported.extend(process.advert_cache.known(now, near, |_| false, ADVERTS_MAX));
             if let Some(own) = own {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                process.directory.receive(now, Announcement::Advert(own));
+                process.advert_cache.receive(now, Announcement::Advert(own));
             }
         }
-        let known = &self.nodes[n].process.as_ref().unwrap().directory;
+        let known = &self.nodes[n].process.as_ref().unwrap().advert_cache;
         let known = known.known(now, near, |_| false, ADVERTS_MAX);
         reported.retain(|reported| {
             reported.super_peer != id

@@ -1,4 +1,4 @@
-//! Bounded directory of the groups announced by their super-peers. The newest announcement wins and
+//! Bounded cache of the groups announced by their super-peers. The newest announcement wins and
 //! old ones expire.
 //!
 //! Entries are keyed by super-peer: a node leads one group at a time, so it occupies at most one
@@ -35,7 +35,7 @@ pub enum AnnounceOutcome {
     Stale,
     /// The super-peer exceeded the rate limit.
     RateLimited,
-    /// The directory is full.
+    /// The cache is full.
     Full,
 }
 
@@ -56,7 +56,7 @@ struct ReceivedAnnouncement {
 }
 
 #[derive(Debug, Clone)]
-struct DirectoryEntry {
+struct CacheEntry {
     last: ReceivedAnnouncement,
     /// Announcement from another boot of the same node. If both boots continue, one is a clone, and
     /// this is how they find out.
@@ -101,11 +101,11 @@ impl AsRef<GroupAdvert> for ReceivedAdvert {
 
 /// The known adverts, by super-peer.
 #[derive(Debug, Clone, Default)]
-pub struct Directory {
-    entries: BTreeMap<NodeId, DirectoryEntry>, // invariant: at most SUPER_PEERS_MAX
+pub struct AdvertCache {
+    entries: BTreeMap<NodeId, CacheEntry>, // invariant: at most SUPER_PEERS_MAX
 }
 
-impl Directory {
+impl AdvertCache {
     /// Stores an announcement, which must come from the super-peer that it describes.
     pub fn receive(&mut self, now: MonotonicUs, announcement: Announcement) -> AnnounceOutcome {
         match announcement {
@@ -124,7 +124,7 @@ impl Directory {
         self.insert(super_peer, ReceivedAnnouncement { advert: Some(advert), seq, at: now })
     }
 
-    /// Evicts an unverified entry if the directory is full and `super_peer` is verified, so that
+    /// Evicts an unverified entry if the cache is full and `super_peer` is verified, so that
     /// unknown peers cannot occupy every slot.
     pub fn evict_unverified(&mut self, super_peer: NodeId, is_verified: impl Fn(NodeId) -> bool) {
         let is_full = self.entries.len() >= SUPER_PEERS_MAX;
@@ -143,8 +143,7 @@ impl Directory {
             }
         }
         let Some(entry) = self.entries.get_mut(&super_peer) else {
-            let entry =
-                DirectoryEntry { last: received, other: None, window_start: now, in_window: 1 };
+            let entry = CacheEntry { last: received, other: None, window_start: now, in_window: 1 };
             self.entries.insert(super_peer, entry);
             return AnnounceOutcome::New;
         };
@@ -286,14 +285,14 @@ mod tests {
         MonotonicUs(1_000_000 + ms * 1000)
     }
 
-    fn groups(directory: &Directory, now: MonotonicUs) -> Vec<String> {
-        directory.known(now, HERE, |_| false, 64).into_iter().map(|advert| advert.group).collect()
+    fn groups(cache: &AdvertCache, now: MonotonicUs) -> Vec<String> {
+        cache.known(now, HERE, |_| false, 64).into_iter().map(|advert| advert.group).collect()
     }
 
     #[test]
     fn lists_newest_advert_per_group_nearest_first() {
-        let mut directory = Directory::default();
-        let mut receive = |item| directory.receive(at(0), Announcement::Advert(item));
+        let mut cache = AdvertCache::default();
+        let mut receive = |item| cache.receive(at(0), Announcement::Advert(item));
         assert_eq!(receive(advert(1, "far", 9.0, 1, 10)), AnnounceOutcome::New);
         assert_eq!(receive(advert(2, "near", 1.0, 1, 10)), AnnounceOutcome::New);
         // Another member now leads the second group.
@@ -301,13 +300,10 @@ mod tests {
         assert_eq!(receive(advert(2, "near", 1.0, 1, 10)), AnnounceOutcome::Stale);
         assert_eq!(receive(advert(2, "near", 1.0, 1, 11)), AnnounceOutcome::Repeated);
         assert_eq!(receive(advert(2, "near", 2.0, 9, 9)), AnnounceOutcome::Stale);
-        let known = directory.known(at(1), HERE, |_| false, 64);
+        let known = cache.known(at(1), HERE, |_| false, 64);
         let sites: Vec<_> = known.iter().map(|item| item.site.x).collect();
         assert_eq!(sites, [1.0, 8.0]);
-        assert_eq!(
-            directory.known(at(1), Position { x: 9.0, y: 0.0 }, |_| false, 1)[0].group,
-            "far"
-        );
+        assert_eq!(cache.known(at(1), Position { x: 9.0, y: 0.0 }, |_| false, 1)[0].group, "far");
     }
 
     #[test]
@@ -321,92 +317,85 @@ mod tests {
         assert_eq!((known.len(), known[0].epoch, &*known[0].group), (64, 3, "far"));
         assert!(known[1..].iter().all(|item| item.group != "far"));
 
-        let mut directory = Directory::default();
+        let mut cache = AdvertCache::default();
         let node = |n: u64| {
             let mut key = [0; 32];
             key[..8].copy_from_slice(&n.to_be_bytes());
             NodeId::from_key(key)
         };
-        let receive = |directory: &mut Directory, n| {
+        let receive = |cache: &mut AdvertCache, n| {
             let item = GroupAdvert { super_peer: node(n), ..advert(0, "g", 1.0, 1, 1) };
-            directory.evict_unverified(node(n), |node| node.key()[0] == 255);
-            directory.receive(at(0), Announcement::Advert(item))
+            cache.evict_unverified(node(n), |node| node.key()[0] == 255);
+            cache.receive(at(0), Announcement::Advert(item))
         };
-        let all = (0..SUPER_PEERS_MAX as u64).map(|n| receive(&mut directory, n));
+        let all = (0..SUPER_PEERS_MAX as u64).map(|n| receive(&mut cache, n));
         assert!(all.last() == Some(AnnounceOutcome::New));
-        assert_eq!(receive(&mut directory, 5_000), AnnounceOutcome::Full);
-        assert_eq!(receive(&mut directory, u64::MAX), AnnounceOutcome::New);
-        assert_eq!(directory.entries.len(), SUPER_PEERS_MAX);
+        assert_eq!(receive(&mut cache, 5_000), AnnounceOutcome::Full);
+        assert_eq!(receive(&mut cache, u64::MAX), AnnounceOutcome::New);
+        assert_eq!(cache.entries.len(), SUPER_PEERS_MAX);
     }
 
     #[test]
     fn concurrent_boots_of_one_node_are_both_retained() {
-        let mut directory = Directory::default();
+        let mut cache = AdvertCache::default();
         let received = |boot, seq| {
             let signature = AdvertSignature { boot, by_group: None, by_super_peer: Vec::new() };
             SignedAdvert { advert: advert(1, "a", boot as f64, 1, seq), signature: Some(signature) }
         };
-        let boots = |directory: &Directory, now| {
-            let of = directory.by_super_peer(now, NodeId::from_key([1; 32]));
+        let boots = |cache: &AdvertCache, now| {
+            let of = cache.by_super_peer(now, NodeId::from_key([1; 32]));
             of.map(|received| received.signature.as_ref().unwrap().boot).collect::<Vec<_>>()
         };
-        assert_eq!(directory.receive_advert(at(0), received(7, 10)), AnnounceOutcome::New);
+        assert_eq!(cache.receive_advert(at(0), received(7, 10)), AnnounceOutcome::New);
         // The other boot's clock is behind.
         for (seq, outcome) in
             [(5, AnnounceOutcome::New), (5, AnnounceOutcome::Stale), (6, AnnounceOutcome::Repeated)]
         {
-            assert_eq!(directory.receive_advert(at(1), received(8, seq)), outcome);
+            assert_eq!(cache.receive_advert(at(1), received(8, seq)), outcome);
         }
-        assert_eq!(boots(&directory, at(2)), [7, 8]);
-        assert_eq!(
-            directory.known(at(2), HERE, |_| false, 9)[0].site.x,
-            7.0,
-            "the newer one counts"
-        );
-        assert_eq!(
-            directory.receive_advert(at(30_000), received(8, 20)),
-            AnnounceOutcome::Repeated
-        );
-        assert_eq!(boots(&directory, at(30_000)), [8, 7]);
-        assert_eq!(boots(&directory, at(60_000)), [8], "the other boot has expired");
+        assert_eq!(boots(&cache, at(2)), [7, 8]);
+        assert_eq!(cache.known(at(2), HERE, |_| false, 9)[0].site.x, 7.0, "the newer one counts");
+        assert_eq!(cache.receive_advert(at(30_000), received(8, 20)), AnnounceOutcome::Repeated);
+        assert_eq!(boots(&cache, at(30_000)), [8, 7]);
+        assert_eq!(boots(&cache, at(60_000)), [8], "the other boot has expired");
     }
 
     #[test]
     fn adverts_expire_and_withdrawal_applies_immediately() {
-        let mut directory = Directory::default();
-        directory.receive(at(0), Announcement::Advert(advert(1, "a", 1.0, 1, 5)));
-        directory.receive(at(0), Announcement::Advert(advert(2, "b", 2.0, 1, 5)));
-        directory.receive(at(30_000), Announcement::Advert(advert(2, "b", 2.0, 1, 6)));
-        assert_eq!(groups(&directory, at(59_999)), ["a", "b"]);
-        assert_eq!(groups(&directory, at(60_000)), ["b"]);
+        let mut cache = AdvertCache::default();
+        cache.receive(at(0), Announcement::Advert(advert(1, "a", 1.0, 1, 5)));
+        cache.receive(at(0), Announcement::Advert(advert(2, "b", 2.0, 1, 5)));
+        cache.receive(at(30_000), Announcement::Advert(advert(2, "b", 2.0, 1, 6)));
+        assert_eq!(groups(&cache, at(59_999)), ["a", "b"]);
+        assert_eq!(groups(&cache, at(60_000)), ["b"]);
         let super_peer = NodeId::from_key([2; 32]);
         let withdrawn = |seq| Announcement::Withdrawn { super_peer, seq };
-        assert_eq!(directory.receive(at(60_001), withdrawn(5)), AnnounceOutcome::Stale);
-        assert_eq!(directory.receive(at(60_001), withdrawn(7)), AnnounceOutcome::New);
-        assert!(groups(&directory, at(60_001)).is_empty());
+        assert_eq!(cache.receive(at(60_001), withdrawn(5)), AnnounceOutcome::Stale);
+        assert_eq!(cache.receive(at(60_001), withdrawn(7)), AnnounceOutcome::New);
+        assert!(groups(&cache, at(60_001)).is_empty());
         // An advert sent before the withdrawal but delivered after it is ignored.
         let late = Announcement::Advert(advert(2, "b", 2.0, 1, 6));
-        assert_eq!(directory.receive(at(60_002), late), AnnounceOutcome::Stale);
-        directory.expire(at(200_000));
-        assert!(directory.entries.is_empty());
+        assert_eq!(cache.receive(at(60_002), late), AnnounceOutcome::Stale);
+        cache.expire(at(200_000));
+        assert!(cache.entries.is_empty());
     }
 
     #[test]
     fn sequence_may_restart_after_expiry() {
-        let mut directory = Directory::default();
-        directory.receive(at(0), Announcement::Advert(advert(1, "a", 1.0, 1, 500)));
+        let mut cache = AdvertCache::default();
+        cache.receive(at(0), Announcement::Advert(advert(1, "a", 1.0, 1, 500)));
         let again = Announcement::Advert(advert(1, "b", 1.0, 1, 1));
-        assert_eq!(directory.receive(at(60_000), again), AnnounceOutcome::New);
-        assert_eq!(groups(&directory, at(60_000)), ["b"]);
+        assert_eq!(cache.receive(at(60_000), again), AnnounceOutcome::New);
+        assert_eq!(groups(&cache, at(60_000)), ["b"]);
     }
 
     #[test]
-    fn announcement_rate_and_directory_size_are_bounded() {
-        let mut directory = Directory::default();
+    fn announcement_rate_and_cache_size_are_bounded() {
+        let mut cache = AdvertCache::default();
         let mut taken = 0;
         for seq in 0..1_000 {
             let loud = Announcement::Advert(advert(1, "a", 1.0, 1, seq));
-            taken += u32::from(directory.receive(at(seq), loud) != AnnounceOutcome::RateLimited);
+            taken += u32::from(cache.receive(at(seq), loud) != AnnounceOutcome::RateLimited);
         }
         assert_eq!(taken, ANNOUNCEMENTS_MAX);
         let mut verdicts = Vec::new();
@@ -415,12 +404,12 @@ mod tests {
             let mut key = [9; 32];
             key[..8].copy_from_slice(&index.to_be_bytes());
             item.super_peer = NodeId::from_key(key);
-            verdicts.push(directory.receive(at(2_000), Announcement::Advert(item)));
+            verdicts.push(cache.receive(at(2_000), Announcement::Advert(item)));
         }
-        assert_eq!(directory.entries.len(), SUPER_PEERS_MAX);
+        assert_eq!(cache.entries.len(), SUPER_PEERS_MAX);
         assert_eq!(verdicts.last(), Some(&AnnounceOutcome::Full));
         // Expired entries free their slots.
         let late = Announcement::Advert(advert(200, "late", 1.0, 1, 1));
-        assert_eq!(directory.receive(at(70_000), late), AnnounceOutcome::New);
+        assert_eq!(cache.receive(at(70_000), late), AnnounceOutcome::New);
     }
 }
