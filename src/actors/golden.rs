@@ -3,13 +3,9 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    ledger::LedgerMsg,
-    membership::MembershipMsg,
-    repair_sweeper::RepairSweeperMsg,
-    replica_reader::LISTING_VERSION,
     replica_writer::codec as register_codec,
-    rpc::{codec, group_client, handler::PeerMessage},
-    shared::local_read::{self, Fetched},
+    rpc::codec::{self, WIRE_VERSION},
+    shared::local_read::Fetched,
 };
 use nomad_core::{
     home::{
@@ -32,46 +28,46 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 
 #[test]
 fn register_messages_match() {
-    check_type("register-message", register_codec::VERSION, |message: RegisterMessage| {
+    check_type("register-message", WIRE_VERSION, |message: RegisterMessage| {
         register_codec::encode(shard_of(message.body.object()), &message).unwrap()
     });
 }
 
 #[test]
 fn replica_reads_match() {
-    check_type("replica-read-response", local_read::VERSION, |response: Fetched| {
+    check_type("replica-read-response", WIRE_VERSION, |response: Fetched| {
         response.encode().unwrap()
     });
 }
 
 #[test]
 fn membership_messages_match() {
-    check::<MembershipRequest>("membership-request", MembershipMsg::VERSION);
-    check::<MembershipResponse>("membership-response", MembershipMsg::VERSION);
+    check::<MembershipRequest>("membership-request", WIRE_VERSION);
+    check::<MembershipResponse>("membership-response", WIRE_VERSION);
 }
 
 #[test]
 fn ledger_messages_match() {
-    check::<LedgerRequest>("ledger-request", LedgerMsg::VERSION);
-    check::<LedgerResponse>("ledger-response", LedgerMsg::VERSION);
-    check::<LedgerNotification>("ledger-notification", LedgerMsg::VERSION);
+    check::<LedgerRequest>("ledger-request", WIRE_VERSION);
+    check::<LedgerResponse>("ledger-response", WIRE_VERSION);
+    check::<LedgerNotification>("ledger-notification", WIRE_VERSION);
 }
 
 #[test]
 fn repair_messages_match() {
-    check::<RepairRequest>("repair-request", RepairSweeperMsg::VERSION);
-    check::<RepairResponse>("repair-response", RepairSweeperMsg::VERSION);
+    check::<RepairRequest>("repair-request", WIRE_VERSION);
+    check::<RepairResponse>("repair-response", WIRE_VERSION);
 }
 
 #[test]
 fn listing_messages_match() {
-    check::<ListingRequest>("listing-request", LISTING_VERSION);
-    check::<ListingResponse>("listing-response", LISTING_VERSION);
+    check::<ListingRequest>("listing-request", WIRE_VERSION);
+    check::<ListingResponse>("listing-response", WIRE_VERSION);
 }
 
 #[test]
 fn messages_between_groups_match() {
-    let version = group_client::VERSION;
+    let version = WIRE_VERSION;
     check::<NeighbourRequest<GroupRequest>>("group-home-request", version);
     check::<NeighbourResponse<GroupResponse>>("group-home-response", version);
     check::<NeighbourRequest<GroupSpatialRequest>>("group-spatial-request", version);

@@ -2,10 +2,10 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
+pub use nomad_core::model::wire::WIRE_VERSION as WIRE;
+
 /// On-disk format version.
 pub const DISK: u8 = 1;
-/// Wire format version.
-pub const WIRE: u8 = 4;
 
 /// Encodes `value` after a version byte. Fails only if the type cannot be serialized, which is a
 /// bug.

@@ -203,6 +203,8 @@ pub struct LinkStats {
     pub is_maintained: bool,
     /// When the link came up; `None` if it is down.
     pub up_since: Option<MonotonicUs>,
+    /// The highest wire version that both nodes speak; `None` if the link is down.
+    pub wire_version: Option<u32>,
     /// Whether this node opened the link.
     pub is_outbound: bool,
     /// Why the link is down, or last went down.

@@ -6,10 +6,7 @@ use std::{
     iter::zip,
 };
 
-use nomad_actors::{
-    membership::MembershipMsg,
-    rpc::{codec, handler::PeerMessage as _},
-};
+use nomad_actors::rpc::codec;
 use nomad_core::{
     group::table::{Configuration, OldConfiguration},
     membership::{MembershipRequest, MembershipResponse},
@@ -33,10 +30,6 @@ use crate::support::{
     relay::CorruptingProxy,
 };
 
-/// The version of Raft messages; must match `src/consensus/codec.rs`.
-const LOG_VERSION: u8 = 4;
-/// The version of register messages; must match `src/actors/replica_writer/codec.rs`.
-const REGISTERS_VERSION: u8 = 7;
 const OBJECTS: usize = 20;
 
 /// Returns the Raft id of a node's incarnation.
@@ -57,7 +50,8 @@ fn forged_append(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     let vote = ((term, number(from, incarnation)), true);
     let (nothing, no_entries) = (None::<u8>, Vec::<u8>::new());
     let append = (0_u32, vote, nothing, no_entries, nothing);
-    postcard::to_extend(&(group, incarnation, token, to, append), vec![LOG_VERSION]).unwrap()
+    postcard::to_extend(&(group, incarnation, token, to, append), vec![codec::WIRE_VERSION])
+        .unwrap()
 }
 
 /// Forges a leader's snapshot with an empty state.
@@ -70,7 +64,7 @@ fn forged_snapshot(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     // The disk format version, and no table.
     let state = vec![1_u8, 0];
     let chunk = (3_u32, vote, meta, state.len() as u64, 0_u64, state);
-    postcard::to_extend(&(group, incarnation, token, to, chunk), vec![LOG_VERSION]).unwrap()
+    postcard::to_extend(&(group, incarnation, token, to, chunk), vec![codec::WIRE_VERSION]).unwrap()
 }
 
 /// Forges an accept whose version is higher than any that can follow.
@@ -92,7 +86,7 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     let body = PaxosMessage::Accept { id, ballot, value, history };
     let message = RegisterMessage { group: view.group.clone(), epoch: view.epoch, body };
     let shard = shard_of(message.body.object());
-    postcard::to_extend(&message, vec![REGISTERS_VERSION, shard]).unwrap()
+    postcard::to_extend(&message, vec![codec::WIRE_VERSION, shard]).unwrap()
 }
 
 /// Forges a message that the protocol does not accept: new configurations in which the sender is
@@ -174,10 +168,9 @@ async fn hostile_peer_or_member_cannot_harm_group() {
             bad.tell(id, Service::Replica, forged_configurations(version, shard, &view, bad.id));
         }
         let gone = MembershipRequest::Dissolved { group: view.group.clone(), into: None };
-        let gone = codec::encode(MembershipMsg::VERSION, &gone).unwrap().to_vec();
+        let gone = codec::encode(codec::WIRE_VERSION, &gone).unwrap().to_vec();
         let response = bad.ask(node, Service::Membership, gone).await.unwrap();
-        let response: MembershipResponse =
-            codec::decode(MembershipMsg::VERSION, &response).unwrap();
+        let response: MembershipResponse = codec::decode(codec::WIRE_VERSION, &response).unwrap();
         assert!(matches!(response, MembershipResponse::Refused(_)), "{response:?}");
     }
     for &number in &others {

@@ -33,8 +33,7 @@ use nomad_core::{
 use nomad_ports::{Clock as _, SystemClock};
 use tokio::{sync::mpsc, task::JoinHandle};
 
-/// The overlay protocol version; must match `src/network/overlay/behaviour.rs`.
-const VERSION: u32 = 5;
+const VERSION: u8 = nomad_core::model::wire::WIRE_VERSION;
 /// The value of every forged object.
 pub const LIE: &str = "a lie";
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -153,7 +153,6 @@ impl PeerMessage for LedgerMsg {
     type Request = LedgerRequest;
     type Response = LedgerResponse;
     const SERVICE: Service = Service::Ledger;
-    const VERSION: u8 = 1;
     /// Fits the largest batch of changes with the longest ids.
     const BODY_BYTES_MAX: usize = 2 << 20;
 

@@ -28,7 +28,7 @@ type ResponseFuture<E = ControlError> = BoxFuture<'static, Result<LedgerResponse
 
 impl LedgerActor {
     pub(super) fn notify(&self, cx: &LedgerCx<'_>, to: NodeId, notification: &LedgerNotification) {
-        let sent = codec::encode(LedgerMsg::VERSION, notification).and_then(|body| {
+        let sent = codec::encode(codec::WIRE_VERSION, notification).and_then(|body| {
             let trace = cx.request.trace;
             let sent = self.args.transport.tell(to, LedgerMsg::SERVICE, trace, body);
             sent.map_err(|error| error.to_string())

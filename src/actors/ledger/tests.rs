@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::rpc::codec;
 use crate::{
     test_group::{CLEANUP, TestGroup, TestMember, advance, node, persist, until},
     test_tree::object,
@@ -312,9 +313,9 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         handler.handle_notification(node(2), trace, body);
     }
     let request = LedgerRequest::Pages { group: "group-x".into(), after: None, limit: 5 };
-    let body = super::super::rpc::codec::encode(1, &request).unwrap();
+    let body = codec::encode(codec::WIRE_VERSION, &request).unwrap();
     let response = handler.handle_request(node(9), trace, body).await.unwrap();
-    assert_eq!(super::super::rpc::codec::decode(1, &response), Ok(LedgerResponse::WrongScope));
+    assert_eq!(codec::decode(codec::WIRE_VERSION, &response), Ok(LedgerResponse::WrongScope));
     // Excess notifications are dropped; the next comparison recovers them.
     let changes = vec![LedgerChange::Dropped(object("a")); 10];
     let mut handled = first.ledger.stats().handled.load(std::sync::atomic::Ordering::Relaxed);
@@ -325,7 +326,7 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         handler.handle_notification(
             node(2),
             trace,
-            super::super::rpc::codec::encode(1, &notification).unwrap(),
+            codec::encode(codec::WIRE_VERSION, &notification).unwrap(),
         );
     }
     advance(SECOND).await;

@@ -276,7 +276,7 @@ impl MembershipActor {
         };
         let failed = |response| MembershipEvent::Response { ticket, by, response: Err(response) };
         let guard = self.driver.completion_guard(cx, failed(AskFailure::Unknown));
-        let Ok(body) = codec::encode(MembershipMsg::VERSION, request) else {
+        let Ok(body) = codec::encode(codec::WIRE_VERSION, request) else {
             return guard.complete(failed(AskFailure::Unreachable));
         };
         let (transport, timeout) =
@@ -295,7 +295,7 @@ impl MembershipActor {
             };
             let (by, response) = match responded {
                 Ok((node, bytes)) => {
-                    let response = codec::decode(MembershipMsg::VERSION, &bytes);
+                    let response = codec::decode(codec::WIRE_VERSION, &bytes);
                     (Some(node), response.map_err(|_| AskFailure::Refused))
                 }
                 Err(error) => (by, Err(ask_failure(&error))),

@@ -162,7 +162,6 @@ impl PeerMessage for MembershipMsg {
     type Request = MembershipRequest;
     type Response = MembershipResponse;
     const SERVICE: Service = Service::Membership;
-    const VERSION: u8 = 6;
     /// Limited only by the link.
     const BODY_BYTES_MAX: usize = usize::MAX;
 

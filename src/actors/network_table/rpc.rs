@@ -24,7 +24,6 @@ impl PeerMessage for NetworkTableMsg {
     type Request = Box<NetworkRequest>;
     type Response = NetworkResponse;
     const SERVICE: Service = Service::NetworkMember;
-    const VERSION: u8 = 1;
     /// Limited only by the link.
     const BODY_BYTES_MAX: usize = usize::MAX;
 

@@ -149,7 +149,6 @@ impl PeerMessage for RepairSweeperMsg {
     type Request = RepairRequest;
     type Response = RepairResponse;
     const SERVICE: Service = Service::Repair;
-    const VERSION: u8 = 2;
     /// Fits the maximum number of ids of maximum length.
     const BODY_BYTES_MAX: usize = 256 << 10;
 

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use strum::IntoStaticStr;
 
-pub use self::rpc::{LISTING_VERSION, ListingRpcHandler};
+pub use self::rpc::ListingRpcHandler;
 use super::shared::{
     blocking_reads::BlockingReads,
     local_read::{self, Fetched},

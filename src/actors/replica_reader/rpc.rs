@@ -19,8 +19,6 @@ use nomad_core::{
 use nomad_ports::PeerHandler;
 use nomad_runtime::{ActorSystem, Address, RequestContext};
 
-/// Wire format version of these requests.
-pub const LISTING_VERSION: u8 = 4;
 /// Deadline of a request; its sender waits no longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum request size: the maximum number of ids of maximum length, plus framing.
@@ -45,7 +43,7 @@ impl ListingRpcHandler {
             let len = body.len();
             return Err(format!("the request has {len} bytes; the limit is {BODY_BYTES_MAX}"));
         }
-        let request: ListingRequest = codec::decode(LISTING_VERSION, body)?;
+        let request: ListingRequest = codec::decode(codec::WIRE_VERSION, body)?;
         let view = self.view.load();
         let group = request.group();
         let table = view.group().filter(|table| table.name == group);
@@ -104,7 +102,7 @@ impl PeerHandler for ListingRpcHandler {
                 }
             };
             let response = response.map_err(|error| error.to_string())?;
-            codec::encode(LISTING_VERSION, &response.map_err(|error| error.to_string())?)
+            codec::encode(codec::WIRE_VERSION, &response.map_err(|error| error.to_string())?)
         })
     }
 

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
+pub use nomad_core::model::wire::WIRE_VERSION;
+
 /// Encodes a message. Fails only if its type has a serialization bug.
 pub fn encode(version: u8, message: &impl Serialize) -> Result<Bytes, String> {
     let bytes = postcard::to_extend(message, vec![version]);

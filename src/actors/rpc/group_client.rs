@@ -44,7 +44,7 @@ use nomad_ports::{
 use nomad_runtime::{ActorSystem, RequestContext};
 
 /// Wire format version.
-pub(crate) const VERSION: u8 = 3;
+pub(crate) const VERSION: u8 = codec::WIRE_VERSION;
 /// Timeout of the membership handshake with one contact.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a search for a group's members.

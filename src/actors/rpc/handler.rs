@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::debug;
 
-use super::codec;
+use super::codec::{self, WIRE_VERSION};
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{ActorMessage, ActorSystem, Address, Reply, RequestContext};
@@ -21,8 +21,6 @@ pub trait PeerMessage: ActorMessage + Sized {
     type Response: Serialize + Send + 'static;
     /// The service under which the actor is addressed on a link.
     const SERVICE: Service;
-    /// Wire format version.
-    const VERSION: u8;
     /// Maximum size of a received message.
     const BODY_BYTES_MAX: usize;
 
@@ -63,10 +61,10 @@ where
     M::Request: Serialize,
     M::Response: DeserializeOwned,
 {
-    let (transport, body) = (Arc::clone(transport), codec::encode(M::VERSION, request));
+    let (transport, body) = (Arc::clone(transport), codec::encode(WIRE_VERSION, request));
     Box::pin(async move {
         let asked = transport.ask(to, M::SERVICE, trace, body?, timeout).await;
-        codec::decode(M::VERSION, &asked.map_err(|error| error.to_string())?)
+        codec::decode(WIRE_VERSION, &asked.map_err(|error| error.to_string())?)
     })
 }
 
@@ -76,7 +74,7 @@ pub(crate) fn decode<M: PeerMessage, T: DeserializeOwned>(body: &[u8]) -> Result
         let (len, max) = (body.len(), M::BODY_BYTES_MAX);
         return Err(format!("the message has {len} bytes; the limit is {max}"));
     }
-    codec::decode(M::VERSION, body)
+    codec::decode(WIRE_VERSION, body)
 }
 
 impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
@@ -95,7 +93,7 @@ impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
             let cx = RequestContext { trace, deadline: Some(deadline) };
             let response =
                 actor.ask(&name, cx, |reply| M::from_request(from, request, reply)).await;
-            codec::encode(M::VERSION, &response.map_err(|error| error.to_string())?)
+            codec::encode(WIRE_VERSION, &response.map_err(|error| error.to_string())?)
         })
     }
 
@@ -120,7 +118,7 @@ mod tests {
     fn decode_round_trips_and_rejects_corrupt_message() {
         let decode = decode::<MembershipMsg, MembershipRequest>;
         let request = MembershipRequest::Confirm { group: "group-x".into(), incarnation: 3 };
-        let bytes = codec::encode(MembershipMsg::VERSION, &request).unwrap();
+        let bytes = codec::encode(WIRE_VERSION, &request).unwrap();
         assert_eq!(decode(&bytes), Ok(request));
         assert!(decode(&[]).is_err());
         assert!(decode(&[99, 0]).unwrap_err().contains("encoding 99"));

@@ -16,9 +16,6 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
-/// Wire format version of [`Fetched`].
-pub(crate) const VERSION: u8 = 5;
-
 /// One node's state of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fetched {
@@ -71,12 +68,12 @@ impl Fetched {
 
     /// Encodes the response for another member. Fails only if the type has a serialization bug.
     pub fn encode(&self) -> Result<Bytes, String> {
-        codec::encode(VERSION, self)
+        codec::encode(codec::WIRE_VERSION, self)
     }
 
     /// Decodes another member's response for `id`, and verifies its id and checksum.
     pub fn decode(id: &ObjectId, bytes: &[u8]) -> Result<Self, String> {
-        let fetched: Self = codec::decode(VERSION, bytes)?;
+        let fetched: Self = codec::decode(codec::WIRE_VERSION, bytes)?;
         match &fetched {
             Self::Live(object) if object.id != *id => {
                 Err(format!("the response is for another object: {}", object.id))

@@ -20,3 +20,4 @@ pub mod position;
 pub mod time;
 pub mod trace;
 pub mod truncate;
+pub mod wire;

@@ -9,13 +9,16 @@ use libp2p_identity::{Keypair, ed25519::PublicKey};
 
 use nomad_core::{
     boot::{BootRecord, BootRejection},
-    model::node_id::NodeId,
+    model::{
+        node_id::NodeId,
+        wire::{STOP_ALL_REMEDY, WireVersions},
+    },
 };
 use nomad_ports::Entropy;
 use nomad_proto::link::{Frames, Hello, Proof, Refusal, Start, refusal::Reason};
 
-/// Link protocol version.
-pub(super) const VERSION: u32 = 2;
+/// Part of the text with which releases that negotiate no version refuse this one.
+const OLD_VERSION_REFUSAL: &str = "of the link protocol";
 
 /// Domain separator of handshake signatures.
 const DOMAIN: &[u8] = b"nomad link handshake, version 1\0";
@@ -76,7 +79,8 @@ impl LinkIdentity {
     ) -> Hello {
         let nonce: Vec<u8> = (0..4).flat_map(|_| entropy.next_u64().to_be_bytes()).collect();
         Hello {
-            version: VERSION,
+            version: WireVersions::SPOKEN.max,
+            version_min: WireVersions::SPOKEN.min,
             network: self.network.clone(),
             node: self.node.key().to_vec(),
             nonce,
@@ -94,12 +98,7 @@ impl LinkIdentity {
         expected: Option<NodeId>,
     ) -> Result<NodeId, HandshakeError> {
         let unknown_peer = |text: String| Err(HandshakeError::UnknownPeer(text));
-        let (theirs, ours) = (hello.version, VERSION);
-        if theirs != ours {
-            return unknown_peer(format!(
-                "it speaks version {theirs} of the link protocol, this node version {ours}"
-            ));
-        }
+        wire_version(hello)?;
         if hello.network != self.network {
             let (theirs, ours) = (sanitize(&hello.network), &self.network);
             return unknown_peer(format!(
@@ -148,6 +147,13 @@ impl LinkIdentity {
     }
 }
 
+/// Returns the highest wire version that this node and the sender of `hello` both speak.
+pub(super) fn wire_version(hello: &Hello) -> Result<u32, HandshakeError> {
+    let min = if hello.version_min == 0 { hello.version } else { hello.version_min };
+    let negotiated = WireVersions::SPOKEN.negotiate(WireVersions { min, max: hello.version });
+    negotiated.map_err(|mismatch| HandshakeError::UnknownPeer(mismatch.to_string()))
+}
+
 /// Verifies that `node` made the proof for this handshake.
 pub(super) fn verify(
     node: NodeId,
@@ -174,6 +180,7 @@ pub(super) fn transcript((part, boot): Signer<'_>, opener: &Hello, acceptor: &He
     bytes.push(part as u8);
     for hello in [opener, acceptor] {
         bytes.extend(hello.version.to_be_bytes());
+        bytes.extend(hello.version_min.to_be_bytes());
         for field in [hello.network.as_bytes(), &hello.node, &hello.nonce, &hello.expected] {
             bytes.extend((field.len() as u64).to_be_bytes());
             bytes.extend(field);
@@ -207,6 +214,11 @@ pub(super) fn refusal(reason: Reason, detail: impl Into<String>) -> Frames {
 pub(super) fn refusal_error(refusal: &Refusal, node: Option<NodeId>) -> HandshakeError {
     let detail = sanitize(&refusal.detail);
     match (refusal.reason(), node) {
+        (Reason::Stranger, _) if detail.contains(OLD_VERSION_REFUSAL) => {
+            HandshakeError::UnknownPeer(format!(
+                "it refused this node: {detail}; {STOP_ALL_REMEDY}"
+            ))
+        }
         (Reason::Stranger, _) => {
             HandshakeError::UnknownPeer(format!("it refused this node: {detail}"))
         }
@@ -246,18 +258,30 @@ mod tests {
         unknown_peer(verify(a.node, &proof, OPENER, &to_a, &to_b));
         let (again_b, again_a) = hellos();
         unknown_peer(verify(a.node, &proof, OPENER, &again_b, &again_a));
-        let changes: [fn(&mut Hello); 6] = [
+        let changes: [fn(&mut Hello); 7] = [
             |hello| hello.network.push('x'),
             |hello| hello.nonce[0] ^= 1,
             |hello| hello.opened += 1,
             |hello| hello.incarnation += 1,
             |hello| hello.expected.clear(),
             |hello| hello.version += 1,
+            |hello| hello.version_min -= 1,
         ];
         for change in changes {
             let mut changed = to_b.clone();
             change(&mut changed);
             unknown_peer(verify(a.node, &proof, OPENER, &changed, &to_a));
+        }
+    }
+
+    #[test]
+    fn release_without_negotiation_is_refused_with_remedy_in_both_directions() {
+        let old = Hello { version: 2, version_min: 0, ..own().hello(&OsEntropy, None, 1) };
+        let detail = "it speaks version 8 of the link protocol, this node version 2";
+        let by_old = refusal(Reason::Stranger, detail).refusal.unwrap();
+        for error in [own().check(&old, None).unwrap_err(), refusal_error(&by_old, None)] {
+            let HandshakeError::UnknownPeer(text) = error else { panic!("{error:?}") };
+            assert!(text.contains("version 2") && text.contains("stop all, start all"), "{text}");
         }
     }
 
@@ -274,8 +298,9 @@ mod tests {
         let other = Hello { network: "m\n".repeat(900), ..hello.clone() };
         let text = error_text(&other, None);
         assert!(text.contains("\"m ") && text.contains("\"n\"") && text.len() < 400, "{text}");
-        let text = error_text(&Hello { version: 9, ..hello.clone() }, None);
-        assert!(text.contains("version 9") && text.contains("version 2"), "{text}");
+        let text = error_text(&Hello { version: 99, version_min: 98, ..hello.clone() }, None);
+        let ours = format!("version {}", WireVersions::SPOKEN);
+        assert!(text.contains("version 98-99") && text.contains(&ours), "{text}");
         let text = error_text(&hello, Some(b.node));
         assert!(text.contains(&a.node.to_string()) && text.contains(&b.node.to_string()), "{text}");
         error_text(&b.hello(&OsEntropy, None, 1), None);

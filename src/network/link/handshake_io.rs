@@ -104,6 +104,7 @@ impl LinksInner {
             opened: hello.opened,
             acceptor_opened: theirs.opened,
             process_nonce: theirs.incarnation,
+            wire_version: handshake::wire_version(&theirs)?,
         };
         let link = self.new_link((node, their_boot), origin, Some(address.to_owned()));
         match self.table.insert(&link) {
@@ -159,6 +160,7 @@ impl LinksInner {
             opened: theirs.opened,
             acceptor_opened: ours.opened,
             process_nonce: theirs.incarnation,
+            wire_version: handshake::wire_version(&theirs)?,
         };
         let link = self.new_link((node, their_boot), origin, None);
         match self.table.insert(&link) {

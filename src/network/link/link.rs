@@ -38,7 +38,7 @@ use nomad_ports::{
 };
 use nomad_proto::link::{Beat, Frame, Frames, frame::Kind};
 
-/// The two ends of a link and their link counters at handshake time, used to order links.
+/// The outcome of a handshake. The two ends and their link counters order links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LinkOrigin {
     pub(super) opener: NodeId,
@@ -49,6 +49,8 @@ pub(super) struct LinkOrigin {
     pub(super) acceptor_opened: u64,
     /// Identifies the peer's process.
     pub(super) process_nonce: u64,
+    /// The negotiated wire version.
+    pub(super) wire_version: u32,
 }
 
 impl LinkOrigin {
@@ -377,7 +379,7 @@ mod tests {
     fn origin(opener: u8, acceptor: u8, opened: u64, acceptor_opened: u64) -> LinkOrigin {
         let node = |n| NodeId::from_key([n; 32]);
         let (opener, acceptor) = (node(opener), node(acceptor));
-        LinkOrigin { opener, acceptor, opened, acceptor_opened, process_nonce: 1 }
+        LinkOrigin { opener, acceptor, opened, acceptor_opened, process_nonce: 1, wire_version: 8 }
     }
 
     #[test]

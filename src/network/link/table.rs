@@ -241,6 +241,7 @@ impl LinkTable {
                 address: link.and_then(|link| link.address.clone()).or(peer.address.clone()),
                 is_maintained: peer.address.is_some(),
                 up_since: link.map(|link| link.since),
+                wire_version: link.map(|link| link.origin.wire_version),
                 is_outbound: link.is_some_and(|link| link.address.is_some()),
                 reason: peer.reason.clone(),
                 sent: counters.sent.read(),

@@ -6,11 +6,7 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::ReadPath;
 use crate::ServiceError;
-use nomad_actors::{
-    replica_reader::{LISTING_VERSION, ReplicaReaderMsg},
-    replica_writer::QUORUM_TIMEOUT,
-    rpc::codec,
-};
+use nomad_actors::{replica_reader::ReplicaReaderMsg, replica_writer::QUORUM_TIMEOUT, rpc::codec};
 use nomad_core::{
     group::view::{Liveness, View},
     model::{
@@ -159,9 +155,9 @@ impl ReadPath {
         };
         let now = self.system.clock.monotonic();
         let left = cx.deadline.map_or(limit, |at| Duration::from_micros(at.since(now)).min(limit));
-        let Ok(body) = codec::encode(LISTING_VERSION, request) else { return (node, None) };
+        let Ok(body) = codec::encode(codec::WIRE_VERSION, request) else { return (node, None) };
         let asked = self.transport.ask(node, Service::Listing, cx.trace, body, left).await;
         let response = asked.map_err(|error| error.to_string());
-        (node, response.and_then(|bytes| codec::decode(LISTING_VERSION, &bytes)).ok())
+        (node, response.and_then(|bytes| codec::decode(codec::WIRE_VERSION, &bytes)).ok())
     }
 }

@@ -4,10 +4,8 @@ use super::{
     scripted_peer::{FakePeer, request, unbound_links},
     *,
 };
-use crate::link::{
-    checksum::frame_checksum,
-    handshake::{OPENER, VERSION},
-};
+use crate::link::{checksum::frame_checksum, handshake::OPENER};
+use nomad_core::model::wire::WireVersions;
 use nomad_proto::link::{Frame, Hello, Proof, frame::Kind};
 
 #[tokio::test(start_paused = true)]
@@ -42,7 +40,7 @@ async fn mismatched_hello_is_refused_with_both_values() {
     type Case<'a> = (fn(&mut Hello), &'a str, Reason);
     let cases: [Case<'_>; 5] = [
         (|hello| hello.network = "m".into(), "\"m\"", Reason::Stranger),
-        (|hello| hello.version = 7, "version 7", Reason::Stranger),
+        (|hello| (hello.version_min, hello.version) = (0, 7), "version 7", Reason::Stranger),
         // A node of this network that expects another node at this address.
         (|hello| hello.expected = vec![3; 32], &here, Reason::Full),
         (|hello| hello.node = vec![3; 5], "32 bytes", Reason::Stranger),
@@ -51,7 +49,7 @@ async fn mismatched_hello_is_refused_with_both_values() {
     for (change, expected_text, why) in cases {
         let mut peer = FakePeer::new(&links);
         let mut hello = peer.own.hello(&OsEntropy, None, 1);
-        assert_eq!(hello.version, VERSION);
+        assert_eq!(hello.version, WireVersions::SPOKEN.max);
         change(&mut hello);
         peer.send(Frames { hello: Some(hello), ..Frames::default() }).await;
         let (reason, detail) = peer.refused().await;
@@ -59,6 +57,21 @@ async fn mismatched_hello_is_refused_with_both_values() {
         assert!(detail.contains(expected_text), "{detail}");
     }
     assert!(events.try_recv().is_err());
+    links.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn link_to_next_release_uses_highest_common_version() {
+    let (links, _, _events) = unbound_links(options());
+    let mut peer = FakePeer::new(&links);
+    let newest = WireVersions::SPOKEN.max;
+    let ours =
+        Hello { version_min: newest, version: newest + 1, ..peer.own.hello(&OsEntropy, None, 1) };
+    peer.send(Frames { hello: Some(ours.clone()), ..Frames::default() }).await;
+    let theirs = peer.next().await.unwrap().hello.unwrap();
+    peer.prove(peer.own.prove(OPENER, &ours, &theirs).unwrap()).await;
+    assert!(peer.next().await.unwrap().welcome.is_some());
+    assert_eq!(links.link_stats()[0].wire_version, Some(newest));
     links.close().await;
 }
 

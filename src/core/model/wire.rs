@@ -1,0 +1,102 @@
+//! The version of all messages between nodes, and its negotiation.
+//!
+//! A release that changes a message raises [`WIRE_VERSION`] and still speaks the version before, so
+//! that a network can be upgraded node by node.
+
+use std::{fmt, str::FromStr};
+
+use thiserror::Error;
+
+/// The newest wire version that this release speaks.
+pub const WIRE_VERSION: u8 = 8;
+
+/// The first negotiated version. Releases before it speak only their own.
+pub const FIRST_NEGOTIATED: u32 = 8;
+
+/// An inclusive range of wire versions. As text it is `8` or `8-9`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WireVersions {
+    pub min: u32,
+    pub max: u32,
+}
+
+/// Two nodes have no wire version in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("it speaks wire version {theirs}, this node version {ours}; {}", self.remedy())]
+pub struct WireMismatch {
+    theirs: WireVersions,
+    ours: WireVersions,
+}
+
+/// The way out when the other node's release predates negotiation.
+pub const STOP_ALL_REMEDY: &str =
+    "these releases cannot run together: stop all, start all on the new release";
+
+impl WireMismatch {
+    fn remedy(&self) -> &'static str {
+        if self.theirs.max < FIRST_NEGOTIATED {
+            STOP_ALL_REMEDY
+        } else {
+            "upgrade one release at a time, or stop all, start all on the new release"
+        }
+    }
+}
+
+impl WireVersions {
+    /// The versions that this release speaks.
+    pub const SPOKEN: Self = Self { min: WIRE_VERSION as u32, max: WIRE_VERSION as u32 };
+
+    /// Returns the highest version in both ranges.
+    pub fn negotiate(self, theirs: Self) -> Result<u32, WireMismatch> {
+        let highest = self.max.min(theirs.max);
+        let is_common = highest >= self.min.max(theirs.min);
+        is_common.then_some(highest).ok_or(WireMismatch { theirs, ours: self })
+    }
+
+    pub fn newest_first(self) -> impl Iterator<Item = u32> {
+        (self.min..=self.max).rev()
+    }
+}
+
+impl fmt::Display for WireVersions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { min, max } = self;
+        if min == max { write!(f, "{max}") } else { write!(f, "{min}-{max}") }
+    }
+}
+
+impl FromStr for WireVersions {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (min, max) = text.split_once('-').unwrap_or((text, text));
+        Ok(Self { min: min.parse()?, max: max.parse()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn negotiate(ours: &str, theirs: &str) -> Result<u32, String> {
+        let (ours, theirs): (WireVersions, _) = (ours.parse().unwrap(), theirs.parse().unwrap());
+        ours.negotiate(theirs).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn highest_common_version_is_chosen_by_both_sides() {
+        for (a, b, common) in [("8", "8", 8), ("8", "8-9", 8), ("8-10", "9-11", 10)] {
+            assert_eq!((negotiate(a, b), negotiate(b, a)), (Ok(common), Ok(common)));
+        }
+        assert!(negotiate("8", "9-8").is_err(), "the range is empty");
+    }
+
+    #[test]
+    fn mismatch_names_both_versions_and_the_remedy() {
+        let old = negotiate("8", "5").unwrap_err();
+        assert!(old.contains("version 5") && old.contains("version 8"), "{old}");
+        assert!(old.contains("stop all, start all") && !old.contains("at a time"), "{old}");
+        let distant = negotiate("8", "9-10").unwrap_err();
+        assert!(distant.contains("9-10") && distant.contains("one release at a time"), "{distant}");
+    }
+}
