@@ -46,8 +46,8 @@ pub struct UnreachableBootstrap {
 
 /// The overlay network.
 pub trait Overlay: Send + Sync + 'static {
-    /// Advertises this node's group immediately and then periodically; for super-peers. `None`
-    /// withdraws the advertisement from the network.
+    /// Advertises this node's group immediately, and then at an interval that grows with the number
+    /// of groups; for super-peers. `None` withdraws the advertisement.
     ///
     /// The overlay sets the advertisement's `seq` and signs it with the node's key and the group's
     /// key.
@@ -72,14 +72,14 @@ pub trait Overlay: Send + Sync + 'static {
     /// Returns the recent advertisements of all groups.
     fn adverts(&self) -> Vec<ReceivedAdvert>;
 
-    /// Returns the recently advertised groups, nearest first, as many as fit in one response.
+    /// Returns the recently advertised groups, nearest first.
     fn known(&self, near: Position) -> Vec<GroupAdvert>;
 
     /// Returns the implied claims: one for each group, including this node's own, that has not
     /// published all its objects.
     fn unpublished(&self) -> Vec<HomeClaim>;
 
-    /// Subscribes to a counter of changes to the advertised groups.
+    /// Subscribes to a counter of new, repeated, withdrawn and expired advertisements.
     fn advert_changes(&self) -> watch::Receiver<u64>;
 
     /// Returns the overlay's status.

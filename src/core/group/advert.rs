@@ -10,7 +10,8 @@ use crate::{
     world::{Extent, Position, World},
 };
 
-/// Maximum adverts per response.
+/// Maximum adverts per response. A node knows all groups, up to
+/// [`GROUPS_MAX`](crate::network::table::GROUPS_MAX).
 pub const ADVERTS_MAX: usize = 64;
 /// Maximum group size; the upper bound of `node.maxPeers`.
 pub const CAPACITY_MAX: u32 = 1024;
@@ -52,30 +53,6 @@ pub struct GroupAdvert {
     /// The area that its objects occupy or recently occupied; `None` means anywhere. May not yet
     /// include objects that arrived in the group's own cell.
     pub extent: Option<Extent>,
-}
-
-/// A super-peer's broadcast to the whole network.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Announcement {
-    /// The sender leads this group.
-    #[serde(rename = "Offer")]
-    Advert(GroupAdvert),
-    /// The sender no longer leads a group.
-    Withdrawn {
-        super_peer: NodeId,
-        /// Sequence number, as in [`GroupAdvert::seq`].
-        seq: u64,
-    },
-}
-
-impl Announcement {
-    /// Returns the super-peer described, which is the only valid sender.
-    pub fn super_peer(&self) -> NodeId {
-        match self {
-            Self::Advert(advert) => advert.super_peer,
-            Self::Withdrawn { super_peer, .. } => *super_peer,
-        }
-    }
 }
 
 /// An invalid advert. Offending strings are truncated.

@@ -3,7 +3,8 @@
 //! An advert is signed by the super-peer and by the group key, which the founder has certified. A
 //! group's name is derived from its founder's key, so no outsider can advertise that name.
 //!
-//! The sequence number is not signed, so a repeated advert need not be verified again.
+//! The sequence number and the lifetime are signed too, so a node that relays an advert cannot make
+//! it newer than it is. A withdrawal is signed by the super-peer alone.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -15,14 +16,17 @@ use super::{
 };
 use crate::{model::node_id::NodeId, world::Extent};
 
-/// Domain separation prefix.
-const DOMAIN: &[u8] = b"nomad offer, version 3\0";
+/// Domain separation prefixes.
+const DOMAIN: &[u8] = b"nomad advert, version 4\0";
+const WITHDRAWAL_DOMAIN: &[u8] = b"nomad withdrawal, version 1\0";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvertSignature {
     /// The super-peer's boot id (rule 16).
     #[serde(rename = "start")]
     pub boot: u64,
+    /// Time for which receivers retain the announcement.
+    pub lifetime_s: u32,
     /// The group certificate and the group key's signature. `None` for a group founded by an
     /// earlier version.
     pub by_group: Option<(GroupCertificate, Vec<u8>)>,
@@ -31,10 +35,10 @@ pub struct AdvertSignature {
 }
 
 /// An advert with its signatures.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SignedAdvert {
     pub advert: GroupAdvert,
-    /// `None` if the sender runs an earlier version.
+    /// An advert without one is invalid.
     pub signature: Option<AdvertSignature>,
 }
 
@@ -60,34 +64,28 @@ impl SignedAdvert {
     pub fn new(
         advert: GroupAdvert,
         boot: u64,
+        lifetime_s: u32,
         credentials: Option<&GroupCredentials>,
         sign: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
     ) -> Self {
-        let text = statement(&advert, boot);
+        let text = statement(&advert, boot, lifetime_s);
         let credentials = credentials.filter(|credentials| credentials.group() == advert.group);
         let by_group = credentials.and_then(|credentials| credentials.sign(&text));
-        let signature =
-            sign(&text).map(|by_super_peer| AdvertSignature { boot, by_group, by_super_peer });
+        let signature = sign(&text).map(|by_super_peer| AdvertSignature {
+            boot,
+            lifetime_s,
+            by_group,
+            by_super_peer,
+        });
         Self { advert, signature }
     }
 
-    /// Returns whether two adverts differ at most in their sequence numbers.
-    pub fn has_same_content(&self, other: &Self) -> bool {
-        let advert = GroupAdvert { seq: other.advert.seq, ..self.advert.clone() };
-        advert == other.advert && self.signature == other.signature
-    }
-
-    /// Verifies that the super-peer and the group issued this advert. `sender` must be
-    /// authenticated.
-    pub fn check(&self, sender: NodeId) -> Result<(), SignatureError> {
+    /// Verifies that the super-peer and the group issued this advert.
+    pub fn check(&self) -> Result<(), SignatureError> {
         let Self { advert, signature } = self;
-        let Some(AdvertSignature { boot, by_group, by_super_peer }) = signature else {
-            return match advert.super_peer == sender {
-                true => is_from_founder(advert).then_some(()).ok_or(SignatureError::Group),
-                false => Err(SignatureError::SuperPeer),
-            };
-        };
-        let text = statement(advert, *boot);
+        let AdvertSignature { boot, lifetime_s, by_group, by_super_peer } =
+            signature.as_ref().ok_or(SignatureError::SuperPeer)?;
+        let text = statement(advert, *boot, *lifetime_s);
         if !is_signed(advert.super_peer.key(), &text, by_super_peer) {
             return Err(SignatureError::SuperPeer);
         }
@@ -102,6 +100,33 @@ impl SignedAdvert {
     }
 }
 
+/// Signs the withdrawal with sequence number `seq`. The arguments are as in [`SignedAdvert::new`].
+pub fn sign_withdrawal(
+    seq: u64,
+    boot: u64,
+    lifetime_s: u32,
+    sign: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
+) -> Option<AdvertSignature> {
+    let by_super_peer = sign(&withdrawal_statement(seq, boot, lifetime_s))?;
+    Some(AdvertSignature { boot, lifetime_s, by_group: None, by_super_peer })
+}
+
+pub(super) fn check_withdrawal(
+    super_peer: NodeId,
+    seq: u64,
+    signature: Option<&AdvertSignature>,
+) -> Result<(), SignatureError> {
+    let is_valid = signature.is_some_and(|signature| {
+        let text = withdrawal_statement(seq, signature.boot, signature.lifetime_s);
+        signature.by_group.is_none() && is_signed(super_peer.key(), &text, &signature.by_super_peer)
+    });
+    is_valid.then_some(()).ok_or(SignatureError::SuperPeer)
+}
+
+fn withdrawal_statement(seq: u64, boot: u64, lifetime_s: u32) -> Vec<u8> {
+    [WITHDRAWAL_DOMAIN, &[seq, boot, lifetime_s.into()].map(u64::to_be_bytes).concat()].concat()
+}
+
 /// Returns whether the group is named after the advertising super-peer, which then needs no group
 /// credentials.
 fn is_from_founder(advert: &GroupAdvert) -> bool {
@@ -114,8 +139,8 @@ fn is_from_founder(advert: &GroupAdvert) -> bool {
     })
 }
 
-/// Builds the signed bytes: the boot id and every field except `seq`. Strings are length-prefixed.
-fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
+/// Builds the signed bytes: the boot id, the lifetime and every field. Strings are length-prefixed.
+fn statement(advert: &GroupAdvert, boot: u64, lifetime_s: u32) -> Vec<u8> {
     let GroupAdvert {
         group,
         super_peer,
@@ -127,7 +152,7 @@ fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
         since,
         is_published,
         epoch,
-        seq: _,
+        seq,
         world,
         extent,
     } = advert;
@@ -145,7 +170,9 @@ fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
         since.0,
         (*is_published).into(),
         *epoch,
+        *seq,
         boot,
+        lifetime_s.into(),
         world.width.to_bits(),
         world.height.to_bits(),
     ];
@@ -202,23 +229,19 @@ mod tests {
                 world: crate::world::World { width: 10.0, height: 10.0 },
                 extent: None,
             };
-            SignedAdvert::new(advert, 7, credentials, |text| Some(self.0.sign(text)))
+            SignedAdvert::new(advert, 7, 60, credentials, |text| Some(self.0.sign(text)))
         }
     }
 
     #[test]
     fn forwarded_advert_verifies_unless_modified() {
-        let (founder, successor, other) = (Node::new(1), Node::new(2), Node::new(3));
+        let (founder, successor) = (Node::new(1), Node::new(2));
         let credentials = founder.credentials_for(2, 9);
         let group = credentials.group();
         let advert = successor.signed_advert(&group, Some(&credentials));
-        assert_eq!(advert.check(other.id()), Ok(()));
-        let again = SignedAdvert {
-            advert: GroupAdvert { seq: 99, ..advert.advert.clone() },
-            ..advert.clone()
-        };
-        assert_eq!(again.check(other.id()), Ok(()));
-        let changes: [fn(&mut GroupAdvert); 7] = [
+        assert_eq!(advert.check(), Ok(()));
+        let changes: [fn(&mut GroupAdvert); 8] = [
+            |advert| advert.seq += 1,
             |advert| advert.peer = "b:1".into(),
             |advert| advert.site.x = 9.0,
             |advert| advert.members = 1,
@@ -230,15 +253,27 @@ mod tests {
         for change in changes {
             let mut changed = advert.clone();
             change(&mut changed.advert);
-            assert_eq!(
-                changed.check(successor.id()),
-                Err(SignatureError::SuperPeer),
-                "{changed:?}"
-            );
+            assert_eq!(changed.check(), Err(SignatureError::SuperPeer), "{changed:?}");
         }
         let mut other_boot = advert.clone();
         other_boot.signature.as_mut().unwrap().boot += 1;
-        assert_eq!(other_boot.check(successor.id()), Err(SignatureError::SuperPeer));
+        assert_eq!(other_boot.check(), Err(SignatureError::SuperPeer));
+        let mut prolonged = advert;
+        prolonged.signature.as_mut().unwrap().lifetime_s += 1;
+        assert_eq!(prolonged.check(), Err(SignatureError::SuperPeer));
+    }
+
+    #[test]
+    fn withdrawal_is_bound_to_node_and_sequence_number() {
+        let (node, other) = (Node::new(1), Node::new(2));
+        let signature = sign_withdrawal(5, 7, 60, |text| Some(node.0.sign(text)));
+        let signature = signature.as_ref();
+        assert_eq!(check_withdrawal(node.id(), 5, signature), Ok(()));
+        for (node, seq, signature) in
+            [(&other, 5, signature), (&node, 6, signature), (&node, 5, None)]
+        {
+            assert_eq!(check_withdrawal(node.id(), seq, signature), Err(SignatureError::SuperPeer));
+        }
     }
 
     #[test]
@@ -246,9 +281,7 @@ mod tests {
         let (founder, unknown_peer) = (Node::new(1), Node::new(2));
         let credentials = founder.credentials_for(1, 9);
         let group = credentials.group();
-        let refused = |advert: SignedAdvert| {
-            assert_eq!(advert.check(unknown_peer.id()), Err(SignatureError::Group))
-        };
+        let refused = |advert: SignedAdvert| assert_eq!(advert.check(), Err(SignatureError::Group));
         refused(unknown_peer.signed_advert(&group, None));
         // With its own credentials, and with credentials forged for the group's name.
         refused(unknown_peer.signed_advert(&group, Some(&unknown_peer.credentials_for(1, 8))));
@@ -262,20 +295,18 @@ mod tests {
         copied.signature.as_mut().unwrap().by_group =
             founder.signed_advert(&group, Some(&credentials)).signature.unwrap().by_group;
         refused(copied);
-        refused(SignedAdvert { signature: None, ..unknown_peer.signed_advert(&group, None) });
     }
 
     #[test]
     fn founder_advertises_without_credentials() {
-        let (founder, other) = (Node::new(1), Node::new(2));
+        let founder = Node::new(1);
         for incarnation in [1, 12] {
             let advert = founder.signed_advert(&group_name(&founder.id(), incarnation), None);
-            assert_eq!(advert.check(other.id()), Ok(()));
+            assert_eq!(advert.check(), Ok(()));
             let bare = SignedAdvert { signature: None, ..advert };
-            assert_eq!(bare.check(founder.id()), Ok(()));
-            assert_eq!(bare.check(other.id()), Err(SignatureError::SuperPeer));
+            assert_eq!(bare.check(), Err(SignatureError::SuperPeer));
         }
         let advert = founder.signed_advert(&format!("{}-x", group_name(&founder.id(), 1)), None);
-        assert_eq!(advert.check(other.id()), Err(SignatureError::Group));
+        assert_eq!(advert.check(), Err(SignatureError::Group));
     }
 }

@@ -3,6 +3,7 @@
 pub mod advert;
 pub mod advert_cache;
 pub mod advert_signature;
+pub mod announcement;
 pub mod clock_skew;
 pub mod control;
 pub mod credentials;

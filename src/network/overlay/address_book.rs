@@ -77,6 +77,25 @@ struct BootstrapTarget {
     tried_since: Option<MonotonicUs>,
     /// Outcome of the last attempt.
     reason: String,
+    pruning: Pruning,
+}
+
+/// Whether the connection to a bootstrap address was closed because one side had too many.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pruning {
+    NotPruned,
+    /// It is not dialed while enough other peers are connected.
+    Pruned,
+    /// A peer was lost since then, so the network may have split: it is dialed again.
+    RedialDue,
+}
+
+impl BootstrapTarget {
+    /// Whether the address needs no dial.
+    fn is_satisfied(&self, connected: &BTreeSet<PeerId>) -> bool {
+        self.found.iter().any(|peer| connected.contains(peer))
+            || (self.pruning == Pruning::Pruned && connected.len() >= CONNECTED_TARGET)
+    }
 }
 
 /// A peer that was connected or discovered.
@@ -121,6 +140,7 @@ impl AddressBook {
                 is_self: false,
                 tried_since: None,
                 reason: "no response".to_owned(),
+                pruning: Pruning::NotPruned,
             }),
             Err(error) => {
                 tracing::warn!(%error, "ignoring an invalid bootstrap address");
@@ -189,7 +209,7 @@ impl AddressBook {
             if target.is_resolving || target.next > now || attempts.len() >= ROUND_MAX {
                 continue;
             }
-            let is_satisfied = target.found.iter().any(|peer| connected.contains(peer));
+            let is_satisfied = target.is_satisfied(connected);
             let delay = if is_satisfied {
                 target.backoff = Backoff::default();
                 RECHECK_INTERVAL.mul_f64(if connected.len() >= CONNECTED_TARGET {
@@ -198,6 +218,7 @@ impl AddressBook {
                     1.0
                 })
             } else {
+                target.pruning = Pruning::NotPruned;
                 target.backoff.next(is_isolated)
             };
             target.next = later(now, delay);
@@ -229,6 +250,12 @@ impl AddressBook {
             attempts.push(DialAttempt::Node(*peer, learned.addresses.clone()));
         }
         attempts
+    }
+
+    /// Whether a bootstrap name is resolved only in case it leads to other nodes by now.
+    pub fn is_only_rechecked(&self, index: usize, connected: &BTreeSet<PeerId>) -> bool {
+        connected.len() >= CONNECTED_TARGET
+            && self.targets.get(index).is_some_and(|target| target.is_satisfied(connected))
     }
 
     /// Records the DNS result of a bootstrap address.
@@ -272,7 +299,7 @@ impl AddressBook {
     ) -> (Vec<UnreachableBootstrap>, bool) {
         let (mut silent, mut is_trying) = (Vec::new(), false);
         for target in self.targets.iter().filter(|target| !target.is_self) {
-            if target.found.iter().any(|peer| connected.contains(peer)) {
+            if target.pruning != Pruning::NotPruned || target.is_satisfied(connected) {
                 continue;
             }
             match target.tried_since.filter(|since| now.since(*since) >= window_us) {
@@ -311,8 +338,23 @@ impl AddressBook {
         if let Some(learned) = self.learned.get_mut(peer) {
             learned.next = later(now, learned.backoff.next(true));
         }
+        for target in &mut self.targets {
+            if target.found.contains(peer) {
+                (target.pruning, target.next) = (Pruning::NotPruned, now);
+            } else if target.pruning == Pruning::Pruned {
+                target.pruning = Pruning::RedialDue;
+                target.next = target.next.min(later(now, RECHECK_INTERVAL));
+            }
+        }
+    }
+
+    /// Records that a live peer's connection was closed because one side had too many.
+    pub fn on_pruned(&mut self, now: MonotonicUs, peer: &PeerId) {
+        if let Some(learned) = self.learned.get_mut(peer) {
+            learned.next = later(now, BACKOFF_MAX);
+        }
         for target in self.targets.iter_mut().filter(|target| target.found.contains(peer)) {
-            target.next = now;
+            (target.pruning, target.next) = (Pruning::Pruned, later(now, BACKOFF_MAX));
         }
     }
 
@@ -398,6 +440,27 @@ mod tests {
         assert_eq!((left.len(), is_trying), (1, false));
         // After a disconnect the window starts again.
         assert!(silent(&address_book, 20_000, &connected).1);
+    }
+
+    #[test]
+    fn pruned_bootstrap_is_redialed_only_after_a_loss_or_with_few_peers() {
+        let pruned = || {
+            let (mut address_book, hub) =
+                (AddressBook::new(&["a:1".into()], &[]), PeerId::random());
+            address_book.on_bootstrap_connected(0, hub);
+            address_book.on_pruned(at(0), &hub);
+            address_book
+        };
+        let many: BTreeSet<_> = (0..CONNECTED_TARGET).map(|_| PeerId::random()).collect();
+        let mut address_book = pruned();
+        assert!((0..3_600_000).step_by(250).all(|ms| address_book.due(at(ms), &many).is_empty()));
+        assert_eq!(address_book.unreachable_bootstrap(at(3_600_000), &many, 1), (vec![], false));
+        address_book.on_disconnected(at(3_600_000), &PeerId::random());
+        assert_eq!(address_book.due(at(3_630_000), &many).len(), 1);
+
+        let (mut address_book, few) = (pruned(), BTreeSet::from([PeerId::random()]));
+        assert!(address_book.due(at(14_999), &few).is_empty());
+        assert_eq!(address_book.due(at(15_000), &few).len(), 1);
     }
 
     #[test]

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use nomad_core::{
-    group::{advert::GroupAdvert, advert_signature::SignedAdvert},
+    group::{advert::GroupAdvert, advert_cache::SUPER_PEERS_MAX, announcement::Announcement},
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
-/// Maximum number of cached valid adverts.
-const VERIFIED_MAX: usize = 2048;
 /// Token bucket for new adverts per source: a burst of one full response, and the refill per
 /// second.
 const CREDIT_MAX: u64 = 64;
@@ -21,8 +19,8 @@ const LOG_INTERVAL_US: u64 = 60_000_000;
 /// Verification cache and per-source rate limits.
 #[derive(Debug, Default)]
 pub struct AdvertVerifier {
-    /// Valid adverts by super-peer and boot; compared without their sequence numbers.
-    verified: BTreeMap<(NodeId, Option<u64>), SignedAdvert>, // invariant: at most VERIFIED_MAX
+    /// The latest valid announcement of each super-peer.
+    verified: BTreeMap<NodeId, Announcement>, // invariant: at most SUPER_PEERS_MAX
     /// Remaining tokens and last refill time per source.
     credits: BTreeMap<NodeId, (u64, MonotonicUs)>, // invariant: at most SOURCES_MAX
     refused: u64,
@@ -30,42 +28,41 @@ pub struct AdvertVerifier {
 }
 
 impl AdvertVerifier {
-    /// Whether an advert is valid. Also `false` while `from` is over its rate limit. `author` is
-    /// authenticated: it is the sender, or the origin of the announcement that the sender relays.
-    pub fn verify(
+    /// Whether an announcement is valid. Also `false` while its sender is over its rate limit.
+    pub fn verify(&mut self, now: MonotonicUs, from: NodeId, announcement: &Announcement) -> bool {
+        self.is_verified(announcement)
+            || (self.spend(now, from) && self.verify_requested(now, from, announcement))
+    }
+
+    /// Like [`verify`](Self::verify) without the rate limit, for what this node pulls at its own
+    /// pace.
+    pub fn verify_requested(
         &mut self,
         now: MonotonicUs,
         from: NodeId,
-        author: NodeId,
-        signed: &SignedAdvert,
+        announcement: &Announcement,
     ) -> bool {
-        let boot = signed.signature.as_ref().map(|signature| signature.boot);
-        let key = (signed.advert.super_peer, boot);
-        // An unsigned advert is valid only from the super-peer itself, so it cannot use the cache.
-        if boot.is_some()
-            && self.verified.get(&key).is_some_and(|good| good.has_same_content(signed))
-        {
+        if self.is_verified(announcement) {
             return true;
         }
-        if !self.spend(now, from) {
+        let fields = announcement.advert().map_or(Ok(()), GroupAdvert::check);
+        let checked = fields.map_err(|error| error.to_string());
+        let checked =
+            checked.and_then(|()| announcement.check().map_err(|error| error.to_string()));
+        if let Err(reason) = checked {
+            self.refuse(now, from, announcement, &reason);
             return false;
         }
-        let checked = signed.advert.check().map_err(|error| error.to_string());
-        let checked =
-            checked.and_then(|()| signed.check(author).map_err(|error| error.to_string()));
-        match checked {
-            Ok(()) => {
-                if self.verified.len() >= VERIFIED_MAX && !self.verified.contains_key(&key) {
-                    self.verified.pop_first();
-                }
-                self.verified.insert(key, signed.clone());
-                true
-            }
-            Err(reason) => {
-                self.refuse(now, from, &signed.advert, &reason);
-                false
-            }
+        let super_peer = announcement.super_peer();
+        if self.verified.len() >= SUPER_PEERS_MAX && !self.verified.contains_key(&super_peer) {
+            self.verified.pop_first();
         }
+        self.verified.insert(super_peer, announcement.clone());
+        true
+    }
+
+    fn is_verified(&self, announcement: &Announcement) -> bool {
+        self.verified.get(&announcement.super_peer()) == Some(announcement)
     }
 
     /// Number of adverts rejected as invalid.
@@ -92,11 +89,18 @@ impl AdvertVerifier {
         left.is_some()
     }
 
-    fn refuse(&mut self, now: MonotonicUs, from: NodeId, advert: &GroupAdvert, reason: &str) {
+    fn refuse(
+        &mut self,
+        now: MonotonicUs,
+        from: NodeId,
+        announcement: &Announcement,
+        reason: &str,
+    ) {
         self.refused += 1;
         if self.logged_at.is_none_or(|logged_at| now.since(logged_at) >= LOG_INTERVAL_US) {
             self.logged_at = Some(now);
-            let GroupAdvert { group, super_peer, .. } = advert;
+            let super_peer = announcement.super_peer();
+            let group = announcement.advert().map_or("", |advert| &advert.group);
             let group: String = group.chars().take(80).collect();
             tracing::warn!(%from, %super_peer, group, refused = self.refused, "an advert was dropped: {reason}");
         }
@@ -108,9 +112,13 @@ mod tests {
     use libp2p::identity::ed25519::Keypair;
 
     use super::*;
-    use nomad_core::{group::founded_name, model::time::UnixSecs, world::Position};
+    use nomad_core::{
+        group::{advert_signature::SignedAdvert, founded_name},
+        model::time::UnixSecs,
+        world::Position,
+    };
 
-    fn advert() -> SignedAdvert {
+    fn advert() -> Announcement {
         let key = Keypair::generate();
         let super_peer = NodeId::from_key(key.public().to_bytes());
         let advert = GroupAdvert {
@@ -128,7 +136,7 @@ mod tests {
             world: nomad_core::world::World { width: 10.0, height: 10.0 },
             extent: None,
         };
-        SignedAdvert::new(advert, 7, None, |text| Some(key.sign(text)))
+        Announcement::Advert(SignedAdvert::new(advert, 7, 60, None, |text| Some(key.sign(text))))
     }
 
     #[test]
@@ -137,30 +145,19 @@ mod tests {
         let (loud, calm) = (NodeId::from_key([1; 32]), NodeId::from_key([2; 32]));
         let at = |s: u64| MonotonicUs(s * 1_000_000);
         let known = advert();
-        for seq in 0..10 * CREDIT_MAX {
-            let again = GroupAdvert { seq, ..known.advert.clone() };
-            assert!(verifier.verify(
-                at(1),
-                loud,
-                loud,
-                &SignedAdvert { advert: again, ..known.clone() }
-            ));
+        for _ in 0..10 * CREDIT_MAX {
+            assert!(verifier.verify(at(1), loud, &known));
         }
-        let good =
-            (0..2 * CREDIT_MAX).filter(|_| verifier.verify(at(1), loud, loud, &advert())).count();
+        let good = (0..2 * CREDIT_MAX).filter(|_| verifier.verify(at(1), loud, &advert())).count();
         assert_eq!(good as u64, CREDIT_MAX - 1);
-        assert!(
-            verifier.verify(at(1), loud, loud, &known)
-                && verifier.verify(at(1), calm, calm, &advert())
-        );
-        assert!(verifier.verify(at(2), loud, loud, &advert()), "the bucket refills");
+        assert!(verifier.verify(at(1), loud, &known) && verifier.verify(at(1), calm, &advert()));
+        assert!(verifier.verify(at(2), loud, &advert()), "the bucket refills");
         assert_eq!(verifier.refused(), 0);
-        let forged = SignedAdvert {
-            advert: GroupAdvert { epoch: 2, ..known.advert.clone() },
-            ..known.clone()
-        };
-        assert!(!verifier.verify(at(2), calm, calm, &forged));
-        assert!(verifier.verify(at(2), calm, calm, &known));
+        let mut forged = known.signed_advert().unwrap().clone();
+        forged.advert.epoch = 2;
+        let forged = Announcement::Advert(forged);
+        assert!(!verifier.verify(at(2), calm, &forged));
+        assert!(verifier.verify(at(2), calm, &known));
         assert_eq!(verifier.refused(), 1);
     }
 }

@@ -1,7 +1,9 @@
 //! The libp2p protocols of a node, tuned to be small, bounded and quiet when idle.
 //!
-//! All protocol names except those of identify and ping include the network name and protocol
-//! version, so nodes of different networks share no protocol.
+//! All protocol names except those of identify and ping include the network name and a wire
+//! version, so nodes of different networks share no protocol. Requests use the highest version that
+//! both nodes speak. Gossip uses this node's newest: during an upgrade, announcements cross between
+//! the releases by `advert_sync`.
 
 use std::{error::Error, num::NonZeroUsize, time::Duration};
 
@@ -25,11 +27,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{OverlayOptions, codec::PacketCodec};
 use nomad_core::{
     group::advert::{OverlayResponse, Seeker},
+    model::wire::{FIRST_NEGOTIATED, WIRE_VERSION, WireVersions},
     world::Position,
 };
-
-/// Incremented on every change that older nodes do not understand.
-pub const PROTOCOL_VERSION: u32 = 5;
 
 /// Two nodes that dial each other at the same moment have two connections for a while.
 const PER_PEER_MAX: u32 = 3;
@@ -39,6 +39,9 @@ const REQUEST_BYTES_MAX: u64 = 1 << 10;
 const RESPONSE_BYTES_MAX: u64 = 96 << 10;
 /// Maximum size of a signed announcement.
 const ANNOUNCEMENT_BYTES_MAX: usize = 2 << 10;
+/// Gossipsub applies its general size limit to its whole receive buffer, and gives up on a stream
+/// that exceeds it. The buffer holds an incomplete message plus one read of 8 KiB.
+const GOSSIP_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Timeout of a discovery request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a holder request, which includes a disk write, and the limit on concurrent streams
@@ -53,6 +56,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Connections are closed by count, not by age.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
+type BuildError = Box<dyn Error + Send + Sync>;
+
 /// A group discovery request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OverlayRequest {
@@ -60,6 +65,8 @@ pub struct OverlayRequest {
     pub near: Position,
     /// Set if the requester is itself looking for a group.
     pub seeker: Option<Seeker>,
+    /// Digest of the announcements that the requester has.
+    pub digest: u64,
 }
 
 /// Gossip that uses one topic and stores no messages of others.
@@ -76,6 +83,10 @@ pub struct Behaviour {
     pub ask: cbor::Behaviour<OverlayRequest, OverlayResponse>,
     /// Requests to the holders of objects.
     pub hold: request_response::Behaviour<PacketCodec>,
+    /// Pulls of announcements.
+    pub sync: request_response::Behaviour<PacketCodec>,
+    /// Requests to close a connection.
+    pub close: request_response::Behaviour<PacketCodec>,
     pub ping: ping::Behaviour,
     pub mdns: Toggle<mdns::tokio::Behaviour>,
 }
@@ -83,7 +94,7 @@ pub struct Behaviour {
 /// The protocol names of one network.
 #[derive(Debug, Clone)]
 pub struct ProtocolNames {
-    /// The identify protocol version: `nomad/<network>/<version>`.
+    /// The identify protocol version: `nomad/<network>/<wire versions>`.
     pub identity: String,
     /// The gossip topic for announcements.
     pub topic: IdentTopic,
@@ -93,15 +104,24 @@ pub struct ProtocolNames {
 impl ProtocolNames {
     pub fn new(network: &str) -> Self {
         Self {
-            identity: format!("nomad/{network}/{PROTOCOL_VERSION}"),
-            topic: IdentTopic::new(format!("nomad/{network}/{PROTOCOL_VERSION}/groups")),
+            identity: format!("nomad/{network}/{}", WireVersions::SPOKEN),
+            topic: IdentTopic::new(format!("nomad/{network}/{WIRE_VERSION}/groups")),
             network: network.to_owned(),
         }
     }
 
-    fn protocol(&self, part: &str) -> Result<StreamProtocol, Box<dyn Error + Send + Sync>> {
-        let name = format!("/nomad/{}/{part}/{PROTOCOL_VERSION}", self.network);
+    fn protocol(&self, part: &str, version: u32) -> Result<StreamProtocol, BuildError> {
+        let name = format!("/nomad/{}/{part}/{version}", self.network);
         Ok(StreamProtocol::try_from_owned(name)?)
+    }
+
+    /// One name for each wire version, in order of preference.
+    pub fn protocols(
+        &self,
+        part: &str,
+    ) -> Result<Vec<(StreamProtocol, ProtocolSupport)>, BuildError> {
+        let protocol = |version| Ok((self.protocol(part, version)?, ProtocolSupport::Full));
+        WireVersions::SPOKEN.newest_first().map(protocol).collect()
     }
 }
 
@@ -113,7 +133,7 @@ pub fn swarm(
     options: &OverlayOptions,
     names: &ProtocolNames,
     with_mdns: Option<mdns::Config>,
-) -> Result<Swarm<Behaviour>, Box<dyn Error + Send + Sync>> {
+) -> Result<Swarm<Behaviour>, BuildError> {
     let behaviour = behaviour(options, names, with_mdns)?;
     let base = || -> Result<_, noise::Error> {
         let tcp = tcp::Config::default().nodelay(true);
@@ -143,7 +163,7 @@ fn behaviour(
     options: &OverlayOptions,
     names: &ProtocolNames,
     with_mdns: Option<mdns::Config>,
-) -> Result<Behaviour, Box<dyn Error + Send + Sync>> {
+) -> Result<Behaviour, BuildError> {
     let (keypair, max) = (&options.keypair, options.connections_max);
     let me = keypair.public().to_peer_id();
     // Reserve a quarter of the connections for outbound dials.
@@ -163,18 +183,24 @@ fn behaviour(
         .set_response_size_maximum(RESPONSE_BYTES_MAX);
     let ask = request_response::Behaviour::with_codec(
         ask,
-        [(names.protocol("groups")?, ProtocolSupport::Full)],
+        names.protocols("groups")?,
         request_response::Config::default()
             .with_request_timeout(RESPONSE_TIMEOUT)
             .with_max_concurrent_streams(16),
     );
     let hold = request_response::Behaviour::with_codec(
         PacketCodec,
-        [(names.protocol("holders")?, ProtocolSupport::Full)],
+        names.protocols("holders")?,
         request_response::Config::default()
             .with_request_timeout(HOLDER_TIMEOUT)
             .with_max_concurrent_streams(HOLDER_STREAMS_MAX),
     );
+    let packets = |protocols| {
+        let config = request_response::Config::default()
+            .with_request_timeout(RESPONSE_TIMEOUT)
+            .with_max_concurrent_streams(16);
+        request_response::Behaviour::with_codec(PacketCodec, protocols, config)
+    };
     let mdns = with_mdns.and_then(|config| match mdns::Behaviour::new(config, me) {
         Ok(mdns) => Some(mdns),
         Err(error) => {
@@ -186,10 +212,13 @@ fn behaviour(
         limits: connection_limits::Behaviour::new(limits),
         blocked: allow_block_list::Behaviour::default(),
         identify: identify::Behaviour::new(identify),
-        kad: kad(me, names.protocol("kad")?, options.dht_bootstrap),
+        // Its messages are libp2p's own, and all releases must share one routing table.
+        kad: kad(me, names.protocol("kad", FIRST_NEGOTIATED)?),
         gossip: gossip(keypair, names)?,
         ask,
         hold,
+        sync: packets(names.protocols("adverts")?),
+        close: packets(names.protocols("close")?),
         ping: ping::Behaviour::new(
             ping::Config::new().with_interval(PING_INTERVAL).with_timeout(PING_TIMEOUT),
         ),
@@ -197,16 +226,13 @@ fn behaviour(
     })
 }
 
-/// Kademlia as a routing table only: it stores no records or providers.
-fn kad(
-    me: libp2p::PeerId,
-    protocol: StreamProtocol,
-    dht_bootstrap: Duration,
-) -> kad::Behaviour<kad::store::MemoryStore> {
+/// Kademlia as a routing table only: it stores no records or providers. The event loop refreshes
+/// it.
+fn kad(me: libp2p::PeerId, protocol: StreamProtocol) -> kad::Behaviour<kad::store::MemoryStore> {
     let mut config = kad::Config::new(protocol);
     config
         .set_kbucket_inserts(kad::BucketInserts::Manual)
-        .set_periodic_bootstrap_interval(Some(dht_bootstrap))
+        .set_periodic_bootstrap_interval(None)
         .set_query_timeout(Duration::from_secs(20))
         .set_record_filtering(kad::StoreInserts::FilterBoth)
         .set_replication_interval(None)
@@ -229,14 +255,12 @@ fn kad(
     kad
 }
 
-fn gossip(
-    keypair: &Keypair,
-    names: &ProtocolNames,
-) -> Result<Gossip, Box<dyn Error + Send + Sync>> {
+fn gossip(keypair: &Keypair, names: &ProtocolNames) -> Result<Gossip, BuildError> {
     let mut config = gossipsub::ConfigBuilder::default();
     config
-        .protocol_id_prefix(format!("/nomad/{}/gossip", names.network))
-        .max_transmit_size(ANNOUNCEMENT_BYTES_MAX)
+        .protocol_id_prefix(format!("/nomad/{}/gossip/{WIRE_VERSION}", names.network))
+        .max_transmit_size(GOSSIP_BUFFER_BYTES_MAX)
+        .max_transmit_size_for_topic(ANNOUNCEMENT_BYTES_MAX, names.topic.hash())
         .heartbeat_interval(HEARTBEAT)
         .heartbeat_initial_delay(Duration::from_secs(1))
         .gossip_lazy(3)

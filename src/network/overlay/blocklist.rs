@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use libp2p::PeerId;
 
-use super::behaviour::PROTOCOL_VERSION;
-use nomad_core::model::time::MonotonicUs;
+use nomad_core::model::{time::MonotonicUs, wire::WireVersions};
 
 /// Duration of a block. Short, because the node may restart with the right network name.
 const BLOCK_US: u64 = 20_000_000;
@@ -68,7 +67,7 @@ impl Blocklist {
     }
 }
 
-/// Checks a peer's identity, `nomad/<network>/<version>`, against this node's. The error names both
+/// Checks a peer's identity, `nomad/<network>/<wire versions>`, against this node's. The error names both
 /// values.
 pub fn check(network: &str, identity: &str) -> Result<(), String> {
     let shown = |text: &str| text.chars().take(80).collect::<String>();
@@ -85,13 +84,10 @@ pub fn check(network: &str, identity: &str) -> Result<(), String> {
             shown(theirs)
         ));
     }
-    if version.parse() != Ok(PROTOCOL_VERSION) {
-        return Err(format!(
-            "it speaks version {:?} of the protocol, this node {PROTOCOL_VERSION}, in the network {network:?}",
-            shown(version)
-        ));
-    }
-    Ok(())
+    let theirs = version
+        .parse()
+        .map_err(|_| format!("its wire version {:?} is not a number or a range", shown(version)))?;
+    WireVersions::SPOKEN.negotiate(theirs).map(drop).map_err(|mismatch| mismatch.to_string())
 }
 
 #[cfg(test)]
@@ -100,13 +96,16 @@ mod tests {
 
     #[test]
     fn network_or_version_mismatch_names_both_values() {
-        let version = PROTOCOL_VERSION.to_string();
+        let version = WireVersions::SPOKEN.to_string();
         assert_eq!(check("a", &format!("nomad/a/{version}")), Ok(()));
         let error = check("a", &format!("nomad/b/{version}")).unwrap_err();
         assert!(error.contains("\"a\"") && error.contains("\"b\""), "{error}");
-        let error = check("a", "nomad/a/1").unwrap_err();
-        assert!(error.contains("\"1\"") && error.contains(&version), "{error}");
-        for identity in ["", "ipfs/0.1.0", "nomad/a", &"x".repeat(10_000)] {
+        let error = check("a", "nomad/a/5").unwrap_err();
+        assert!(error.contains("version 5") && error.contains(&version), "{error}");
+        assert!(error.contains("stop all, start all"), "{error}");
+        let newest = WireVersions::SPOKEN.max;
+        assert_eq!(check("a", &format!("nomad/a/{newest}-{}", newest + 1)), Ok(()));
+        for identity in ["", "ipfs/0.1.0", "nomad/a", "nomad/a/x", &"x".repeat(10_000)] {
             assert!(check("a", identity).unwrap_err().len() < 300);
         }
     }

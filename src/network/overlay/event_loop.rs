@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     error::Error,
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -26,17 +26,20 @@ use tokio::{
     time::MissedTickBehavior,
 };
 use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     MulticastPlan, OverlayOptions,
     address_book::{AddressBook, CONNECTED_TARGET, DialAttempt},
     addresses::{from_hostname, from_socket, leading_ip, split_peer},
+    advert_sync::AdvertSync,
     behaviour::{self, Behaviour, ProtocolNames},
     blocklist::Blocklist,
     group_discovery::REQUESTS_PER_S,
     holder_lookup::HolderRpcState,
     mdns::{DiscoveredPeer, InterfaceMdns},
     peer_cache::{CACHED_PEERS_MAX, PeerCache},
+    pruning,
     state::{SearchHandle, SharedOverlayState},
 };
 use nomad_core::model::{log_limiter::LogLimiter, node_id::NodeId, time::MonotonicUs};
@@ -46,10 +49,6 @@ use nomad_ports::overlay::{OverlaySources, OverlayState, UnreachableBootstrap};
 const TICK: Duration = Duration::from_millis(250);
 /// Time a new connection has to identify itself.
 const IDENTIFY_TIMEOUT_US: u64 = 10_000_000;
-/// High and low water marks: above the first, peers outside the gossip mesh are disconnected down
-/// to the second.
-const CONNECTED_MAX: usize = 48;
-pub(super) const CONNECTED_LOW_WATER: usize = 32;
 /// Timeout for the first listen address.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between writes of the peer cache.
@@ -66,8 +65,12 @@ pub(super) struct OverlayPeer {
     pub node: Option<NodeId>,
     pub remote: Option<IpAddr>,
     pub addresses: Vec<Multiaddr>,
-    /// Time at which to disconnect a refused peer.
+    /// Time at which to disconnect a refused or pruned peer.
     pub close_at: Option<MonotonicUs>,
+    /// Whether either side has asked to close the connection because it has too many.
+    pub is_pruned: bool,
+    /// Time of the connection or of its last holder message.
+    pub used_at: MonotonicUs,
     pub window_start: MonotonicUs,
     pub requests_in_window: u32,
     /// Time of its last response to a holder request.
@@ -94,6 +97,13 @@ pub struct SwarmLoop {
     pub(super) announce_at: MonotonicUs,
     /// Whether the last announcement reached no node.
     pub(super) is_announce_undelivered: bool,
+    pub(super) sync: AdvertSync,
+    /// Number of connections above which some are pruned.
+    pub(super) high_water: usize,
+    /// Whether a peer was lost since the routing table was last refreshed.
+    pub(super) has_lost_peer: bool,
+    pub(super) refresh_at: MonotonicUs,
+    pub(super) refresh_interval_us: u64,
     /// Addresses that turned out to lead to this node.
     own_addresses: BTreeSet<Multiaddr>,
     lookups: JoinSet<(usize, io::Result<Vec<Multiaddr>>)>,
@@ -137,6 +147,9 @@ impl SwarmLoop {
             InterfaceMdns { ip, me, listens: of_listens, discovered: discovered_tx }
         });
         let now = shared.clock.monotonic();
+        let refresh_interval_us = options.dht_bootstrap.as_micros() as u64;
+        // Nodes that start together do not refresh together.
+        let refresh_lead_us = shared.node.tag() % (refresh_interval_us / 2 + 1);
         let mut swarm_loop = Self {
             swarm,
             names,
@@ -153,6 +166,11 @@ impl SwarmLoop {
             published: MonotonicUs(0),
             announce_at: now,
             is_announce_undelivered: false,
+            sync: AdvertSync::default(),
+            high_water: pruning::high_water(options.connections_max),
+            has_lost_peer: false,
+            refresh_at: now.plus_us(refresh_interval_us - refresh_lead_us),
+            refresh_interval_us,
             own_addresses: BTreeSet::new(),
             lookups: JoinSet::new(),
             listens,
@@ -166,6 +184,13 @@ impl SwarmLoop {
         };
         swarm_loop.report_unreachable_bootstrap(now);
         swarm_loop.listen(SocketAddr::new(options.listen, port)).await?;
+        // libp2p's IPv6 sockets accept only IPv6, unlike the node's other listeners.
+        if options.listen.is_ipv6()
+            && options.listen.is_unspecified()
+            && let Err(error) = swarm_loop.listen((Ipv4Addr::UNSPECIFIED, port).into()).await
+        {
+            tracing::warn!(%error, "the overlay accepts only IPv6 connections");
+        }
         let met = swarm_loop.peer_cache.as_ref().map(PeerCache::read).unwrap_or_default();
         for (peer, addresses) in met {
             swarm_loop.address_book.learn(now, peer, addresses, 0);
@@ -174,11 +199,13 @@ impl SwarmLoop {
     }
 
     async fn listen(&mut self, at: SocketAddr) -> Result<(), String> {
-        self.swarm.listen_on(from_socket(at)).map_err(|error| error.to_string())?;
+        let listener = self.swarm.listen_on(from_socket(at)).map_err(|error| error.to_string())?;
         let listening = async {
             loop {
                 match self.swarm.select_next_some().await {
-                    SwarmEvent::NewListenAddr { .. } => return Ok(()),
+                    SwarmEvent::NewListenAddr { listener_id, .. } if listener_id == listener => {
+                        return Ok(());
+                    }
                     SwarmEvent::ListenerClosed { reason: Err(error), .. }
                     | SwarmEvent::ListenerError { error, .. } => return Err(error.to_string()),
                     _ => {}
@@ -245,6 +272,11 @@ impl SwarmLoop {
         self.shared.clock.monotonic()
     }
 
+    /// A number that differs between nodes and between calls; not for secrets.
+    pub(super) fn random(&self) -> u64 {
+        xxh3_64_with_seed(self.shared.node.key(), self.now().0)
+    }
+
     /// Handles a peer discovered by mDNS. If two nodes discover each other simultaneously, one
     /// delays its dial.
     pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
@@ -265,7 +297,10 @@ impl SwarmLoop {
             self.swarm.behaviour_mut().blocked.unblock_peer(peer);
         }
         self.close_unwanted(now);
+        self.prune(now);
         self.dial(now);
+        self.refresh_routes(now);
+        self.run_sync();
         self.announce();
         self.send_discovery_requests();
         self.shared.expire();
@@ -315,15 +350,6 @@ impl SwarmLoop {
         };
         let silent = self.peers.iter().filter(|(_, peer)| silent(peer));
         close.extend(silent.map(|(id, _)| *id));
-        let connected = self.connected();
-        if connected.len() > CONNECTED_MAX {
-            let needed: BTreeSet<_> =
-                self.swarm.behaviour().gossip.all_mesh_peers().copied().collect();
-            let mut spare: Vec<_> = connected.difference(&needed).copied().collect();
-            spare.sort_by_key(|id| self.peers.get(id).map(|peer| peer.since));
-            spare.truncate(connected.len() - CONNECTED_LOW_WATER);
-            close.extend(spare);
-        }
         for peer in close {
             // Fails only if the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
@@ -358,7 +384,14 @@ impl SwarmLoop {
 
     fn on_resolved(&mut self, index: usize, outcome: io::Result<Vec<Multiaddr>>) {
         self.address_book.on_resolved(self.now(), index, &outcome);
-        for address in outcome.unwrap_or_default() {
+        let mut addresses = outcome.unwrap_or_default();
+        // A name may list every node. One of them is enough to find a part that has split off.
+        if self.address_book.is_only_rechecked(index, &self.connected())
+            && let Some(chosen) = self.random().checked_rem(addresses.len() as u64)
+        {
+            addresses = vec![addresses.swap_remove(chosen as usize)];
+        }
+        for address in addresses {
             let (bare, peer) = split_peer(&address);
             if peer == Some(*self.swarm.local_peer_id()) || self.is_own(&bare) {
                 self.address_book.mark_self(index);
@@ -404,6 +437,12 @@ impl SwarmLoop {
                 error => self.address_book.on_dial_failed(index, root_cause(error)),
             }
         }
+        if let (Some(peer), DialError::Transport(_) | DialError::WrongPeerId { .. }) = (peer, error)
+            && !self.peers.contains_key(&peer)
+            && self.has_route(&peer)
+        {
+            self.mark_absent(peer);
+        }
         match error {
             DialError::LocalPeerId { address } => {
                 if self.own_addresses.len() < OWN_ADDRESSES_MAX {
@@ -424,12 +463,13 @@ impl SwarmLoop {
         }
     }
 
-    /// Publishes the listen addresses: configured external addresses first, loopback last.
+    /// Publishes the listen addresses: configured external addresses first, then IPv6, loopback
+    /// last.
     pub(super) fn on_listens(&mut self) {
         let mut bound: Vec<_> = self.swarm.listeners().cloned().collect();
         bound.sort_by_key(|address| {
             let is_here = leading_ip(address).is_some_and(|ip| ip.is_loopback());
-            (is_here, address.to_string())
+            (is_here, leading_ip(address).is_some_and(|ip| ip.is_ipv4()), address.to_string())
         });
         self.listens.send_replace(bound.clone());
         let me = *self.swarm.local_peer_id();

@@ -1,7 +1,7 @@
 //! Handles swarm events: peers that connect, identify, are refused or disconnect.
 
 use libp2p::{
-    Multiaddr, PeerId, identify, mdns, ping,
+    Multiaddr, PeerId, identify, mdns, ping, request_response,
     swarm::{ConnectionId, SwarmEvent},
 };
 
@@ -62,8 +62,20 @@ impl SwarmLoop {
             }
             BehaviourEvent::Gossip(event) => self.on_gossip(event),
             BehaviourEvent::Ask(event) => self.on_discovery_event(event),
-            BehaviourEvent::Hold(event) => self.on_holder_event(event),
-            BehaviourEvent::Kad(event) => self.on_kad(event),
+            BehaviourEvent::Hold(event) => {
+                if let request_response::Event::Message { peer, .. } = &event
+                    && let Some(peer) = self.peers.get_mut(peer)
+                {
+                    peer.used_at = self.shared.clock.monotonic();
+                }
+                self.on_holder_event(event);
+            }
+            BehaviourEvent::Sync(event) => self.on_sync_event(event),
+            BehaviourEvent::Close(event) => self.on_close_event(event),
+            BehaviourEvent::Kad(event) => {
+                self.skip_complete_bucket(&event);
+                self.on_kad(event);
+            }
             // Other events are irrelevant here.
             _ => {}
         }
@@ -77,6 +89,8 @@ impl SwarmLoop {
             remote: leading_ip(remote),
             addresses: Vec::new(),
             close_at: None,
+            is_pruned: false,
+            used_at: now,
             window_start: now,
             requests_in_window: 0,
             responded_at: now,
@@ -92,8 +106,13 @@ impl SwarmLoop {
         if let Some(node) = peer.node {
             tracing::debug!(%node, "a node is not connected any more");
             let now = self.now();
-            self.address_book.on_disconnected(now, &id);
-            self.mark_absent(id);
+            if peer.is_pruned {
+                self.address_book.on_pruned(now, &id);
+            } else {
+                self.address_book.on_disconnected(now, &id);
+                self.mark_absent(id);
+                self.has_lost_peer = true;
+            }
             self.publish_state(|_| {});
         }
     }
@@ -119,7 +138,16 @@ impl SwarmLoop {
             self.holder_state.met.get_or_insert(now);
             tracing::debug!(%node, "a node is connected");
             self.on_peer_added();
+            self.sync_with_new_peer(id);
         }
+    }
+
+    /// Returns the node behind a request, unless it was refused. A request may overtake the peer's
+    /// identification, and need not wait for it: the connection proves the peer's key, and the
+    /// protocol's name its network and version.
+    pub(super) fn requester(&self, id: &PeerId) -> Option<NodeId> {
+        let peer = self.peers.get(id)?;
+        peer.node.or_else(|| to_node_id(id).filter(|_| peer.close_at.is_none()))
     }
 
     /// Refuses a peer: forgets it and blocks it for a while.

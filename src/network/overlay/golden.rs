@@ -10,15 +10,16 @@ use libp2p::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    behaviour::{OverlayRequest, PROTOCOL_VERSION},
+    advert_sync::{SyncRequest, SyncResponse},
+    behaviour::OverlayRequest,
     codec::PacketCodec,
     peer_cache::PeerCache,
-    state::SignedAnnouncement,
 };
 use nomad_core::{
     group::{
-        advert::{Announcement, GroupAdvert, OverlayResponse},
-        advert_signature::{AdvertSignature, SignedAdvert},
+        advert::{GroupAdvert, OverlayResponse},
+        advert_signature::{SignedAdvert, sign_withdrawal},
+        announcement::Announcement,
         credentials::certificate_payload,
     },
     home::{
@@ -28,7 +29,7 @@ use nomad_core::{
         lost_groups::LossDeclaration,
         remote_groups::MembershipProof,
     },
-    model::node_id::NodeId,
+    model::{node_id::NodeId, wire::WIRE_VERSION},
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_json, check_type, samples};
 
@@ -42,11 +43,11 @@ fn check_cbor<T: Serialize + DeserializeOwned + Send>(name: &str) {
         block_on(codec.read_request(&PROTOCOL, &mut bytes.as_slice())).unwrap();
         bytes
     });
-    check_bytes(name, PROTOCOL_VERSION, encoded);
+    check_bytes(name, WIRE_VERSION, encoded);
 }
 
 fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
-    check_type(name, PROTOCOL_VERSION, |message: T| {
+    check_type(name, WIRE_VERSION, |message: T| {
         let (packet, mut bytes) = (postcard::to_allocvec(&message).unwrap(), Vec::<u8>::new());
         block_on(PacketCodec.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
         bytes
@@ -79,10 +80,14 @@ fn holder_messages_match() {
 
 #[test]
 fn gossip_messages_match() {
-    let encode = |(announcement, seal): (Announcement, Option<AdvertSignature>)| {
-        SignedAnnouncement { announcement, signature: seal }.to_bytes().unwrap()
-    };
-    check_type("overlay-gossip", PROTOCOL_VERSION, encode);
+    let encode = |announcement: Announcement| postcard::to_allocvec(&announcement).unwrap();
+    check_type("overlay-gossip", WIRE_VERSION, encode);
+}
+
+#[test]
+fn sync_messages_match() {
+    check_packet::<SyncRequest>("overlay-sync-request");
+    check_packet::<SyncResponse>("overlay-sync-response");
 }
 
 #[test]
@@ -95,12 +100,14 @@ fn signed_texts_match() {
     check_signed("signed-certificate", vec![certificate_payload("group", &[7; 32])]);
     // The signer returns the text in lieu of a signature.
     let adverts = samples::<GroupAdvert>().into_iter().map(|advert| {
-        SignedAdvert::new(advert, 7, None, |text| Some(text.to_vec()))
+        SignedAdvert::new(advert, 7, 60, None, |text| Some(text.to_vec()))
             .signature
             .unwrap()
             .by_super_peer
     });
     check_signed("signed-advert", adverts.collect());
+    let withdrawal = sign_withdrawal(5, 7, 60, |text| Some(text.to_vec())).unwrap();
+    check_signed("signed-withdrawal", vec![withdrawal.by_super_peer]);
 }
 
 /// The file has no version of its own.

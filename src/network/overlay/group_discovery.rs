@@ -7,28 +7,27 @@ use libp2p::{
     gossipsub::{self, MessageAcceptance},
     request_response::{self, OutboundFailure, ResponseChannel},
 };
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    behaviour::OverlayRequest,
-    event_loop::SwarmLoop,
-    events::to_node_id,
-    state::{SearchHandle, SignedAnnouncement},
+    behaviour::OverlayRequest, event_loop::SwarmLoop, events::to_node_id, state::SearchHandle,
 };
 use nomad_core::{
     group::{
-        advert::{Announcement, OverlayResponse},
-        advert_signature::SignedAdvert,
+        advert::OverlayResponse,
+        advert_cache::AnnounceOutcome,
+        announcement::{Announcement, REPEAT_INTERVAL_S},
     },
-    world::Position,
+    model::node_id::NodeId,
 };
 
-/// Interval between repeats of an advert, whose lifetime is four times as long.
-const ANNOUNCE_INTERVAL_US: u64 = 15_000_000;
+/// Interval between checks whether this node's advert is to be repeated.
+const ANNOUNCE_INTERVAL_US: u64 = REPEAT_INTERVAL_S as u64 * 1_000_000;
 /// Minimum interval between announcements.
 const ANNOUNCE_GAP_US: u64 = 400_000;
 /// Limits on outbound discovery requests: per second and per search.
 pub(super) const REQUESTS_PER_S: f64 = 32.0;
-const ASKED_MAX: usize = 128;
+const ASKED_MAX: usize = 20;
 /// Maximum number of requests served per peer in [`REQUEST_WINDOW_US`].
 const REQUESTS_MAX: u32 = 50;
 const REQUEST_WINDOW_US: u64 = 10_000_000;
@@ -42,22 +41,28 @@ impl SwarmLoop {
         if now.since(self.published) < ANNOUNCE_GAP_US {
             return;
         }
-        let is_due = self.announce_at <= now;
-        let Some(announcement) = self.shared.next_announcement(is_due) else { return };
-        let bytes = match announcement.to_bytes() {
+        if self.announce_at <= now {
+            self.announce_at = now.plus_us(self.announce_interval_us());
+            self.shared.repeat_advert(self.is_announce_undelivered);
+        }
+        let Some(announcement) = self.shared.own().take_pending() else { return };
+        let bytes = match postcard::to_allocvec(&announcement) {
             Ok(bytes) => bytes,
             Err(error) => return tracing::warn!(%error, "cannot encode an announcement"),
         };
         let topic = self.names.topic.hash();
         let sent = self.swarm.behaviour_mut().gossip.publish(topic, bytes);
         self.published = now;
-        // Per-node jitter spreads announcements out.
-        let spread = self.shared.node.tag() % (ANNOUNCE_INTERVAL_US / 10);
-        self.announce_at = now.plus_us(ANNOUNCE_INTERVAL_US - spread);
+        self.announce_at = now.plus_us(self.announce_interval_us());
         self.is_announce_undelivered = sent.is_err();
         if let Err(error) = sent {
             tracing::debug!(%error, "an announcement reached no peer");
         }
+    }
+
+    /// Per-node jitter spreads announcements out.
+    fn announce_interval_us(&self) -> u64 {
+        ANNOUNCE_INTERVAL_US - self.shared.node.tag() % (ANNOUNCE_INTERVAL_US / 10)
     }
 
     pub(super) fn on_gossip(&mut self, event: gossipsub::Event) {
@@ -71,8 +76,7 @@ impl SwarmLoop {
                 );
             }
             gossipsub::Event::Subscribed { .. } if self.is_announce_undelivered => {
-                let now = self.now();
-                (self.is_announce_undelivered, self.announce_at) = (false, now);
+                self.announce_at = self.now();
                 self.announce();
             }
             _ => {}
@@ -89,24 +93,19 @@ impl SwarmLoop {
         let Some((source, from)) = source.zip(to_node_id(from)) else {
             return MessageAcceptance::Reject;
         };
-        let Ok(decoded) = SignedAnnouncement::from_bytes(&message.data) else {
+        let Ok(decoded) = postcard::from_bytes::<Announcement>(&message.data) else {
             return MessageAcceptance::Reject;
         };
-        if decoded.announcement.super_peer() != source {
+        if decoded.super_peer() != source {
             tracing::debug!(%source, "an announcement for another node was rejected");
             return MessageAcceptance::Reject;
         }
         if source == self.shared.node {
             return MessageAcceptance::Ignore;
         }
-        if let Announcement::Advert(advert) = &decoded.announcement {
-            let signed =
-                SignedAdvert { advert: advert.clone(), signature: decoded.signature.clone() };
-            if !self.shared.verify(from, source, &signed) {
-                return MessageAcceptance::Ignore;
-            }
-        }
-        if self.shared.on_announcement(decoded).should_forward() {
+        if self.shared.verify(from, &decoded)
+            && self.shared.store(decoded, None) == AnnounceOutcome::New
+        {
             MessageAcceptance::Accept
         } else {
             MessageAcceptance::Ignore
@@ -119,10 +118,13 @@ impl SwarmLoop {
         self.requests_left = grown.min(REQUESTS_PER_S);
     }
 
-    /// Sends each search's request once to every connected peer.
+    /// Sends each search's request once to every connected peer, or to a random sample of them.
     pub(super) fn send_discovery_requests(&mut self) {
         for search in self.shared.searches() {
-            for peer in self.connected() {
+            let mut peers = Vec::from_iter(self.connected());
+            let seed = self.random();
+            peers.sort_by_cached_key(|peer| xxh3_64_with_seed(&peer.to_bytes(), seed));
+            for peer in peers {
                 if self.requests_left < 1.0 {
                     return;
                 }
@@ -166,33 +168,29 @@ impl SwarmLoop {
         }
     }
 
+    /// Returns the node behind a discovery request, unless it is refused or over its rate limit.
+    pub(super) fn admit_request(&mut self, id: &PeerId) -> Option<NodeId> {
+        let (now, node) = (self.now(), self.requester(id)?);
+        let peer = self.peers.get_mut(id)?;
+        if now.since(peer.window_start) >= REQUEST_WINDOW_US {
+            (peer.window_start, peer.requests_in_window) = (now, 0);
+        }
+        peer.requests_in_window += 1;
+        (peer.requests_in_window <= REQUESTS_MAX).then_some(node)
+    }
+
     fn on_request(
         &mut self,
         id: PeerId,
         request: &OverlayRequest,
         channel: ResponseChannel<OverlayResponse>,
     ) {
-        let now = self.now();
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.close_at.is_none()) else {
-            return;
-        };
-        if now.since(peer.window_start) >= REQUEST_WINDOW_US {
-            (peer.window_start, peer.requests_in_window) = (now, 0);
-        }
-        peer.requests_in_window += 1;
-        if peer.requests_in_window > REQUESTS_MAX {
-            return;
-        }
-        let Position { x, y } = request.near;
-        let near = if x.is_finite() && y.is_finite() { request.near } else { Position::default() };
-        let response = self.shared.build_response(near, to_node_id(&id));
+        let Some(node) = self.admit_request(&id) else { return };
+        let response = self.shared.build_response(node, request);
         // Fails only if the requester is gone.
         let _ = self.swarm.behaviour_mut().ask.send_response(channel, response);
         // A requester that is itself seeking a group is a result for this node's searches.
-        let node = to_node_id(&id);
-        if let (Some(node), Some(seeker)) = (node, request.seeker)
-            && seeker.node == node
-        {
+        if let Some(seeker) = request.seeker.filter(|seeker| seeker.node == node) {
             let response = OverlayResponse { seeker: Some(seeker), ..OverlayResponse::default() };
             for search in self.shared.searches() {
                 let _ = search.responses.try_send((node, response.clone()));

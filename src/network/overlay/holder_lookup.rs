@@ -14,11 +14,7 @@ use libp2p::{
 };
 use tokio::{sync::oneshot, task::JoinSet};
 
-use super::{
-    event_loop::{CONNECTED_LOW_WATER, SwarmLoop},
-    events::to_node_id,
-    holder_service::HolderCall,
-};
+use super::{event_loop::SwarmLoop, events::to_node_id, holder_service::HolderCall};
 use nomad_core::{
     home::{
         holder_message::HolderRequest,
@@ -131,8 +127,7 @@ impl SwarmLoop {
         packet: Vec<u8>,
         channel: ResponseChannel<Vec<u8>>,
     ) {
-        // Ignore refused and unidentified peers.
-        let Some(from) = self.peers.get(&id).and_then(|peer| peer.node) else { return };
+        let Some(from) = self.requester(&id) else { return };
         if self.holder_state.served.len() >= INBOUND_MAX {
             return;
         }
@@ -183,13 +178,10 @@ impl SwarmLoop {
 
     /// Marks a peer as unreachable.
     pub(super) fn mark_absent(&mut self, peer: PeerId) {
-        // In a network large enough for connection pruning, a closed connection means nothing.
-        if self.connected().len() < CONNECTED_LOW_WATER {
-            let since = self.now();
-            let absent = AbsentPeer { since, next_dial: since.plus_us(PROBE_INTERVAL_US) };
-            self.holder_state.absent.entry(peer).or_insert(absent);
-            self.publish_absent();
-        }
+        let since = self.now();
+        let absent = AbsentPeer { since, next_dial: since.plus_us(PROBE_INTERVAL_US) };
+        self.holder_state.absent.entry(peer).or_insert(absent);
+        self.publish_absent();
     }
 
     pub(super) fn clear_absent(&mut self, peer: &PeerId) {

@@ -3,7 +3,8 @@
 //!
 //! The packets are compatible with libp2p's mDNS (`_p2p._udp.local`, specs/discovery/mdns.md).
 //! Responses are multicast, at most once a second. Queries are sent a few times at startup, then
-//! once a minute.
+//! after a minute without a query from any node (RFC 6762, section 7.3), so that the number of
+//! responses does not grow with the number of nodes.
 
 use std::{
     io,
@@ -78,6 +79,7 @@ impl InterfaceMdns {
         let mut first = FIRST_QUERY_DELAYS.into_iter();
         let (mut ask_at, mut response_at) = (now(), None);
         let mut responded_at = None::<Instant>;
+        let mut is_started = false;
         let mut buffer = [0; PACKET_MAX];
         loop {
             let timer = response_at.map_or(ask_at, |response_at: Instant| response_at.min(ask_at));
@@ -93,6 +95,9 @@ impl InterfaceMdns {
                         Packet::Query => {
                             let free = responded_at.map_or(now(), |at| at + RESPONSE_INTERVAL);
                             response_at.get_or_insert(free);
+                            if is_started {
+                                ask_at = now() + QUERY_INTERVAL;
+                            }
                         }
                         Packet::Nodes(nodes) => {
                             for (peer, addresses) in nodes {
@@ -113,7 +118,9 @@ impl InterfaceMdns {
                 () = sleep_until(timer) => {
                     if ask_at <= now() {
                         send.send_to(&encode_query()?, GROUP).await?;
-                        ask_at = now() + first.next().unwrap_or(QUERY_INTERVAL);
+                        let delay = first.next();
+                        is_started = delay.is_none();
+                        ask_at = now() + delay.unwrap_or(QUERY_INTERVAL);
                     }
                     if response_at.is_some_and(|at| at <= now()) {
                         (response_at, responded_at) = (None, Some(now()));

@@ -7,12 +7,13 @@
 //! Own and received adverts survive a restart.
 //!
 //! Invariants: nothing from another network is stored; input from unknown nodes is bounded before
-//! it is stored; an announcement is valid only from the super-peer that it describes; adverts
-//! relayed by other nodes are used only in the search that received them. In both cases only data
-//! signed by the super-peer and the group is trusted (see `nomad_core::group::advert_signature`).
+//! it is stored; whoever delivers an announcement, only data signed by the super-peer and the group
+//! is trusted (see `nomad_core::group::advert_signature`); no periodic traffic of a node grows with
+//! the network.
 
 mod address_book;
 mod addresses;
+mod advert_sync;
 mod advert_verifier;
 mod behaviour;
 mod blocklist;
@@ -22,8 +23,11 @@ mod events;
 mod group_discovery;
 mod holder_lookup;
 mod holder_service;
+mod local_announcements;
 mod mdns;
 mod peer_cache;
+mod pruning;
+mod routes;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -52,12 +56,13 @@ use self::{
 };
 use nomad_core::{
     group::{
-        advert::{ADVERTS_MAX, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        advert::{GroupAdvert, OverlayResponse, Seeker, Whereabouts},
         advert_cache::{ReceivedAdvert, merged},
         credentials::GroupCredentials,
     },
     home::holder_message::HomeClaim,
     model::node_id::NodeId,
+    network::table::GROUPS_MAX,
     world::Position,
 };
 use nomad_ports::{
@@ -310,12 +315,12 @@ impl GroupSearch {
         };
         let is_reachable = |advert: &GroupAdvert| found.has_live_member(&advert.group);
         let (now, cache) = (self.shared.clock.monotonic(), self.shared.cache.lock());
-        // A direct advert from a super-peer overrides relayed ones.
+        // A cached advert overrides those in responses.
         let reported = self.responses.values().flat_map(|response| &response.adverts);
         let reported = reported
             .filter(|reported| cache.by_super_peer(now, reported.super_peer).next().is_none());
         let direct = cache.all(now).map(|signed| &signed.advert);
-        let adverts = merged(self.near, direct.chain(reported), is_reachable, ADVERTS_MAX);
+        let adverts = merged(self.near, direct.chain(reported), is_reachable, GROUPS_MAX);
         found.adverts = adverts.into_iter().cloned().collect();
         found
     }

@@ -14,16 +14,18 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::{
     advert_verifier::AdvertVerifier, behaviour::OverlayRequest, holder_service::HolderService,
+    local_announcements::LocalAnnouncements,
 };
 use nomad_core::{
     group::{
-        advert::{ADVERTS_MAX, Announcement, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        advert::{ADVERTS_MAX, GroupAdvert, OverlayResponse},
         advert_cache::{AdvertCache, AnnounceOutcome, ReceivedAdvert, merged},
-        advert_signature::{AdvertSignature, SignedAdvert},
-        credentials::GroupCredentials,
+        advert_signature::SignedAdvert,
+        announcement::Announcement,
     },
     home::{HomeEpoch, holder_message::HomeClaim},
     model::{node_id::NodeId, time::MonotonicUs},
+    network::table::GROUPS_MAX,
     world::Position,
 };
 use nomad_ports::{Clock, overlay::OverlayState};
@@ -32,35 +34,6 @@ use nomad_ports::{Clock, overlay::OverlayState};
 const CLONE_CHECK_INTERVAL_US: u64 = 5_000_000;
 /// Maximum number of concurrent searches.
 const SEARCHES_MAX: usize = 64;
-
-/// A gossip message: an announcement followed by its advert's signature. Older nodes read only the
-/// announcement.
-#[derive(Debug, Clone, PartialEq)]
-pub struct SignedAnnouncement {
-    pub announcement: Announcement,
-    pub signature: Option<AdvertSignature>,
-}
-
-impl SignedAnnouncement {
-    fn from_advert(signed: &SignedAdvert) -> Self {
-        let SignedAdvert { advert, signature } = signed.clone();
-        Self { announcement: Announcement::Advert(advert), signature }
-    }
-
-    pub fn to_bytes(&self) -> postcard::Result<Vec<u8>> {
-        let bytes = postcard::to_allocvec(&self.announcement)?;
-        match &self.signature {
-            Some(signature) => postcard::to_extend(signature, bytes),
-            None => Ok(bytes),
-        }
-    }
-
-    pub fn from_bytes(bytes: &[u8]) -> postcard::Result<Self> {
-        let (announcement, rest) = postcard::take_from_bytes(bytes)?;
-        let signature = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest)?) };
-        Ok(Self { announcement, signature })
-    }
-}
 
 /// Hooks from the overlay into the rest of the node.
 pub struct OverlayHooks {
@@ -71,20 +44,6 @@ pub struct OverlayHooks {
     pub has_verified_link: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Opens a link to an address that may belong to a clone of this node. Does not block.
     pub identify: Box<dyn Fn(String) + Send + Sync>,
-}
-
-/// This node's own announcements.
-#[derive(Debug, Default)]
-pub struct LocalAnnouncements {
-    /// The advert of the group that it leads.
-    pub advert: Option<SignedAdvert>,
-    /// Set while it looks for a group.
-    pub seeker: Option<Seeker>,
-    /// Its address and group.
-    pub whereabouts: Option<Whereabouts>,
-    /// The announcement to publish immediately.
-    pub pending: Option<SignedAnnouncement>,
-    seq: u64,
 }
 
 /// A search in flight.
@@ -100,14 +59,14 @@ pub struct SearchHandle {
 pub struct SharedOverlayState {
     pub node: NodeId,
     /// Signs this node's adverts.
-    key: Keypair,
+    pub key: Keypair,
     pub clock: Arc<dyn Clock>,
     /// Set before the first run, unless the overlay runs on its own.
     pub hooks: OnceLock<OverlayHooks>,
     pub verifier: Mutex<AdvertVerifier>,
     /// Time of the last clone check.
     clone_checked_at: Mutex<Option<MonotonicUs>>,
-    /// Adverts received directly from their super-peers.
+    /// Other nodes' announcements. Never lock `own` while holding it.
     pub cache: Mutex<AdvertCache>,
     own: Mutex<LocalAnnouncements>,
     searches: Mutex<Vec<Arc<SearchHandle>>>,
@@ -152,7 +111,7 @@ impl SharedOverlayState {
         self.own.lock()
     }
 
-    fn boot(&self) -> u64 {
+    pub fn boot(&self) -> u64 {
         self.hooks.get().map_or(0, |hooks| hooks.boot)
     }
 
@@ -161,73 +120,45 @@ impl SharedOverlayState {
         self.hooks.get().is_some_and(|hooks| (hooks.has_verified_link)(node))
     }
 
-    /// Sets or withdraws this node's advert. An unchanged advert is not announced again.
-    pub fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>) {
-        let signature = |advert| {
-            SignedAdvert::new(advert, self.boot(), credentials, |text| self.key.sign(text).ok())
-        };
-        let mut advert = advert.map(signature);
-        let mut own = self.own();
-        let is_same = match (&own.advert, &advert) {
-            (Some(received), Some(advert)) => received.has_same_content(advert),
-            (received, advert) => received.is_none() && advert.is_none(),
-        };
-        if is_same {
-            return;
-        }
-        let seq = own.seq.max(self.clock.wall().0) + 1;
-        if let Some(signed) = &mut advert {
-            signed.advert.seq = seq;
-        }
-        let withdrawn = Announcement::Withdrawn { super_peer: self.node, seq };
-        let withdrawn = SignedAnnouncement { announcement: withdrawn, signature: None };
-        own.pending = Some(advert.as_ref().map_or(withdrawn, SignedAnnouncement::from_advert));
-        (own.advert, own.seq) = (advert, seq);
-        drop(own);
-        self.wake.notify_one();
+    /// Returns the number of advertised groups, including that of `own`.
+    pub fn group_count(&self, own: Option<&GroupAdvert>) -> usize {
+        let cache = self.cache.lock();
+        let adverts = cache.all(self.clock.monotonic()).map(|signed| &signed.advert).chain(own);
+        adverts.map(|advert| &advert.group).collect::<BTreeSet<_>>().len()
     }
 
-    /// Takes the next announcement: a pending change or, if `is_due`, the current advert with a new
-    /// sequence number.
-    pub fn next_announcement(&self, is_due: bool) -> Option<SignedAnnouncement> {
-        let mut own = self.own();
-        let seq = own.seq.max(self.clock.wall().0) + 1;
-        if let Some(pending) = own.pending.take() {
-            return Some(pending);
+    /// Stores a verified announcement. `remaining_us` is its remaining lifetime if it was pulled
+    /// from a peer's cache.
+    pub fn store(&self, announcement: Announcement, remaining_us: Option<u64>) -> AnnounceOutcome {
+        let now = self.clock.monotonic();
+        let mut cache = self.cache.lock();
+        cache.evict_unverified(now, announcement.super_peer(), |node| self.has_verified_link(node));
+        let outcome = match remaining_us {
+            Some(us) => cache.receive_relayed((now, self.clock.wall()), announcement, us),
+            None => cache.receive(now, announcement),
+        };
+        drop(cache);
+        if outcome == AnnounceOutcome::New {
+            self.on_adverts_changed();
         }
-        let signed = own.advert.as_mut().filter(|_| is_due)?;
-        signed.advert.seq = seq;
-        let announcement = SignedAnnouncement::from_advert(signed);
-        own.seq = seq;
-        Some(announcement)
+        outcome
     }
 
-    /// Applies a verified advert from its own super-peer, or a withdrawal.
-    pub fn on_announcement(&self, received: SignedAnnouncement) -> AnnounceOutcome {
-        let (now, super_peer) = (self.clock.monotonic(), received.announcement.super_peer());
-        let verdict = {
-            let mut cache = self.cache.lock();
-            cache.evict_unverified(super_peer, |node| self.has_verified_link(node));
-            match received.announcement {
-                Announcement::Advert(advert) => cache
-                    .receive_advert(now, SignedAdvert { advert, signature: received.signature }),
-                withdrawn => cache.receive(now, withdrawn),
-            }
-        };
-        if verdict == AnnounceOutcome::New {
-            self.advert_changes.send_modify(|count| *count += 1);
-        }
-        verdict
+    pub fn on_adverts_changed(&self) {
+        self.advert_changes.send_modify(|count| *count += 1);
     }
 
     /// See [`AdvertVerifier::verify`].
-    pub fn verify(&self, from: NodeId, author: NodeId, signed: &SignedAdvert) -> bool {
-        self.verifier.lock().verify(self.clock.monotonic(), from, author, signed)
+    pub fn verify(&self, from: NodeId, announcement: &Announcement) -> bool {
+        self.verifier.lock().verify(self.clock.monotonic(), from, announcement)
     }
 
     /// Removes expired adverts.
     pub fn expire(&self) {
-        self.cache.lock().expire(self.clock.monotonic());
+        let has_expired = self.cache.lock().expire(self.clock.monotonic());
+        if has_expired {
+            self.on_adverts_changed();
+        }
     }
 
     pub fn adverts(&self) -> Vec<ReceivedAdvert> {
@@ -237,13 +168,13 @@ impl SharedOverlayState {
 
     pub fn known(&self, near: Position) -> Vec<GroupAdvert> {
         let is_reachable = |advert: &GroupAdvert| self.has_verified_link(advert.super_peer);
-        self.cache.lock().known(self.clock.monotonic(), near, is_reachable, ADVERTS_MAX)
+        self.cache.lock().known(self.clock.monotonic(), near, is_reachable, GROUPS_MAX)
     }
 
     /// The implied claims of groups, including this node's, that have not published all their
     /// objects. Each applies to every object.
     pub fn unpublished(&self) -> Vec<HomeClaim> {
-        let own = self.own().advert.clone();
+        let own = self.own().advert().cloned();
         let cache = self.cache.lock();
         let adverts =
             cache.all(self.clock.monotonic()).chain(&own).map(|received| &received.advert);
@@ -256,16 +187,19 @@ impl SharedOverlayState {
 
     /// Builds the response to a discovery request. Groups with a verified super-peer come first, so
     /// that no flood can crowd them out. The requester also gets the adverts made in its name,
-    /// which may reveal a clone.
-    pub fn build_response(&self, near: Position, asked_by: Option<NodeId>) -> OverlayResponse {
-        let now = self.clock.monotonic();
+    /// which may reveal a clone. It gets no other cached adverts if it has the same ones.
+    pub fn build_response(&self, from: NodeId, request: &OverlayRequest) -> OverlayResponse {
+        let Position { x, y } = request.near;
+        let near = if x.is_finite() && y.is_finite() { request.near } else { Position::default() };
+        let (now, is_behind) = (self.clock.monotonic(), request.digest != self.digest(from));
         let (own, seeker, whereabouts) = {
             let own = self.own();
-            (own.advert.clone(), own.seeker, own.whereabouts.clone())
+            (own.advert().cloned(), own.seeker, own.whereabouts.clone())
         };
         let cache = self.cache.lock();
-        let of_asker = asked_by.into_iter().flat_map(|node| cache.by_super_peer(now, node));
-        let others = cache.all(now).filter(|received| Some(received.advert.super_peer) != asked_by);
+        let of_asker = cache.by_super_peer(now, from);
+        let others =
+            cache.all(now).filter(|received| is_behind && received.advert.super_peer != from);
         let is_reachable = |advert: &GroupAdvert| {
             advert.super_peer == self.node || self.has_verified_link(advert.super_peer)
         };
@@ -276,7 +210,8 @@ impl SharedOverlayState {
     }
 
     pub fn build_request(&self, near: Position) -> OverlayRequest {
-        OverlayRequest { near, seeker: self.own().seeker }
+        let seeker = self.own().seeker;
+        OverlayRequest { near, seeker, digest: self.digest(self.node) }
     }
 
     /// Starts a search. `None` if too many are in flight.
@@ -306,15 +241,19 @@ impl SharedOverlayState {
         let received = response.adverts.into_iter().zip(signatures).take(ADVERTS_MAX);
         let received = received.map(|(advert, signature)| SignedAdvert { advert, signature });
         let mut adverts = Vec::new();
-        for signed in received.filter(|signed| self.verify(from, from, signed)) {
+        for signed in received {
+            let announcement = Announcement::Advert(signed.clone());
+            if !self.verify(from, &announcement) {
+                continue;
+            }
             let super_peer = signed.advert.super_peer;
             if super_peer == self.node {
                 self.on_own_advert(&signed);
                 continue;
             }
-            adverts.push(signed.advert.clone());
+            adverts.push(signed.advert);
             if super_peer == from {
-                self.on_announcement(SignedAnnouncement::from_advert(&signed));
+                self.store(announcement, None);
             }
         }
         OverlayResponse {
@@ -329,12 +268,12 @@ impl SharedOverlayState {
 
     /// Handles an advert signed with this node's key. If another boot signed it, a clone may be
     /// running or the advert may be stale; only a link can tell.
-    fn on_own_advert(&self, signed: &SignedAdvert) {
+    pub fn on_own_advert(&self, signed: &SignedAdvert) {
         let Some(hooks) = self.hooks.get() else { return };
         let (now, address) = (self.clock.monotonic(), &signed.advert.peer);
         let is_here = {
             let own = self.own();
-            let advertised = own.advert.as_ref().map(|own| &own.advert.peer);
+            let advertised = own.advert().map(|own| &own.advert.peer);
             advertised.or(own.whereabouts.as_ref().map(|own| &own.peer)) == Some(address)
         };
         if is_here || signed.signature.as_ref().is_none_or(|signature| signature.boot == hooks.boot)

@@ -1,10 +1,12 @@
 //! In-process overlay tests over loopback TCP. mDNS is off unless it is under test.
 #![expect(clippy::disallowed_methods, reason = "libp2p's timers are real, and so is the time here")]
 
+mod advert_spread;
+mod connections;
 mod holders;
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicU64},
     time::{Duration, Instant},
 };
 
@@ -15,10 +17,13 @@ use tracing::{
     span,
 };
 
-use super::{state::SignedAnnouncement, *};
+use super::*;
 use nomad_core::{
-    group::{advert::Announcement, advert_signature::SignedAdvert, founded_name},
-    model::time::UnixSecs,
+    group::{
+        advert::ADVERTS_MAX, advert_signature::SignedAdvert, announcement::Announcement,
+        founded_name,
+    },
+    model::time::{MonotonicUs, UnixMs, UnixSecs},
 };
 use nomad_ports::SystemClock;
 
@@ -41,6 +46,29 @@ fn options(network: &str) -> OverlayOptions {
         dht_bootstrap: Duration::from_secs(500),
         data_dir: None,
         clock: Arc::new(SystemClock::new()),
+    }
+}
+
+/// A clock that a test can advance.
+#[derive(Default)]
+struct SkippingClock {
+    real: SystemClock,
+    ahead_s: AtomicU64,
+}
+
+impl SkippingClock {
+    fn skip(&self, seconds: u64) {
+        self.ahead_s.fetch_add(seconds, Relaxed);
+    }
+}
+
+impl Clock for SkippingClock {
+    fn wall(&self) -> UnixMs {
+        UnixMs(self.real.wall().0 + self.ahead_s.load(Relaxed) * 1_000)
+    }
+
+    fn monotonic(&self) -> MonotonicUs {
+        self.real.monotonic().plus_us(self.ahead_s.load(Relaxed) * 1_000_000)
     }
 }
 
@@ -197,7 +225,6 @@ async fn search_queries_late_peers_and_ends_early() {
     let found = b.overlay.find(HERE, TIMEOUT, any()).await;
     assert_eq!(found.adverts[0].super_peer, a.node());
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
-    // A super-peer's own advert is stored; relayed ones are not.
     b.until("known", |overlay| !overlay.known(HERE).is_empty()).await;
     // If never satisfied, the search uses its whole window and returns all results.
     let found = b.overlay.find(HERE, Duration::from_millis(500), never()).await;
@@ -237,7 +264,7 @@ impl Signer {
     }
 
     fn sign(&self, advert: GroupAdvert, boot: u64) -> SignedAdvert {
-        SignedAdvert::new(advert, boot, None, |text| self.0.sign(text).ok())
+        SignedAdvert::new(advert, boot, 60, None, |text| self.0.sign(text).ok())
     }
 
     fn shared(&self) -> SharedOverlayState {
@@ -252,7 +279,7 @@ fn response(adverts: impl IntoIterator<Item = SignedAdvert>) -> OverlayResponse 
 }
 
 #[test]
-fn relayed_adverts_are_not_stored_and_forgeries_rejected() {
+fn search_stores_no_relayed_adverts_and_rejects_forgeries() {
     let (this, liar, third) = (Signer::new(), Signer::new(), Signer::new());
     let shared = this.shared();
     let (by_liar, by_third) =
@@ -304,12 +331,9 @@ fn verified_groups_survive_advert_flood() {
         let fresh = Signer::new();
         fresh.sign(founder_advert(fresh.id()), 1)
     })) {
-        shared.on_announcement(SignedAnnouncement {
-            announcement: Announcement::Advert(signed.advert),
-            signature: signed.signature,
-        });
+        shared.store(Announcement::Advert(signed), None);
     }
-    let received = shared.build_response(HERE, Some(asker.id()));
+    let received = shared.build_response(asker.id(), &asker.shared().build_request(HERE));
     let first: Vec<_> = received.adverts.iter().take(2).map(|advert| advert.super_peer).collect();
     assert_eq!((first, received.adverts.len()), (vec![this.id(), met_id], ADVERTS_MAX));
     // The receiver can verify every advert.
@@ -318,7 +342,21 @@ fn verified_groups_survive_advert_flood() {
 }
 
 #[test]
-fn node_detects_clone_through_third_party() {
+fn search_reveals_clone_through_third_party() {
+    check_clone_detection(|this, other| {
+        let response = other.build_response(this.node, &this.build_request(HERE));
+        this.sanitize_response(other.node, response);
+    });
+}
+
+#[test]
+fn digest_comparison_reveals_clone_through_third_party() {
+    check_clone_detection(|this, other| {
+        this.on_sync_response(other.node, other.serve_sync(this.node, &this.compare_request()));
+    });
+}
+
+fn check_clone_detection(exchange: fn(&SharedOverlayState, &SharedOverlayState)) {
     let (this, third) = (Signer::new(), Signer::new());
     let (shared, other) = (this.shared(), third.shared());
     let (met, meets) = std::sync::mpsc::channel();
@@ -331,20 +369,19 @@ fn node_detects_clone_through_third_party() {
     shared.announce(Some(founder_advert(this.id())), None);
     let received = |peer: &str, boot, seq| {
         let advert = GroupAdvert { peer: peer.into(), seq, ..founder_advert(this.id()) };
-        let SignedAdvert { advert, signature } = this.sign(advert, boot);
-        SignedAnnouncement { announcement: Announcement::Advert(advert), signature }
+        Announcement::Advert(this.sign(advert, boot))
     };
     // Neither is a clone: an earlier boot at the same address, and this boot at another address.
     for (peer, boot) in [("127.0.0.1:5001", 7), ("old:1", 1)] {
-        other.on_announcement(received(peer, boot, boot));
-        shared.sanitize_response(third.id(), other.build_response(HERE, Some(this.id())));
+        other.store(received(peer, boot, boot), None);
+        exchange(&shared, &other);
     }
     assert!(meets.try_recv().is_err());
     for (boot, seq) in [(2, 20), (1, 21)] {
-        other.on_announcement(received("copy:1", boot, seq));
+        other.store(received("copy:1", boot, seq), None);
     }
     for _ in 0..3 {
-        shared.sanitize_response(third.id(), other.build_response(HERE, Some(this.id())));
+        exchange(&shared, &other);
     }
     assert_eq!(meets.try_iter().collect::<Vec<_>>(), ["copy:1"]);
 }

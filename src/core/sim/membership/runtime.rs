@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     group::{
-        advert::{ADVERTS_MAX, Announcement, FoundGroups, GroupAdvert},
+        advert::{ADVERTS_MAX, FoundGroups, GroupAdvert},
         advert_cache::merged,
+        announcement::Announcement,
         table::GroupTable,
         view::RoleState,
     },
@@ -493,8 +494,8 @@ impl Sim {
         let (super_peer, seq) = (node.id, self.now);
         let advert = node.process.as_ref().and_then(|process| process.advert.clone());
         let announcement = match advert {
-            Some(advert) => Announcement::Advert(GroupAdvert { seq, ..advert }),
-            None => Announcement::Withdrawn { super_peer, seq },
+            Some(advert) => Announcement::unsigned(GroupAdvert { seq, ..advert }),
+            None => Announcement::Withdrawn { super_peer, seq, signature: None },
         };
         for to in 0..self.nodes.len() {
             if to == n || !self.can_talk(n, to) || self.rng.random_bool(self.loss) {
@@ -523,7 +524,7 @@ impl Sim {
             reported.extend(process.advert_cache.known(now, near, |_| false, ADVERTS_MAX));
             if let Some(own) = own {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                process.advert_cache.receive(now, Announcement::Advert(own));
+                process.advert_cache.receive(now, Announcement::unsigned(own));
             }
         }
         let known = &self.nodes[n].process.as_ref().unwrap().advert_cache;
@@ -546,6 +547,14 @@ impl Sim {
             && self.nodes[n].process.as_ref().is_some_and(|process| process.advert.is_some())
         {
             self.gossip(n);
+        }
+        // A super-peer searches only when its cached adverts show a group to merge into.
+        if let Some(process) = &self.nodes[n].process
+            && let Some(own) = &process.advert
+        {
+            let known =
+                process.advert_cache.known(MonotonicUs(now), own.site, |_| false, usize::MAX);
+            self.step(n, MembershipEvent::AdvertsReceived(known));
         }
         let is_draining = self.table_of(n).is_some_and(|table| table.draining_into.is_some());
         if let Some(raft) = self.raft(n) {
