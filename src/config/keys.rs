@@ -189,7 +189,7 @@ const KEYS: &[ConfigKey] = &[
     key("schedule.updatePosition", up_to(30 * DAY), "how often a node checks which cell it is in (needs `node.group.migration`)"),
     key("bootstrap.discoveryWindow", up_to(HOUR), "how long to search for a group before founding one"),
     key("bootstrap.electionTimeout", up_to(HOUR), "maximum duration of an election"),
-    key("bootstrap.provisionalPollInterval", up_to(DAY), "how often a super-peer polls all nodes for other groups"),
+    key("bootstrap.provisionalPollInterval", up_to(DAY), "how often a super-peer that knows no other group polls its peers for one"),
     key("bootstrap.peers", ValueType::List(Syntax::PeerAddress), "overlay addresses of bootstrap nodes"),
     key("bootstrap.dns", ValueType::List(Syntax::Host), "DNS names of bootstrap nodes; all their addresses are tried, on overlay port 4001 unless one is given"),
     key("bootstrap.mdns", ValueType::Bool, "discover nodes on the local network"),

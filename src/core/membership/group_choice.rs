@@ -9,13 +9,14 @@ use crate::{
 };
 
 /// Returns the nearest, or else the first, joinable group with a free slot.
-pub(super) fn choose(
-    adverts: &[GroupAdvert],
+pub(super) fn choose<'a>(
+    adverts: impl IntoIterator<Item = &'a GroupAdvert>,
     near: Position,
     nearest: bool,
     mut may_join: impl FnMut(&GroupAdvert) -> bool,
-) -> Option<&GroupAdvert> {
-    let mut joinable = adverts.iter().filter(|advert| advert.free_slots() > 0 && may_join(advert));
+) -> Option<&'a GroupAdvert> {
+    let mut joinable =
+        adverts.into_iter().filter(|advert| advert.free_slots() > 0 && may_join(advert));
     if !nearest {
         return joinable.next();
     }
@@ -33,7 +34,7 @@ fn rank(advert: &GroupAdvert) -> (bool, u32, Reverse<(UnixSecs, &str)>) {
 
 /// Returns the highest-ranked or the nearest better group that has slots for all members of `mine`.
 pub(super) fn merge_target<'a>(
-    adverts: &'a [GroupAdvert],
+    adverts: impl IntoIterator<Item = &'a GroupAdvert>,
     mine: &GroupAdvert,
     strict: bool,
     nearest: bool,
@@ -48,7 +49,7 @@ pub(super) fn merge_target<'a>(
     };
     let best = |a: &&GroupAdvert, b: &&GroupAdvert| rank(a).cmp(&rank(b));
     let distance = |advert: &GroupAdvert| advert.site.distance_squared(mine.site);
-    let fit = adverts.iter().filter(fits);
+    let fit = adverts.into_iter().filter(fits);
     match nearest {
         true => fit.min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| best(b, a))),
         false => fit.max_by(best),
@@ -66,8 +67,27 @@ pub(super) fn takeover_target<'a>(
     adverts.iter().filter(joinable).max_by(|a, b| rank(a).cmp(&rank(b)))
 }
 
-/// Returns whether another searching node has priority to found a group: one started as a
-/// super-peer, or one with a lower id.
-pub(super) fn other_founds_first(seekers: &[Seeker], this: NodeId) -> bool {
-    seekers.iter().any(|seeker| seeker.permanent || seeker.node < this)
+/// Returns whether enough other searching nodes have priority to found a group: those started as
+/// super-peers, then those with lower ids. One node founds for each `capacity` nodes that search,
+/// so that many nodes that start together need few discovery windows.
+pub(super) fn others_found_first(seekers: &[Seeker], this: NodeId, capacity: u32) -> bool {
+    let founders = ((seekers.len() + 1) / capacity.max(1) as usize).max(1);
+    seekers.iter().filter(|seeker| seeker.permanent || seeker.node < this).count() >= founders
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_founds_for_each_full_group_of_seekers() {
+        for (nodes, expected) in [(1, 1), (5, 1), (9, 1), (10, 2), (100, 20)] {
+            let seeker = |n| Seeker { node: NodeId::from_key([n; 32]), permanent: false };
+            let founds = |this: &u8| {
+                let others: Vec<_> = (0..nodes).filter(|n| n != this).map(seeker).collect();
+                !others_found_first(&others, seeker(*this).node, 5)
+            };
+            assert_eq!((0..nodes).filter(founds).count(), expected, "of {nodes}");
+        }
+    }
 }

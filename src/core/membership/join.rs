@@ -198,8 +198,9 @@ impl Membership {
     }
 
     pub(super) fn on_groups_found(&mut self, found: FoundGroups) {
-        let found = self.without_banned(found);
+        let mut found = self.without_banned(found);
         self.on_adverts(&found.adverts);
+        self.spread_joiners(&mut found.adverts);
         let MembershipStage::Discovering(discovery) = &mut self.stage else { return };
         let now = self.clock.now();
         let prefer = discovery.prefer.take();
@@ -235,8 +236,12 @@ impl Membership {
                 self.switch_group(SwitchGoal::Join(target));
                 return;
             }
-            let waits =
-                !self.permanent && group_choice::other_founds_first(&found.seekers, self.node());
+            let waits = !self.permanent
+                && group_choice::others_found_first(
+                    &found.seekers,
+                    self.node(),
+                    self.config.capacity,
+                );
             if !is_trying && (!waits || windows >= WINDOWS_MAX) {
                 self.switch_group(SwitchGoal::Found);
                 return;
@@ -247,6 +252,21 @@ impl Membership {
             discovery.windows += u64::from(is_over && !is_trying);
             discovery.next_at = next_at;
         }
+    }
+
+    /// Moves a random group with a free slot to the front after a refusal. Nodes that start together
+    /// would otherwise all try the same groups in the same order.
+    fn spread_joiners(&mut self, adverts: &mut [GroupAdvert]) {
+        let with_slots = adverts.iter().enumerate().filter(|(_, advert)| self.has_slot(advert));
+        let with_slots: Vec<_> = with_slots.map(|(index, _)| index).collect();
+        if self.join_penalty > 0 && with_slots.len() > 1 {
+            let chosen = self.clock.random_below(with_slots.len() as u64) as usize;
+            adverts.rotate_left(with_slots.get(chosen).copied().unwrap_or(0));
+        }
+    }
+
+    fn has_slot(&self, advert: &GroupAdvert) -> bool {
+        advert.free_slots() > 0 && self.can_join(advert)
     }
 
     /// Returns the delay between two searches.
@@ -466,7 +486,10 @@ impl Membership {
         let hops = joining.target.hops + 1;
         let group = joining.target.group.clone();
         self.avoid_group(group, AVOID_FULL_US, Some(ClosedReason::Full));
-        let next = next.filter(|advert| hops < HOPS_MAX && self.can_join(advert));
+        // The group suggests the same one to all, so a node that has a choice makes its own.
+        let has_choice = !self.config.voronoi_grouping
+            && self.known_adverts.iter().filter(|advert| self.has_slot(advert)).count() > 1;
+        let next = next.filter(|advert| hops < HOPS_MAX && self.can_join(advert) && !has_choice);
         self.switch_group(match next {
             // A migrating node returns to its previous group.
             _ if self.migration.previous_group.is_some() => {

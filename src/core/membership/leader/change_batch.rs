@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::{
     group::{
-        advert::GroupAdvert,
         credentials::GroupCredentials,
         table::{Applied, GroupTable, MemberEntry, TableCommand},
     },
@@ -146,6 +145,11 @@ impl Membership {
             return Some(self.full_response(entry.member.position));
         }
         let lead = self.lead.as_ref()?;
+        // The nodes that are waiting will fill the group, so further ones look elsewhere at once.
+        let is_taken = lead.waiting.len() >= table.capacity as usize;
+        if is_taken && !lead.waiting.contains_key(&from) && !self.has_reserved_slot(&from) {
+            return Some(self.full_response(entry.member.position));
+        }
         let is_dissolving = lead.is_dissolving();
         let is_crowded = lead.waiting.len() >= WAITING_MAX && !lead.waiting.contains_key(&from);
         (is_dissolving || is_crowded)
@@ -164,13 +168,9 @@ impl Membership {
 
     /// Builds the `Full` response, suggesting another group for a node at `near`.
     pub(in crate::membership) fn full_response(&self, near: Position) -> MembershipResponse {
-        // Candidates come from the last merge search. Without a suggestion the node searches
-        // itself.
-        let adverts = self.lead.as_ref().map_or(&[][..], |lead| lead.group_merge.candidates());
-        let own_group = self.hard_state.group.as_deref();
-        let nearest = self.config.voronoi_grouping;
-        let is_other = |advert: &GroupAdvert| Some(advert.group.as_str()) != own_group;
-        let next = group_choice::choose(adverts, near, nearest, is_other);
+        // Without a suggestion the node searches itself.
+        let next =
+            group_choice::choose(self.other_groups(), near, self.config.voronoi_grouping, |_| true);
         MembershipResponse::Full { next: next.cloned() }
     }
 

@@ -6,10 +6,15 @@
 //!
 //! Two groups never merge into each other: the ranking is strict, a group with a reservation
 //! request in flight grants none, and a group that has granted one does not merge away for a while.
+//!
+//! A super-peer polls its peers only while it knows no other group. From then on it follows the
+//! announcements, and searches only when they show a group to merge into.
+
+use std::collections::BTreeMap;
 
 use crate::{
     group::{
-        advert::{ADVERTS_MAX, FoundGroups, GroupAdvert},
+        advert::{FoundGroups, GroupAdvert},
         table::GroupTable,
     },
     membership::{
@@ -24,8 +29,11 @@ const PROMISE_US: u64 = 10_000_000;
 const WINDOW_US: u64 = 2_000_000;
 /// Delay before a provisional super-peer searches again after a merge did not happen.
 const RETRY_US: u64 = 2_000_000;
+/// Time after which a group that grants no reservation is skipped until its next advert. In a large
+/// network, the advert of a dead group lives much longer than this.
+const SKIP_AFTER_US: u64 = 60_000_000;
 
-/// The super-peer's merge candidates and capacity reservations.
+/// The super-peer's merge attempts and capacity reservations.
 #[derive(Debug)]
 pub(in crate::membership) struct GroupMerge {
     next_at: ActiveTime,
@@ -35,7 +43,9 @@ pub(in crate::membership) struct GroupMerge {
     promised: Option<(ActiveTime, u32)>,
     /// Expiry of the reservation granted to this group.
     reserved_until: ActiveTime,
-    candidates: Vec<GroupAdvert>,
+    /// Per known group that granted no reservation: its advert's sequence number, and the time of
+    /// the first failure with that advert.
+    failures: BTreeMap<String, (u64, ActiveTime)>,
     /// The last merge target that was reported.
     reported: Option<String>,
 }
@@ -48,7 +58,7 @@ impl GroupMerge {
             asking: None,
             promised: None,
             reserved_until: next_at,
-            candidates: Vec::new(),
+            failures: BTreeMap::new(),
             reported: None,
         }
     }
@@ -57,9 +67,16 @@ impl GroupMerge {
         self.asking.is_some()
     }
 
-    /// Returns the groups found by the last search.
-    pub(in crate::membership) fn candidates(&self) -> &[GroupAdvert] {
-        &self.candidates
+    fn is_skipped(&self, now: ActiveTime, advert: &GroupAdvert) -> bool {
+        let failure = self.failures.get(&advert.group);
+        failure.is_some_and(|(seq, at)| *seq == advert.seq && now.since(*at) >= SKIP_AFTER_US)
+    }
+
+    fn record_failure(&mut self, now: ActiveTime, asked: GroupAdvert, known: &[GroupAdvert]) {
+        self.failures.retain(|group, (seq, _)| {
+            known.iter().any(|advert| advert.group == *group && advert.seq == *seq)
+        });
+        self.failures.entry(asked.group).or_insert((asked.seq, now));
     }
 }
 
@@ -112,6 +129,23 @@ impl Membership {
         }
     }
 
+    /// Returns whether a search could find something that the known adverts do not rule out.
+    fn needs_search(&self, table: &GroupTable) -> bool {
+        if self.other_groups().next().is_none() {
+            return true;
+        }
+        let Some(lead) = self.lead.as_ref().filter(|_| self.seeks_merge(table)) else {
+            return false;
+        };
+        let candidates = self.other_groups().filter(|advert| {
+            !self.is_banned_from(&advert.group)
+                && !lead.group_merge.is_skipped(self.clock.now(), advert)
+        });
+        let strict = !self.config.faults().merge_without_ranking;
+        self.permanent
+            || group_choice::merge_target(candidates, &self.advert(table), strict, false).is_some()
+    }
+
     pub(in crate::membership) fn run_merge(&mut self, table: &GroupTable) {
         if table.draining_into.is_some() {
             // Once the drain finishes, the members join the successor or search for a group.
@@ -127,7 +161,7 @@ impl Membership {
             lead.group_merge.is_asking() || lead.into.is_some() || lead.transfer.is_some();
         let is_searching =
             self.is_pending(|pending_request| *pending_request == PendingRequest::SearchToMerge);
-        if is_busy || is_searching || !self.clock.is_due(next_at) {
+        if is_busy || is_searching || !self.clock.is_due(next_at) || !self.needs_search(table) {
             return;
         }
         let poll_us = self.config.provisional_poll_us;
@@ -171,13 +205,12 @@ impl Membership {
         // Peers may still forward this node's earlier adverts.
         candidates
             .retain(|advert| advert.group != mine.group && advert.super_peer != mine.super_peer);
-        candidates.truncate(ADVERTS_MAX);
-        lead.group_merge.candidates = candidates;
+        candidates.retain(|advert| !lead.group_merge.is_skipped(now, advert));
         let is_promised = lead.group_merge.promised.is_some_and(|(until, _)| now < until) && strict;
         if !seeks || is_promised || lead.is_changing() || !lead.waiting.is_empty() {
             return;
         }
-        let adverts = &lead.group_merge.candidates;
+        let adverts = &candidates;
         let better = group_choice::merge_target(adverts, &mine, strict, nearest);
         let better = if permanent { group_choice::takeover_target(adverts, &mine) } else { better };
         let Some(advert) = better.cloned() else { return };
@@ -207,7 +240,9 @@ impl Membership {
         let is_bound = self.is_merge_blocked(&table);
         let Some(lead) = &mut self.lead else { return };
         let Some(asked) = lead.group_merge.asking.take() else { return };
-        let Ok(MembershipResponse::Reserved(advert)) = response else { return };
+        let Ok(MembershipResponse::Reserved(advert)) = response else {
+            return lead.group_merge.record_failure(self.clock.now(), asked, &self.known_adverts);
+        };
         let still_fits = advert.group == asked.group && mine.members <= advert.free_slots();
         if still_fits && !is_bound && !lead.is_changing() {
             lead.group_merge.reserved_until = self.clock.now().plus(PROMISE_US);

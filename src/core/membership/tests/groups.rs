@@ -533,3 +533,74 @@ fn founder_without_sources_still_seeks_merge() {
     harness.find_adverts(&[advert("group-other", 2, 3)]);
     assert_eq!(harness.requested_addresses(), ["n2:1"]);
 }
+
+fn search_count(harness: &Harness) -> usize {
+    harness.out.iter().filter(|effect| matches!(effect, MembershipEffect::Find { .. })).count()
+}
+
+#[test]
+fn super_peer_with_neighbors_searches_only_for_a_candidate() {
+    for permanent in [false, true] {
+        let mut harness = Harness::member(1, &[1], permanent);
+        harness.wait(20 * S);
+        harness.find_adverts(&[advert("group-full", 2, 5)]);
+        let before = search_count(&harness);
+        harness.wait(200 * S);
+        assert_eq!(search_count(&harness), before);
+        harness.step(MembershipEvent::AdvertsReceived(vec![advert("group-full", 2, 4)]));
+        assert_eq!(search_count(&harness), before + usize::from(!permanent));
+    }
+}
+
+#[test]
+fn unresponsive_merge_target_is_skipped_until_its_next_advert() {
+    let mut harness = Harness::member(1, &[1], false);
+    let dead = advert("group-dead", 2, 4);
+    let mut attempts = 0;
+    harness.wait(S);
+    while search_count(&harness) > attempts {
+        attempts += 1;
+        assert!(attempts < 30, "it is never skipped");
+        harness.find_adverts(std::slice::from_ref(&dead));
+        harness.respond(2, Err(AskFailure::Unreachable));
+        harness.wait(4 * S);
+    }
+    assert!(attempts > 10, "{attempts}");
+    harness.step(MembershipEvent::AdvertsReceived(vec![GroupAdvert { seq: 2, ..dead }]));
+    assert_eq!(search_count(&harness), attempts + 1);
+}
+
+#[test]
+fn refused_joiners_spread_over_groups_with_free_slots() {
+    let adverts: Vec<_> = (100..120).map(|n| advert(&format!("group-{n}"), n, 1)).collect();
+    let second_choice = |seed| {
+        let (member, log) = (member_entry(2, false).member, LogState::default());
+        let membership =
+            Membership::new(config(), member, false, MembershipHardState::default(), seed);
+        let mut harness =
+            Harness { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+        harness.step(MembershipEvent::Started { log });
+        harness.find_adverts(&adverts);
+        harness.respond(100, Ok(MembershipResponse::Full { next: Some(adverts[1].clone()) }));
+        harness.find_adverts(&adverts);
+        harness.requested_addresses()[1].to_owned()
+    };
+    let chosen: BTreeSet<_> = (1..=20).map(second_choice).collect();
+    assert!(chosen.len() >= 8 && !chosen.contains("n100:1"), "{chosen:?}");
+}
+
+#[test]
+fn group_with_enough_waiting_joiners_refuses_more_at_once() {
+    let mut harness = Harness::member(1, &[1], true);
+    harness.wait(S);
+    for n in 2..=7 {
+        let (group, entry, world) = (GROUP.into(), member_entry(n, false), config().world);
+        let (request, request_id) =
+            (MembershipRequest::Join { group, entry, world }, RequestId(n.into()));
+        harness.step(MembershipEvent::Request { from: node(n), request_id, request });
+    }
+    let replies =
+        harness.out.iter().filter(|effect| matches!(effect, MembershipEffect::Reply { .. }));
+    let response = MembershipResponse::Full { next: None };
+    assert!(replies.eq([&MembershipEffect::Reply { request_id: RequestId(7), response }]));
+}

@@ -445,7 +445,7 @@ impl Sim {
     }
 
     /// Starts a copy of a disk on another machine while the original runs or is paused.
-    fn start_clone(&mut self, n: usize) {
+    pub fn start_clone(&mut self, n: usize) {
         if self.nodes[n].process.is_none() || self.nodes[n].up_since == self.now {
             return;
         }

@@ -166,11 +166,31 @@ fn catches_voting_without_boot_acknowledgements() {
 /// A seed in which a member reports another member's clone and then disappears (rule 19).
 const CLONE_REPORT_SEED: u64 = 10_084_360_016_871_457_250;
 
+/// Node 0 meets a clone of node 2 and reports it to node 1; then both are lost. Returns whether node
+/// 1 accepts node 2 again, which the group needs for a majority (rule 19).
+fn is_accepted_after_reporter_is_lost(seed: u64, bugs: VoterBugs) -> bool {
+    let mut sim = Sim::new(seed, 3, config(MembershipFaults::NONE));
+    sim.clones = Some(VoterClones::new(seed, bugs));
+    (0..3).for_each(|n| sim.start(n));
+    sim.run_until_converged(60 * S);
+    sim.cut = [(0, 2), (1, 3), (2, 3)].into();
+    sim.start_clone(2);
+    sim.resume(2);
+    sim.network_changed();
+    sim.run_until(sim.now + 4 * S);
+    sim.crash(0);
+    sim.crash(3);
+    sim.run_until(sim.now + 4 * S);
+    sim.stamp(2).is_some_and(|stamp| sim.accepts_sender(1, 2, &stamp))
+}
+
 #[test]
 fn catches_boot_reports_that_never_expire() {
     let bugs = VoterBugs { reports_never_expire: true, ..VoterBugs::default() };
-    let why = outcome_with_clones(CLONE_REPORT_SEED, bugs).err();
-    assert!(why.is_some_and(|why| why.contains("not converged")), "it was not caught");
+    for seed in 0..10 {
+        assert!(is_accepted_after_reporter_is_lost(seed, VoterBugs::default()), "seed {seed}");
+        assert!(!is_accepted_after_reporter_is_lost(seed, bugs), "seed {seed}: it was not caught");
+    }
 }
 
 /// Asserts that a change ends in bounded time, whatever a partition leaves of the group.
