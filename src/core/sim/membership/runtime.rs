@@ -39,7 +39,7 @@ const WALL_MS: u64 = 100_000_000;
 const ANNOUNCE_TICKS: u64 = 10;
 
 impl Sim {
-    /// Returns the next event for a member of a draining group: its objects are transferred
+    /// Returns the next event for a member of a draining group: the network has released it
     /// (simulated in `sim/homes`), or the successor group is missing.
     pub fn drain_event(&self, table: &GroupTable) -> Option<MembershipEvent> {
         let into = table.draining_into.as_ref().filter(|_| !table.configuration().is_joint())?;
@@ -47,9 +47,8 @@ impl Sim {
         let adverts: Vec<_> = adverts.collect();
         let is_present =
             adverts.iter().any(|advert| advert.group == *into && !advert.is_draining());
-        let (group, epoch) = (table.name.clone(), table.epoch());
         Some(match is_present {
-            true => MembershipEvent::PublishedSince { group, epoch },
+            true => MembershipEvent::Released { group: table.name.clone() },
             false => MembershipEvent::AdvertsReceived(adverts),
         })
     }
