@@ -1,5 +1,5 @@
 //! Ports for reaching the holders of objects, and for this node's own storage as a holder (home
-//! rules 5, 15 and 16).
+//! rules 15 and 16).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,35 +13,22 @@ use super::{
 use nomad_core::{
     home::{
         holder::LocationRecord,
-        holder_message::{
-            HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
-            StatementError,
-        },
-        known_peers::{HolderReadSet, KnownPeers},
-        lost_groups::LossDeclaration,
+        holder_message::{HolderRequest, HolderResponse, PublishedObject, Signed, StatementError},
+        known_peers::KnownPeers,
+        publisher::PublishCheckpoint,
     },
     model::{node_id::NodeId, object::ObjectId},
 };
 
-/// Approximate size of a signed statement, including its certificate and an id.
-const SIGNED_BYTES: usize = 320;
-
 /// Client for the holders of all objects.
 pub trait Holders: Send + Sync + 'static {
-    /// Returns an object's holders, closest first, possibly including this node. There are fewer
-    /// than [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) only in a smaller network. Empty
-    /// if this node has not met any other yet.
+    /// Returns the reachable nodes, including this one, closest to an object first. Its holders are
+    /// the first [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) of them outside its home.
+    /// Empty if this node has not met any other yet.
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
 
-    /// Returns whether so many holders of an object were just replaced that their responses are not
-    /// authoritative yet.
-    fn recently_changed(&self, id: &ObjectId) -> bool;
-
-    /// Returns the nodes that may have a published copy of an object now.
-    fn copy_holders(&self, id: &ObjectId) -> BoxFuture<'static, HolderReadSet>;
-
     /// Sends a request to a holder, which may be this node. The holder persists any change before
-    /// it responds.
+    /// it responds. A long request or response travels in chunks, and `limit` applies to each.
     ///
     /// The error tells people why no response arrived in time. The request may still have been
     /// executed.
@@ -80,38 +67,35 @@ pub struct HolderTraffic {
     pub bytes_out: u64,
 }
 
-/// A request to this node as a holder, with its signatures already verified.
+/// Published copies for this node to store, with their signatures already verified.
 pub struct HolderJob {
-    pub request: HolderRequest,
-    /// Implied claims of the groups that have not published all their objects.
-    pub implied: Vec<HomeClaim>,
-    /// Called with the response once the change is durable.
+    pub records: Vec<Signed<PublishedObject>>,
+    /// Called with [`HolderResponse::Stored`] once the change is durable.
     pub done: HolderDone,
 }
 
 /// Completion callback of a [`HolderJob`].
 pub type HolderDone = Box<dyn FnOnce(Result<HolderResponse, StoreError>) + Send>;
 
-/// Returns the approximate encoded size of a request.
-pub fn estimated_size_bytes(request: &HolderRequest) -> usize {
-    let (claims, record) = match request {
-        HolderRequest::Publish { record, .. } => (2, Some(record)),
-        HolderRequest::Handoff { claims, record } => (claims.len() + 1, record.as_ref()),
-        _ => (1, None),
-    };
-    let value = match record.map(|record| &record.payload) {
-        Some(PublishedObject { copy: PublishedValue::Whole(object), .. }) => object.value.len(),
-        _ => 0,
-    };
-    claims * SIGNED_BYTES + value
+impl HolderJob {
+    /// Returns the approximate size of the copies.
+    pub fn size_bytes(&self) -> usize {
+        self.records.iter().map(|record| record.payload.size_bytes() + record.signature.len()).sum()
+    }
 }
 
-/// Location records with content that can be dropped.
+/// Replaces the publisher's checkpoint.
+pub struct CheckpointJob {
+    pub checkpoint: PublishCheckpoint,
+    pub done: JobDone,
+}
+
+/// Location records that can be dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocationCleanup {
     pub ids: Vec<ObjectId>,
-    /// Whether to drop unexpired published records too, because space is short and other nodes also
-    /// hold these objects.
+    /// Whether to drop those that have only missed a refresh too, because space is short and other
+    /// nodes are closer to these objects.
     pub is_low_on_space: bool,
 }
 
@@ -132,17 +116,8 @@ pub struct LocationUsage {
 
 impl fmt::Debug for HolderJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HolderJob({:?})", self.request.id())
+        write!(f, "HolderJob({} copies)", self.records.len())
     }
-}
-
-/// Receiver and store of loss declarations.
-pub trait LostGroupSink: Send + Sync + 'static {
-    /// Accepts declarations from another node and persists them before returning. May block.
-    ///
-    /// # Errors
-    /// A message for people that says why they were rejected or could not be stored.
-    fn receive(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String>;
 }
 
 /// A holder's storage: one location record per object. It is modified through
@@ -164,4 +139,7 @@ pub trait LocationStore: ObjectStore {
 
     /// Returns the current usage and its limit in bytes.
     fn location_usage(&self) -> (LocationUsage, u64);
+
+    /// Returns the publisher's checkpoint; `None` if there is none or it is corrupt.
+    fn publish_checkpoint(&self) -> Result<Option<PublishCheckpoint>, StoreError>;
 }

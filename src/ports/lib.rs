@@ -21,7 +21,7 @@ pub use boot_registry::BootTracker;
 pub use clock::{Clock, GroupClock, SystemClock};
 pub use consensus::Consensus;
 pub use entropy::{Entropy, OsEntropy};
-pub use holders::{Holders, LocationStore, LostGroupSink};
+pub use holders::{Holders, LocationStore};
 pub use membership_store::MembershipStore;
 pub use object_store::ObjectStore;
 pub use overlay::{Overlay, OverlayRun};

@@ -7,7 +7,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use super::holders::{CleanupJob, HolderJob};
+use super::holders::{CheckpointJob, CleanupJob, HolderJob};
 use nomad_core::{
     boot::BootChanges,
     home::HomeEpoch,
@@ -82,8 +82,10 @@ pub enum StoreJob {
     Registers(RegisterJob),
     /// Fast writes that are not replicated yet.
     Outbox(OutboxJob),
-    /// A request to this node as a holder of an object.
+    /// Store other groups' published copies.
     Holder(HolderJob),
+    /// Persist the publisher's progress.
+    Checkpoint(CheckpointJob),
     /// Drop the holder state that is no longer needed.
     Cleanup(CleanupJob),
     /// Write a batch even if it is otherwise empty, to make piggybacked changes durable: see
@@ -163,6 +165,7 @@ impl fmt::Debug for StoreJob {
             }
             Self::Holder(job) => job.fmt(f),
             Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
+            Self::Checkpoint(_) => f.write_str("Checkpoint"),
             Self::Flush(_) => f.write_str("Flush"),
         }
     }
@@ -183,6 +186,7 @@ impl StoreJob {
             Self::Registers(RegisterJob { done, .. })
             | Self::Outbox(OutboxJob { done, .. })
             | Self::Cleanup(CleanupJob { done, .. })
+            | Self::Checkpoint(CheckpointJob { done, .. })
             | Self::Flush(done) => done(Err(error)),
         }
     }

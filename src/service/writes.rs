@@ -1,10 +1,12 @@
 //! The write path: safe writes go to a quorum of the object's replicas, and fast writes to this
 //! node's outbox, which replicates them in the background.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
 
 use super::{
-    HomePath, Provenance, ReadPath, ServiceError, Source,
+    ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
     idempotency::{IdempotencyCache, IdempotencyState},
 };
 use nomad_actors::{
@@ -25,6 +27,9 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{Address, RequestContext};
+
+/// The time that a fast write which may create its object waits for other groups.
+const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result or refusal of a write, and its provenance if there are several groups.
 pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
@@ -102,8 +107,12 @@ impl WritePath {
             None => None,
         };
         let current = match self.current_value(from, cx, id, &change).await {
-            // The local copy is corrupt. A round reads the other replicas and repairs it.
-            Err(ServiceError::Store(StoreError::Damaged { .. })) => {
+            // The local copy is corrupt. A round reads the other replicas and repairs it. Only a
+            // round can replace a value that is lost, too.
+            Err(
+                ServiceError::Store(StoreError::Damaged { .. })
+                | ServiceError::NotDone(ReplicationError::Unrecoverable),
+            ) => {
                 return Box::pin(self.write_safe(from, cx, id, change)).await;
             }
             current => current?,
@@ -144,8 +153,13 @@ impl WritePath {
         {
             return Ok(Value::Live(object));
         }
-        let current = self.reads.read_for_write(from, cx, id, must_confirm).await;
         let requires_existing = change.check(None).is_err();
+        let may_be_remote = self.view.load().is_federated() && !id.is_hidden();
+        let read = self.reads.read_for_write(from, cx, id, must_confirm);
+        let current = match may_be_remote && !requires_existing {
+            true => timeout(REMOTE_LOOKUP_TIMEOUT, read).await.unwrap_or(Ok(Value::Absent)),
+            false => read.await,
+        };
         match current {
             // Fast writes stay available when no replica is reachable: a write that may create the
             // object is accepted as its newest version. One that requires an existing object cannot
@@ -153,6 +167,12 @@ impl WritePath {
             Err(
                 ServiceError::NotDone(ReplicationError::NoReplica { .. }) | ServiceError::Home(_),
             ) if !requires_existing => Ok(Value::Absent),
+            // The home, or the group of the object's directory slot, has no quorum.
+            Err(error @ ServiceError::NotDone(_))
+                if may_be_remote && !requires_existing && error.kind() != ErrorKind::Defect =>
+            {
+                Ok(Value::Absent)
+            }
             Ok(current) if requires_existing && current.object().is_none() => {
                 Box::pin(self.confirm_absent(from, cx, id, current)).await
             }

@@ -32,7 +32,7 @@ use super::{
 };
 use nomad_core::{
     boot::BootRecord,
-    home::holder::LocationRecord,
+    home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
@@ -372,6 +372,10 @@ impl LocationStore for FjallStore {
 
     fn location_usage(&self) -> (LocationUsage, u64) {
         (self.shared.metadata.lock().held, self.shared.options.held_bytes_max)
+    }
+
+    fn publish_checkpoint(&self) -> Result<Option<PublishCheckpoint>, StoreError> {
+        self.shared.with_engine(location_records::checkpoint)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 use nomad_core::{
     boot::{BootChanges, BootRecord},
-    home::holder::LocationRecord,
+    home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Tier, Version},
@@ -126,10 +126,21 @@ fn outbox_entries_match_and_decode() {
 #[test]
 fn holder_pages_match_and_decode() {
     check_type("store-holder-page", FORMAT, |page: LocationRecord| {
-        location_records::encode_location_record(&page).unwrap()
+        location_records::encode_checked(&page).unwrap()
     });
     for record in all_versions("store-holder-page") {
         location_records::decode_location_record(&id(), &record).unwrap();
+    }
+}
+
+#[test]
+fn publish_checkpoints_match_and_decode() {
+    check_type("store-publish-checkpoint", FORMAT, |checkpoint: PublishCheckpoint| {
+        location_records::encode_checked(&checkpoint).unwrap()
+    });
+    for record in all_versions("store-publish-checkpoint") {
+        let table = Map::from([(b"\x01published".to_vec(), record.into())]);
+        assert!(location_records::checkpoint(&table).unwrap().is_some());
     }
 }
 

@@ -1,20 +1,26 @@
-//! Storage of the location records that this node has as a holder, one per object, and of their
-//! totals.
+//! Storage of the location records that this node has as a holder, one per object, of their
+//! totals, and of the publisher's checkpoint.
 //!
 //! ```text
 //! 0a id          -> 01 check record    the record is postcard; the check is its XXH3
 //! 01 "held"      -> number of records, and their bytes
+//! 01 "published" -> 01 check checkpoint
 //! ```
 
 use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::table::RecordTable;
-use nomad_core::{home::holder::LocationRecord, model::object::ObjectId};
+use nomad_core::{
+    home::{holder::LocationRecord, publisher::PublishCheckpoint},
+    model::object::ObjectId,
+};
 use nomad_ports::{holders::LocationUsage, object_store::StoreError};
 
 pub const TAG_HOLDER: u8 = 10;
 pub const KEY_HELD: &[u8] = b"\x01held";
+pub const KEY_CHECKPOINT: &[u8] = b"\x01published";
 const LOCATION_FORMAT: u8 = 1;
 const CHECK_BYTES: usize = 8;
 /// A page of records ends once it has this many bytes.
@@ -24,29 +30,34 @@ pub fn location_key(id: &ObjectId) -> Vec<u8> {
     [&[TAG_HOLDER][..], id.as_str().as_bytes()].concat()
 }
 
-/// Encodes a location record with its checksum.
-pub fn encode_location_record(page: &LocationRecord) -> Result<Bytes, StoreError> {
+/// Encodes a location record or a checkpoint with its checksum.
+pub fn encode_checked(content: &impl Serialize) -> Result<Bytes, StoreError> {
     let mut record = vec![LOCATION_FORMAT];
     record.extend_from_slice(&[0; CHECK_BYTES]);
-    let mut record = postcard::to_extend(page, record)
-        .map_err(|error| StoreError::Engine(format!("cannot encode a location record: {error}")))?;
-    if let Some((head, page)) = record.split_at_mut_checked(1 + CHECK_BYTES) {
-        let check = xxh3_64(page).to_be_bytes();
+    let mut record = postcard::to_extend(content, record)
+        .map_err(|error| StoreError::Engine(format!("cannot encode an overlay record: {error}")))?;
+    if let Some((head, content)) = record.split_at_mut_checked(1 + CHECK_BYTES) {
+        let check = xxh3_64(content).to_be_bytes();
         head.iter_mut().skip(1).zip(check).for_each(|(to, byte)| *to = byte);
     }
     Ok(record.into())
 }
 
-/// Decodes a location record, all or nothing: a holder that has lost a claim would grant a
-/// conflicting one.
+pub fn decode_checked<T: DeserializeOwned>(record: &[u8]) -> Option<T> {
+    let rest = record.strip_prefix(&[LOCATION_FORMAT])?;
+    let (check, content) = rest.split_first_chunk::<CHECK_BYTES>()?;
+    (xxh3_64(content).to_be_bytes() == *check).then(|| postcard::from_bytes(content).ok())?
+}
+
 pub fn decode_location_record(id: &ObjectId, record: &[u8]) -> Result<LocationRecord, StoreError> {
-    let read = || {
-        let rest = record.strip_prefix(&[LOCATION_FORMAT])?;
-        let (check, page) = rest.split_first_chunk::<CHECK_BYTES>()?;
-        (xxh3_64(page).to_be_bytes() == *check).then(|| postcard::from_bytes(page).ok())?
-    };
     let reason = "its location record on this node is corrupt";
-    read().ok_or_else(|| StoreError::Damaged { id: id.to_string(), reason: reason.into() })
+    decode_checked(record)
+        .ok_or_else(|| StoreError::Damaged { id: id.to_string(), reason: reason.into() })
+}
+
+/// Reads the publisher's checkpoint. A corrupt one counts as none: everything is published again.
+pub fn checkpoint(table: &impl RecordTable) -> Result<Option<PublishCheckpoint>, StoreError> {
+    Ok(table.get(KEY_CHECKPOINT)?.and_then(|record| decode_checked(&record)))
 }
 
 pub fn encode_sum(sum: LocationUsage) -> Bytes {
@@ -106,7 +117,6 @@ mod tests {
         model::node_id::NodeId,
     };
 
-    /// A holder that has forgotten a grant is worse than one that does not respond.
     #[test]
     fn location_record_round_trips_and_detects_corruption() {
         let id = ObjectId::parse("a").unwrap();
@@ -117,7 +127,7 @@ mod tests {
         let payload = ObjectClaim { id: id.clone(), claim };
         let claims = vec![Signed { payload, certificate, signature: vec![4; 64] }];
         let page = LocationRecord { claims, record: None };
-        let record = encode_location_record(&page).unwrap();
+        let record = encode_checked(&page).unwrap();
         assert_eq!(decode_location_record(&id, &record), Ok(page));
         for at in 0..record.len() {
             let mut changed = record.to_vec();

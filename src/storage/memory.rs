@@ -14,7 +14,7 @@ use super::{
     table::Map,
 };
 use nomad_core::{
-    home::holder::LocationRecord,
+    home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
@@ -275,5 +275,9 @@ impl LocationStore for MemoryStore {
 
     fn location_usage(&self) -> (LocationUsage, u64) {
         (self.state().metadata.held, HELD_BYTES_MAX)
+    }
+
+    fn publish_checkpoint(&self) -> Result<Option<PublishCheckpoint>, StoreError> {
+        location_records::checkpoint(&self.state().records)
     }
 }

@@ -38,10 +38,7 @@ use nomad_core::{
     },
     register::Register,
 };
-use nomad_ports::{
-    holders::estimated_size_bytes,
-    object_store::{OutboxChange, StoreError, StoreHealth, StoreJob},
-};
+use nomad_ports::object_store::{OutboxChange, StoreError, StoreHealth, StoreJob};
 
 /// Limits of one batch: jobs, and bytes of values.
 const BATCH_MAX: usize = 1_024;
@@ -463,7 +460,8 @@ impl Writer {
 }
 
 /// Whether no client waits for the job: the removal of a finished outbox entry, which is merely
-/// merged again if it stays, or a replica's copy of a fast write, which another disk already has.
+/// merged again if it stays, a replica's copy of a fast write, which another disk already has, or
+/// the work of a publisher.
 fn can_linger(job: &StoreJob) -> bool {
     match job {
         StoreJob::Outbox(job) => {
@@ -478,6 +476,7 @@ fn can_linger(job: &StoreJob) -> bool {
             };
             !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))
         }
+        StoreJob::Holder(_) | StoreJob::Checkpoint(_) => true,
         _ => false,
     }
 }
@@ -486,8 +485,11 @@ fn can_linger(job: &StoreJob) -> bool {
 pub(super) fn value_bytes(job: &StoreJob) -> usize {
     match job {
         StoreJob::Write(job) => job.change.value_bytes(),
-        StoreJob::Sweep { .. } | StoreJob::Flush(_) | StoreJob::Cleanup(_) => 0,
-        StoreJob::Holder(job) => estimated_size_bytes(&job.request),
+        StoreJob::Sweep { .. }
+        | StoreJob::Flush(_)
+        | StoreJob::Cleanup(_)
+        | StoreJob::Checkpoint(_) => 0,
+        StoreJob::Holder(job) => job.size_bytes(),
         StoreJob::Registers(job) => {
             let values = job.writes.iter().filter_map(|(_, register)| register.as_ref());
             values.map(|register| register.value.len_bytes()).sum::<usize>()

@@ -38,6 +38,7 @@ mod groups_founding;
 mod hostile;
 mod metrics;
 mod network;
+mod network_copies;
 mod network_fixture;
 mod network_lies;
 mod network_operations;

@@ -215,7 +215,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("overlay_published_bytes", TestedBy(PUBLISHER, "respects_bandwidth_and_reports_lag_once")),
         ("overlay_asked", Exactly(0.0)),
         ("overlay_served", Exactly(0.0)),
-        ("overlay_unserved", TestedBy(HOLDERS, "unsigned_claim_is_refused_and_counted")),
+        ("overlay_unserved", TestedBy(HOLDERS, "unsigned_batch_is_refused_and_counted")),
         ("overlay_false_words", TestedBy(HOLDERS, "invalid_messages_are_counted_by_error")),
         ("overlay_received_bytes", Exactly(0.0)),
         ("overlay_sent_bytes", Exactly(0.0)),

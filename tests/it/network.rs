@@ -111,13 +111,13 @@ pub async fn wait_until_read_everywhere(clients: &[Http], id: &str, value: Optio
     }
 }
 
-/// Waits until all five holders of an object have a copy.
+/// Waits until all three holders of an object have a copy.
 async fn wait_until_published(http: &Http, id: &str) {
-    eventually("all five have a copy", CONVERGE_TIMEOUT, async || {
+    eventually("all three have a copy", CONVERGE_TIMEOUT, async || {
         let location = http.get(&format!("{}/location", object_path(id))).await.ok();
         let holders = location["holders"].as_array()?;
         let has_copy = |holder: &Value| holder["record"].is_object();
-        (holders.len() == 5 && holders.iter().all(has_copy)).then_some(())
+        (holders.len() == 3 && holders.iter().all(has_copy)).then_some(())
     })
     .await;
 }
@@ -295,11 +295,7 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
     let [stays, changed, deleted, late] = ["stays", "changed", "deleted", "late"].map(unique);
     for id in [&stays, &changed, &deleted, &late] {
         put(gone, id, "one", "safe", &[]).await.expect(201);
-        eventually(&format!("{id} is published"), CONVERGE_TIMEOUT, async || {
-            let read = get(here, id, "fast").await;
-            (read.status == 200 && read.header("nomad-source") == "overlay").then_some(())
-        })
-        .await;
+        wait_until_published(here, id).await;
     }
     // This write may never be published.
     put(gone, &late, "two", "safe", &[]).await.expect(204);
@@ -395,7 +391,7 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
 }
 
 /// Goal: when most of the network fails at once, fast reads of its objects still succeed
-/// immediately. One or two of each object's five holders are left.
+/// immediately. One or two of each object's three holders are left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_reads_survive_loss_of_most_nodes() {
     const OBJECTS: usize = 40;

@@ -1,5 +1,5 @@
-//! Values of every size across groups: those published inline and those published by reference
-//! only.
+//! Values of every size across groups: those published within a batch and those published by
+//! themselves.
 
 use bytes::Bytes;
 use futures::future::join_all;

@@ -1,7 +1,5 @@
-//! A holder's location records: claims are compared and set atomically, survive a restart, and are
-//! bounded in size.
-
-use std::sync::mpsc::Receiver;
+//! A holder's location records and the publisher's checkpoint: they survive a restart, and the
+//! records are bounded in size.
 
 use crate::stores::*;
 use bytes::Bytes;
@@ -10,15 +8,15 @@ use nomad_core::{
     home::{
         HomeEpoch,
         holder_message::{
-            HolderRequest, HolderResponse, HomeClaim, ObjectClaim, PublishedObject, PublishedValue,
-            Signed,
+            CopyOutcome, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
         },
+        publisher::{OverlayMode, PublishCheckpoint},
     },
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
 use nomad_ports::{
-    holders::{CleanupJob, HolderJob, LocationCleanup},
-    object_store::{StoreError, StoreJob},
+    holders::{CheckpointJob, CleanupJob, HolderJob, LocationCleanup},
+    object_store::StoreJob,
 };
 
 const HOUR: u64 = 3_600_000;
@@ -31,38 +29,26 @@ fn unsigned<T>(payload: T) -> Signed<T> {
     Signed { payload, certificate, signature: Vec::new() }
 }
 
-fn entry(id: &ObjectId, counter: u64, group: &str) -> Signed<ObjectClaim> {
-    let claim = HomeClaim { epoch: HomeEpoch(version(counter)), group: group.into() };
-    unsigned(ObjectClaim { id: id.clone(), claim })
-}
-
-fn claim(id: &ObjectId, counter: u64, group: &str) -> HolderRequest {
-    HolderRequest::Claim { claim: entry(id, counter, group), base: None, resolved: Vec::new() }
-}
-
-fn publish(id: &ObjectId, counter: u64, value: Bytes, at: UnixMs) -> HolderRequest {
-    let claim = entry(id, 1, "x");
+fn copy(id: &ObjectId, counter: u64, value_bytes: usize) -> PublishedObject {
     let mut object = object(id, counter, None);
-    object.value = value;
-    let record = PublishedObject {
+    object.value = Bytes::from(vec![7; value_bytes]);
+    PublishedObject {
         id: id.clone(),
-        claim: claim.payload.claim.clone(),
+        claim: HomeClaim { epoch: HomeEpoch(version(1)), group: "x".into() },
         version: object.version,
         copy: PublishedValue::Whole(object.with_checksum()),
-        at,
-    };
-    HolderRequest::Publish { claim, record: Box::new(unsigned(record)) }
+        at: START,
+    }
 }
 
 impl TestStore {
-    fn submit(&self, request: HolderRequest) -> Receiver<Result<HolderResponse, StoreError>> {
-        let (done, reply) = channel();
-        self.store.submit(StoreJob::Holder(HolderJob { request, implied: Vec::new(), done }));
-        reply
-    }
-
-    fn execute(&self, request: HolderRequest) -> HolderResponse {
-        self.submit(request).recv().unwrap().unwrap()
+    fn publish(&self, records: impl IntoIterator<Item = PublishedObject>) -> Vec<CopyOutcome> {
+        let (records, (done, reply)) = (records.into_iter().map(unsigned).collect(), channel());
+        self.store.submit(StoreJob::Holder(HolderJob { records, done }));
+        match reply.recv().unwrap().unwrap() {
+            HolderResponse::Stored(outcomes) => outcomes,
+            other => panic!("{other:?}"),
+        }
     }
 
     fn tidy(&self, ids: Vec<ObjectId>, is_low_on_space: bool) {
@@ -76,66 +62,80 @@ impl TestStore {
 }
 
 #[test]
-fn concurrent_claims_grant_one_that_survives_restart() {
+fn batch_of_copies_is_one_write_that_survives_restart() {
     for mut test_store in TestStore::both() {
-        let a = id("a");
-        let claims: Vec<_> =
-            (1..=20).map(|n| test_store.submit(claim(&a, n, &format!("group-{n}")))).collect();
-        let replies = claims.into_iter().map(|reply| reply.recv().unwrap().unwrap());
-        let granted: Vec<_> =
-            replies.map(|reply| reply == HolderResponse::Granted).enumerate().collect();
-        assert_eq!(granted.iter().filter(|(_, is_granted)| *is_granted).count(), 1);
-        assert!(granted[0].1);
+        let ids: Vec<_> = (0..20).map(|n| id(&format!("o{n}"))).collect();
+        let before = test_store.store.stats().batches;
+        let outcomes = test_store.publish(ids.iter().map(|id| copy(id, 5, 1)));
+        assert_eq!(outcomes, vec![CopyOutcome::Stored; 20]);
+        assert_eq!(test_store.store.stats().batches, before + 1, "{}", test_store.name);
         test_store.restart();
-        assert_ne!(test_store.execute(claim(&a, 30, "late")), HolderResponse::Granted);
-        assert_eq!(test_store.execute(claim(&a, 1, "group-1")), HolderResponse::Granted);
-        let page = test_store.store.location_record(&a).unwrap().unwrap();
-        assert_eq!(page.claims, [entry(&a, 1, "group-1")], "{}", test_store.name);
+        let a = &ids[0];
+        assert_eq!(test_store.publish([copy(a, 4, 1)]), [CopyOutcome::Stored]);
+        let location = test_store.store.location_record(a).unwrap().unwrap();
+        assert_eq!(location.record.unwrap().payload, copy(a, 5, 1), "{}", test_store.name);
         assert_eq!(test_store.store.location_record(&id("b")).unwrap(), None);
         // A location record is not an object of this node's group.
-        assert_eq!((test_store.get(&a), test_store.store.register(&a).unwrap()), (None, None));
+        assert_eq!((test_store.get(a), test_store.store.register(a).unwrap()), (None, None));
     }
 }
 
 #[test]
-fn old_published_object_expires_but_claim_remains() {
+fn cleanup_drops_only_expired_copies() {
     for mut test_store in TestStore::both() {
         let ids = [id("a"), id("b"), id("c")];
-        for id in &ids {
-            let request = publish(id, 5, Bytes::from_static(b"v"), START);
-            assert_eq!(test_store.execute(request), HolderResponse::Done);
-        }
+        test_store.publish(ids.iter().map(|id| copy(id, 5, 1)));
         let before = test_store.store.location_usage().0;
-        test_store.tidy(ids.to_vec(), false);
+        test_store.tidy(ids.to_vec(), true);
         assert_eq!(test_store.store.location_usage().0, before);
+        assert_eq!(test_store.store.location_records(Some(&ids[0]), 1).unwrap()[0].0, ids[1]);
         test_store.clock.set_wall(UnixMs(START.0 + 49 * HOUR));
         test_store.tidy(ids[..2].to_vec(), false);
         test_store.restart();
-        let pages = test_store.store.location_records(None, 10).unwrap();
-        let has_record: Vec<_> =
-            pages.iter().map(|(id, page)| (id.as_str(), page.record.is_some())).collect();
-        assert_eq!(has_record, [("a", false), ("b", false), ("c", true)]);
-        assert!(pages.iter().all(|(id, page)| page.claims == [entry(id, 1, "x")]));
+        let left = test_store.store.location_records(None, 10).unwrap();
+        assert!(left.iter().map(|(id, _)| id).eq(&ids[2..]));
         let after = test_store.store.location_usage().0;
-        assert!(after.records == 3 && after.bytes < before.bytes, "{before:?} {after:?}");
-        assert_eq!(test_store.store.location_records(Some(&ids[0]), 1).unwrap()[0].0, ids[1]);
+        assert_eq!((after.records, after.bytes), (1, before.bytes / 3));
     }
 }
 
 #[test]
-fn full_store_refuses_values_but_accepts_claims() {
+fn full_store_refuses_new_values_but_accepts_replacements() {
+    use CopyOutcome::{Full, Stored};
     let test_store = TestStore::fjall(|options| options.held_bytes_max = 10_000);
-    let value = || Bytes::from(vec![7; 4_000]);
-    let ids = [id("a"), id("b"), id("c")];
-    let replies = ids.clone().map(|id| test_store.execute(publish(&id, 5, value(), START)));
-    assert_eq!(replies[..2], [HolderResponse::Done, HolderResponse::Done]);
-    assert!(
-        matches!(&replies[2], HolderResponse::Refused { reason, .. } if reason.contains("10000"))
+    let [a, b, c] = [id("a"), id("b"), id("c")];
+    assert_eq!(
+        test_store.publish([&a, &b, &c].map(|id| copy(id, 5, 4_000))),
+        [Stored, Stored, Full]
     );
-    assert_eq!(test_store.execute(claim(&id("d"), 1, "x")), HolderResponse::Granted);
-    // Cleanup under space pressure evicts a published copy.
-    test_store.tidy(vec![ids[0].clone()], true);
-    assert_eq!(test_store.execute(publish(&ids[2], 5, value(), START)), HolderResponse::Done);
+    // The quota counts only what a replacement adds.
+    let replacements = [copy(&a, 6, 4_500), copy(&b, 6, 4_000), copy(&b, 7, 6_000)];
+    assert_eq!(test_store.publish(replacements), [Stored, Stored, Full]);
+    assert_eq!(test_store.publish(copy(&c, 5, 4_000).without_value()), [Stored]);
+    // Cleanup under space pressure evicts a copy that is no longer refreshed.
+    test_store.clock.set_wall(UnixMs(START.0 + 13 * HOUR));
+    test_store.tidy(vec![a], true);
+    assert_eq!(test_store.publish([copy(&c, 6, 4_000)]), [Stored]);
     let (sum, limit) = test_store.store.location_usage();
-    assert!(sum.records == 4 && sum.bytes < limit);
+    assert!(sum.records == 2 && sum.bytes < limit);
+}
+
+#[test]
+fn publish_checkpoint_survives_restart() {
+    for mut test_store in TestStore::both() {
+        assert_eq!(test_store.store.publish_checkpoint(), Ok(None));
+        let checkpoint = PublishCheckpoint {
+            group: "x".into(),
+            mode: OverlayMode::Full,
+            watermark: START,
+            sweep_at: UnixMs(START.0 + HOUR),
+            sweep: None,
+        };
+        let (done, reply) = channel();
+        let job = CheckpointJob { checkpoint: checkpoint.clone(), done };
+        test_store.store.submit(StoreJob::Checkpoint(job));
+        reply.recv().unwrap().unwrap();
+        test_store.restart();
+        assert_eq!(test_store.store.publish_checkpoint(), Ok(Some(checkpoint)));
+    }
 }

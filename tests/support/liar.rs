@@ -17,11 +17,12 @@ use nomad_core::{
     group::credentials::{GroupCredentials, certificate_payload},
     home::{
         HomeEpoch,
-        holder::{self, LocationRecord},
+        holder::LocationRecord,
         holder_message::{
-            HolderRequest, HolderResponse, HomeClaim, ObjectClaim, PublishedObject, PublishedValue,
+            CopyOutcome, HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue,
             Signed,
         },
+        signed_batch::SignedBatch,
     },
     membership::group_name,
     model::{
@@ -43,9 +44,9 @@ const TOO_LONG: usize = 2 << 20;
 /// A kind of lie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Grants every claim.
+    /// Acknowledges every copy and stores none.
     GrantsAll,
-    /// Denies every claim and knows no object.
+    /// Refuses every copy and knows no object.
     DeniesAll,
     /// Reports a made-up group as the home, with another value.
     Invents,
@@ -186,75 +187,83 @@ impl LiarState {
             Some(Lie::Oversized) => return vec![0; TOO_LONG],
             _ => {}
         }
-        let request: HolderRequest = postcard::from_bytes(packet).unwrap();
-        let response = match request.id().cloned() {
-            Some(id) => self.respond_for_object(&id, &request),
-            None => HolderResponse::Done,
+        let response = match postcard::from_bytes(packet).unwrap() {
+            HolderRequest::Publish(batch) => {
+                let records = batch.open().unwrap().into_iter();
+                HolderResponse::Stored(records.map(|record| self.store(record)).collect())
+            }
+            HolderRequest::Lookup { id, .. } => HolderResponse::Known {
+                record: self.lookup(&id).record,
+                withheld: None,
+                group: None,
+            },
+            HolderRequest::Ping => HolderResponse::Pong { group: None },
+            _ => HolderResponse::unavailable("this node serves only small copies"),
         };
         postcard::to_allocvec(&response).unwrap()
     }
 
-    fn respond_for_object(&mut self, id: &ObjectId, request: &HolderRequest) -> HolderResponse {
-        let now = SystemClock::new().wall();
-        let page = self.pages.entry(id.clone()).or_default();
-        let (truth, next) = holder::handle_request(now, page, request, &[]);
-        if let Some(next) = next {
-            *page = next;
-        }
-        if page.record.is_some() {
-            self.first.entry(id.clone()).or_insert_with(|| page.clone());
-        }
-        let is_lookup = matches!(request, HolderRequest::Lookup { .. });
-        let is_claim = matches!(request, HolderRequest::Claim { .. });
-        let known = |LocationRecord { claims, record }| HolderResponse::Known {
-            claims,
-            record,
-            implied: Vec::new(),
-        };
-        let page = page.clone();
-        match self.lie {
-            Some(Lie::GrantsAll) if is_claim => HolderResponse::Granted,
-            Some(Lie::DeniesAll) if is_claim || is_lookup => known(LocationRecord::default()),
-            Some(Lie::Invents) if is_claim || is_lookup => known(self.invented(id, now)),
-            Some(Lie::Postdates) if is_claim || is_lookup => {
-                known(self.invented(id, UnixMs(now.0 + DAY_MS)))
+    fn store(&mut self, record: Signed<PublishedObject>) -> CopyOutcome {
+        let (id, now) = (record.payload.id.clone(), SystemClock::new().wall());
+        let (truth, next) = self.pages.entry(id.clone()).or_default().publish(now, record);
+        match (self.lie, next) {
+            (Some(Lie::GrantsAll), _) => return CopyOutcome::Stored,
+            (Some(Lie::DeniesAll), _) => return CopyOutcome::Unavailable,
+            (_, None) => {}
+            (_, Some(next)) => {
+                self.first.entry(id.clone()).or_insert_with(|| next.clone());
+                self.pages.insert(id.clone(), next);
             }
-            Some(Lie::Alters) if is_lookup => known(altered(page)),
-            Some(Lie::Forges) if is_lookup => known(forged(page)),
-            Some(Lie::Stale) if is_lookup => known(self.first.get(id).cloned().unwrap_or_default()),
+        }
+        match self.lie {
+            Some(Lie::Invents | Lie::Postdates | Lie::Alters | Lie::Forges) => {
+                self.lookup(&id).record.map_or(truth, CopyOutcome::Rival)
+            }
             _ => truth,
         }
     }
 
-    /// Returns a record in which the made-up group has been the object's home since `at`.
-    fn invented(&self, id: &ObjectId, at: UnixMs) -> LocationRecord {
+    fn lookup(&self, id: &ObjectId) -> LocationRecord {
+        let (page, now) =
+            (self.pages.get(id).cloned().unwrap_or_default(), SystemClock::new().wall());
+        let invented = |at| {
+            let record = Signed::new(self.invented(id, at), &self.credentials).map(Box::new);
+            LocationRecord { claims: Vec::new(), record }
+        };
+        match self.lie {
+            Some(Lie::DeniesAll) => LocationRecord::default(),
+            Some(Lie::Invents) => invented(now),
+            Some(Lie::Postdates) => invented(UnixMs(now.0 + DAY_MS)),
+            Some(Lie::Alters) => altered(page),
+            Some(Lie::Forges) => forged(page),
+            Some(Lie::Stale) => self.first.get(id).cloned().unwrap_or_default(),
+            _ => page,
+        }
+    }
+
+    /// Returns a copy by which the made-up group has been the object's home since `at`.
+    fn invented(&self, id: &ObjectId, at: UnixMs) -> PublishedObject {
         let version = Version { time: at.0 << 16, node: self.credentials.founder.tag() };
         let claim = HomeClaim { epoch: HomeEpoch(version), group: self.credentials.group().into() };
         let copy = PublishedValue::Whole(object(id, version));
-        let record = PublishedObject { id: id.clone(), claim: claim.clone(), version, copy, at };
-        let claim = ObjectClaim { id: id.clone(), claim };
-        LocationRecord {
-            claims: vec![Signed::new(claim, &self.credentials).unwrap()],
-            record: Some(Box::new(Signed::new(record, &self.credentials).unwrap())),
-        }
+        PublishedObject { id: id.clone(), claim, version, copy, at }
     }
 
     /// Returns requests that every holder must reject.
     fn attacks(&self) -> Vec<Vec<u8>> {
         let id = ObjectId::parse("nobody's").unwrap();
         let now = SystemClock::new().wall();
-        let publish = |page: LocationRecord| {
-            let (claim, record) = (page.claims[0].clone(), page.record.unwrap());
-            postcard::to_allocvec(&HolderRequest::Publish { claim, record }).unwrap()
-        };
-        let mut unsigned = self.invented(&id, now);
-        unsigned.record.as_mut().unwrap().signature[0] ^= 1;
+        let batch = |at| SignedBatch::new(vec![self.invented(&id, at)], &self.credentials).unwrap();
+        let publish =
+            |batch| postcard::to_allocvec(&HolderRequest::Publish(Box::new(batch))).unwrap();
+        let mut unsigned = batch(now);
+        unsigned.signature[0] ^= 1;
         vec![
             vec![0xff; 99],
             vec![0; TOO_LONG],
             publish(unsigned),
-            publish(self.invented(&id, UnixMs(now.0 + DAY_MS))),
-            publish(self.invented(&id, UnixMs(now.0 - DAY_MS - DAY_MS / 24))),
+            publish(batch(UnixMs(now.0 + DAY_MS))),
+            publish(batch(UnixMs(now.0 - DAY_MS - DAY_MS / 24))),
         ]
     }
 }

@@ -1,11 +1,12 @@
-//! The `publisher` actor: publishes the group's objects to their DHT holders, and hands off this
-//! node's location records when the holders change.
+//! The `publisher` actor: publishes the group's objects to their DHT holders, and drops the copies
+//! that this node no longer needs as a holder.
 //!
-//! Drives [`Publisher`], which decides what is sent and when. The actor reads each object from a
-//! quorum of the group, signs it with the group's key, and scans the records that this node stores
-//! as a holder.
+//! Drives [`Publisher`], which decides what is sent and when. The actor reads the objects, signs
+//! one batch for each holder with the group's key, and scans the store.
 
+mod batch;
 mod requests;
+mod scans;
 #[cfg(test)]
 mod tests;
 
@@ -14,28 +15,25 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::{
-    rpc::group_client::LocalGroup,
-    shared::{
-        group_view::GroupView,
-        primary_replica::{filtered_page, primary_page},
-    },
-};
+use super::{rpc::group_client::LocalGroup, shared::group_view::GroupView};
 use nomad_core::{
-    group::view::Liveness,
+    group::view::{Liveness, View},
     home::{
         known_peers::KnownPeers,
         publisher::{
-            Backlog, FederatedGroup, HandoffRecord, OverlayMode, Publisher, PublisherEffect,
-            PublisherEvent, PublisherStats,
+            FederatedGroup, OverlayMode, PublishResult, Publisher, PublisherEffect, PublisherEvent,
+            PublisherStats,
         },
     },
-    model::{object::ObjectId, time::UnixMs},
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Version},
+    },
 };
 use nomad_ports::{
     Holders, LocationStore, RegisterClient,
-    holders::{CleanupJob, LocationCleanup},
-    object_store::{RegisterHead, StoreError, StoreJob},
+    holders::CheckpointJob,
+    object_store::{StoreError, StoreJob},
 };
 use nomad_runtime::{
     ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
@@ -43,14 +41,11 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
-/// Objects or location records read per page.
-const PAGE_SIZE: usize = 256;
-
 #[derive(Debug)]
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
-    Changed(ObjectId),
-    /// Ask: publishes an object now. Replies whether enough holders have its current state.
+    Changed { id: ObjectId, committed: Option<Version> },
+    /// Ask: publishes an object now. Replies whether its tombstone may be purged.
     Confirm { id: ObjectId, reply: Reply<bool> },
     /// Tell: the new set of known nodes.
     PeersChanged(Arc<KnownPeers>),
@@ -61,7 +56,7 @@ pub enum PublisherMsg {
 impl Traceable for PublisherMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Changed(_) => "Changed",
+            Self::Changed { .. } => "Changed",
             Self::Confirm { .. } => "Confirm",
             Self::PeersChanged(_) => "PeersChanged",
             Self::Driver(driver_message) => driver_message.kind(),
@@ -70,7 +65,7 @@ impl Traceable for PublisherMsg {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Changed(id) | Self::Confirm { id, .. } => Some(id),
+            Self::Changed { id, .. } | Self::Confirm { id, .. } => Some(id),
             Self::PeersChanged(_) => None,
             Self::Driver(driver_message) => driver_message.object(),
         }
@@ -78,7 +73,7 @@ impl Traceable for PublisherMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Changed(_) | Self::Confirm { .. } => self.kind().to_owned(),
+            Self::Changed { .. } | Self::Confirm { .. } => self.kind().to_owned(),
             Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
             Self::Driver(driver_message) => driver_message.detail(),
         }
@@ -116,15 +111,17 @@ impl PublisherHandle {
         (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
     }
 
-    /// Reports that this node has, or may have, changed an object.
-    pub fn changed(&self, from: &Arc<str>, id: &ObjectId) {
+    /// Reports that this node has, or may have, changed an object. `committed` is the version that
+    /// the round has decided, if that is known.
+    pub fn changed(&self, from: &Arc<str>, id: &ObjectId, committed: Option<Version>) {
         if let Some(publisher) = self.publisher(id) {
-            publisher.tell(from, RequestContext::default(), PublisherMsg::Changed(id.clone()));
+            let changed = PublisherMsg::Changed { id: id.clone(), committed };
+            publisher.tell(from, RequestContext::default(), changed);
         }
     }
 
-    /// Publishes an object now. Returns whether enough holders have its current state, or it needs
-    /// no publishing.
+    /// Publishes an object now. Returns whether its tombstone may be purged: its holders have
+    /// responded, or none can have an older copy (home rule 9).
     pub async fn confirm(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
         let Some(publisher) = self.publisher(id) else { return true };
         let make = |reply| PublisherMsg::Confirm { id: id.clone(), reply };
@@ -141,7 +138,7 @@ pub struct PublisherArgs {
     /// The group, and its credentials for signing.
     pub own: LocalGroup,
     pub mode: OverlayMode,
-    /// Size of the largest value that is published inline.
+    /// Size of the largest value that is published within a batch.
     pub inline_bytes: u64,
     /// Send limit in bytes per second.
     pub bandwidth: u64,
@@ -169,14 +166,18 @@ impl Worker for PublisherActor {
     type Args = PublisherArgs;
 
     fn start(args: &PublisherArgs, cx: &PublisherCx<'_>) -> Result<Self, String> {
-        let mut driver = Driver::new(cx, Publisher::new(args.mode, args.bandwidth));
+        // Without a checkpoint, everything is published again.
+        let checkpoint = args.store.publish_checkpoint().unwrap_or_default();
+        let tag = args.own.view.load().this.node.tag();
+        let mut driver =
+            Driver::new(cx, Publisher::new(args.mode, args.bandwidth, tag, checkpoint));
         driver.watch_view(cx, args.own.view.watch());
         let mut nodes = args.holders.known_peers();
-        let known = Arc::clone(&nodes.borrow_and_update());
+        nodes.mark_unchanged();
         driver.watch(cx, nodes, PublisherMsg::PeersChanged);
         let stats_before = args.status.stats.read();
         let mut actor = Self { driver, args: args.clone(), stats_before };
-        actor.step(cx, PublisherEvent::Nodes(known));
+        actor.step(cx, actor.outsiders_event());
         actor.step(cx, actor.group_event());
         actor.step(cx, actor.members_event());
         Ok(actor)
@@ -188,19 +189,20 @@ impl Worker for PublisherActor {
                 let guard = self.driver.optional_guard(cx);
                 let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
                 cx.tasks.spawn_to_completion(async move {
-                    let (bytes, is_done) = args.publish(&*clock, &id).await;
+                    let (bytes, is_done) = args.confirm(&*clock, id).await;
                     guard.complete(PublisherEvent::BytesSent { bytes });
                     reply.send(is_done);
                 });
                 return Ok(Outcome::Done("started"));
             }
-            PublisherMsg::Changed(id) => PublisherEvent::Changed(id),
-            PublisherMsg::PeersChanged(nodes) => PublisherEvent::Nodes(nodes),
+            PublisherMsg::Changed { id, committed } => PublisherEvent::Changed { id, committed },
+            PublisherMsg::PeersChanged(_) => self.outsiders_event(),
             PublisherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
                 Ok(DriverEvent::Completed(event)) => event,
                 Ok(DriverEvent::ViewChanged) => {
                     self.step(cx, self.group_event());
+                    self.step(cx, self.outsiders_event());
                     self.members_event()
                 }
                 Ok(DriverEvent::Due) => PublisherEvent::Tick,
@@ -216,10 +218,15 @@ impl PublisherActor {
         let view = self.args.own.view.load();
         let table = view.group().filter(|table| table.configuration().is_federated());
         PublisherEvent::Group(table.map(|table| FederatedGroup {
+            name: table.name.as_str().into(),
             epoch: table.configuration().epoch,
             is_published: table.is_published,
             is_draining: table.draining_into.is_some(),
         }))
+    }
+
+    fn outsiders_event(&self) -> PublisherEvent {
+        PublisherEvent::Outsiders(Arc::new(self.args.outsiders()))
     }
 
     fn members_event(&self) -> PublisherEvent {
@@ -245,53 +252,40 @@ impl PublisherActor {
 
     fn execute(&self, cx: &PublisherCx<'_>, effect: PublisherEffect) {
         match effect {
-            PublisherEffect::Publish(id) => {
-                let failed = PublisherEvent::Published { id: id.clone(), bytes: 0, is_done: false };
+            PublisherEffect::Publish(batch) => {
+                let is_large = batch.is_large;
+                let failed =
+                    batch.tasks.iter().map(|task| (task.id.clone(), PublishResult::Failed));
+                let failed =
+                    PublisherEvent::Published { results: failed.collect(), bytes: 0, is_large };
                 let guard = self.driver.completion_guard(cx, failed);
                 let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
                 cx.tasks.spawn_to_completion(async move {
-                    let (bytes, is_done) = args.publish(&*clock, &id).await;
-                    guard.complete(PublisherEvent::Published { id, bytes, is_done });
-                });
-            }
-            PublisherEffect::Handoff(handoff) => {
-                let failed = PublisherEvent::HandoffDone { handoff: handoff.clone(), bytes: 0 };
-                let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
-                cx.tasks.spawn_to_completion(async move {
-                    let (handoff, bytes) = args.send_handoff(handoff).await;
-                    guard.complete(PublisherEvent::HandoffDone { handoff, bytes });
+                    let (results, bytes) = args.publish(&*clock, batch).await;
+                    guard.complete(PublisherEvent::Published { results, bytes, is_large });
                 });
             }
             PublisherEffect::List { sweep, after } => {
-                let failed = PublisherEvent::ListFailed { sweep };
-                let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
-                cx.tasks.spawn_blocking(move || match args.scan_primary(after) {
-                    Ok((ids, next)) => guard.complete(PublisherEvent::Listed { sweep, ids, next }),
-                    Err(error) => warn!(%error, "cannot read the objects to publish"),
+                self.scan(cx, PublisherEvent::ListFailed { sweep }, move |args| {
+                    let (ids, next) = args.scan_primary(after)?;
+                    Ok(PublisherEvent::Listed { sweep, ids, next })
                 });
             }
-            PublisherEffect::Search { backlog, after } => {
-                let guard = self.driver.completion_guard(cx, PublisherEvent::SearchFailed);
-                let args = self.args.clone();
-                cx.tasks.spawn_blocking(move || match args.scan_backlog(&backlog, after) {
-                    Ok((ids, next)) => guard.complete(PublisherEvent::Searched { ids, next }),
-                    Err(error) => warn!(%error, "cannot read the objects to publish"),
+            PublisherEffect::Search { search, backlog, after } => {
+                self.scan(cx, PublisherEvent::SearchFailed { search }, move |args| {
+                    let (ids, next) = args.scan_backlog(&backlog, after)?;
+                    Ok(PublisherEvent::Searched { search, ids, next })
                 });
             }
-            PublisherEffect::HolderScan { after, before, now } => {
-                let ended = PublisherEvent::HolderScanned { handoffs: Vec::new(), next: None };
-                let (guard, args) = (self.driver.completion_guard(cx, ended), self.args.clone());
-                let at = cx.system.clock.wall();
-                cx.tasks.spawn_blocking(move || {
-                    match args.scan_location_records(at, after.as_ref(), &before, &now) {
-                        Ok((handoffs, next)) => {
-                            guard.complete(PublisherEvent::HolderScanned { handoffs, next })
-                        }
-                        Err(error) => {
-                            warn!(%error, "cannot read this node's location records");
-                        }
-                    }
+            PublisherEffect::Cleanup { after } => {
+                let now = cx.system.clock.wall();
+                self.scan(cx, PublisherEvent::Cleaned { next: None }, move |args| {
+                    Ok(PublisherEvent::Cleaned { next: args.clean_up(now, after.as_ref())? })
                 });
+            }
+            PublisherEffect::Checkpoint(checkpoint) => {
+                let done = Box::new(|_| {});
+                self.args.store.submit(StoreJob::Checkpoint(CheckpointJob { checkpoint, done }));
             }
             PublisherEffect::AllPublished { epoch } => {
                 let view = self.args.own.view.load();
@@ -306,74 +300,31 @@ impl PublisherActor {
             ),
         }
     }
+
+    /// Reads a page of the store on a blocking thread.
+    fn scan(
+        &self,
+        cx: &PublisherCx<'_>,
+        failure: PublisherEvent,
+        read: impl FnOnce(&PublisherArgs) -> Result<PublisherEvent, StoreError> + Send + 'static,
+    ) {
+        let (guard, args) = (self.driver.completion_guard(cx, failure), self.args.clone());
+        cx.tasks.spawn_blocking(move || match read(&args) {
+            Ok(page) => guard.complete(page),
+            Err(error) => warn!(%error, "cannot read the objects to publish or the copies to drop"),
+        });
+    }
 }
 
 impl PublisherArgs {
-    /// Reads one page of the ids that this node publishes, and the cursor of the next page.
-    fn scan_primary(
-        &self,
-        after: Option<ObjectId>,
-    ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
-        let view = self.own.view.load();
-        let is_draining = view.group().is_some_and(|table| table.draining_into.is_some());
-        let (heads, next) = primary_page(&*self.store, &view, after)?;
-        // Other groups may still have to learn of objects that were transferred away.
-        let needs_publishing = |head: &RegisterHead| {
-            let has_pending_transfer = head.forgotten_from.is_none() && !head.is_damaged;
-            head.version.is_some() || (is_draining && has_pending_transfer)
-        };
-        let own = heads.into_iter().filter(needs_publishing);
-        Ok((own.map(|head| head.id).collect(), next))
+    /// Returns the known nodes that can hold this group's copies.
+    fn outsiders(&self) -> KnownPeers {
+        let (view, known_peers) = (self.own.view.load(), self.holders.known_peers());
+        let known_peers = Arc::clone(&known_peers.borrow());
+        known_peers.outside(|node| is_member(&view, node))
     }
+}
 
-    /// Reads one page of the ids that a departed member may have left unpublished, and the cursor
-    /// of the next page.
-    fn scan_backlog(
-        &self,
-        backlog: &Backlog,
-        after: Option<ObjectId>,
-    ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
-        let is_in_backlog = |head: &RegisterHead| {
-            !head.id.is_hidden()
-                && head.version.is_some_and(|version| backlog.contains(version, head.accepted))
-        };
-        let (heads, next) = filtered_page(&*self.store, after, is_in_backlog)?;
-        Ok((heads.into_iter().map(|head| head.id).collect(), next))
-    }
-
-    /// Scans one page of location records for handoffs, and cleans up those that are expired or
-    /// evictable.
-    fn scan_location_records(
-        &self,
-        at: UnixMs,
-        after: Option<&ObjectId>,
-        before: &KnownPeers,
-        now: &KnownPeers,
-    ) -> Result<(Vec<HandoffRecord>, Option<ObjectId>), StoreError> {
-        let me = self.own.view.load().this.node;
-        let records = self.store.location_records(after, PAGE_SIZE)?;
-        let (held, max_bytes) = self.store.location_usage();
-        // Start evicting early, while an eighth of the space is still free.
-        let is_low_on_space = held.bytes > max_bytes - max_bytes / 8;
-        let (mut expired, mut evictable, mut handoffs) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, location) in &records {
-            if location.without_expired(at).is_some() {
-                expired.push(id.clone());
-            } else if is_low_on_space && location.record.is_some() && !now.holders(id).contains(&me)
-            {
-                evictable.push(id.clone());
-            }
-            handoffs.extend(HandoffRecord::compute(id, me, before, now));
-        }
-        for (ids, is_low_on_space) in [(expired, false), (evictable, true)] {
-            if !ids.is_empty() {
-                let done = Box::new(|_| {});
-                self.store.submit(StoreJob::Cleanup(CleanupJob {
-                    cleanup: LocationCleanup { ids, is_low_on_space },
-                    done,
-                }));
-            }
-        }
-        Ok((handoffs, records.last().map(|(id, _)| id.clone())))
-    }
+fn is_member(view: &View, node: &NodeId) -> bool {
+    *node == view.this.node || view.group().is_some_and(|table| table.entries.contains_key(node))
 }

@@ -18,12 +18,12 @@ use nomad_core::{
         view::{Founder, View},
     },
     home::{
-        GroupName, Ownership, OwnershipState,
-        holder::{LocationRecord, handle_request},
+        GroupName, HomeEpoch, Ownership, OwnershipState,
+        holder::LocationRecord,
         holder_message::{
-            HolderRequest, HolderResponse, HomeClaim, PublishedValue, StatementError,
+            CopyOutcome, HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject,
+            PublishedValue, Signed, StatementError,
         },
-        known_peers::{HolderReadSet, holders_among},
     },
     membership::group_name,
     model::{
@@ -32,13 +32,17 @@ use nomad_core::{
         time::{MonotonicUs, UnixSecs},
         trace::TraceContext,
     },
-    register::{RegisterOp, RegisterOutcome, Value},
+    register::{Ballot, Register, RegisterOp, RegisterOutcome, Value, shard_of},
 };
-use nomad_ports::{Clock, ObjectStore as _, holders::HolderTraffic};
+use nomad_ports::{
+    Clock, ObjectStore as _,
+    holders::{HolderJob, HolderTraffic},
+    object_store::RegisterJob,
+};
 use nomad_storage::MemoryStore;
 
 use super::*;
-use crate::shared::group_view::ViewCell;
+use crate::shared::{group_view::ViewCell, published_copies::read_copies};
 use nomad_runtime::{
     ActorSystem,
     supervisor::{RootSupervisor, nested},
@@ -64,39 +68,65 @@ fn id(text: &str) -> ObjectId {
     ObjectId::parse(text).unwrap()
 }
 
-/// All holders of the network, each with its own location records.
+const VERSION: Version = Version { time: 9 << 16, node: 1 };
+
+/// An object whose value is its id.
+fn object(id: &ObjectId) -> Object {
+    let object = Object {
+        id: id.clone(),
+        value: Bytes::from(id.as_str().to_owned()),
+        creation_time: UnixSecs(1),
+        expires_at: None,
+        last_modified: UnixSecs(1),
+        version: VERSION,
+        content_type: None,
+        checksum: None,
+        position: None,
+    };
+    object.with_checksum()
+}
+
+/// All nodes of the network, each with its own location records. Node 1 is the only member of the
+/// publishing group.
 struct FakeHolders {
-    nodes: Vec<NodeId>,
     records: Mutex<BTreeMap<(NodeId, ObjectId), LocationRecord>>,
     silent: Mutex<BTreeSet<NodeId>>,
+    /// Nodes without space for values.
+    full: Mutex<BTreeSet<NodeId>>,
+    /// The recipient of each batch.
+    batches: Mutex<Vec<NodeId>>,
     known_peers: watch::Sender<Arc<KnownPeers>>,
     clock: Arc<dyn Clock>,
 }
 
 impl FakeHolders {
     fn holders_of(&self, id: &ObjectId) -> Vec<NodeId> {
-        holders_among(id, self.nodes.iter().copied())
+        self.known_peers.borrow().outside(|other| *other == node(1)).holders(id)
     }
 
-    /// Returns the published copies of an object at all holders.
-    fn copies(&self, id: &ObjectId) -> Vec<PublishedValue> {
+    /// Returns the published copies of an object at all nodes.
+    fn copies(&self, id: &ObjectId) -> BTreeMap<NodeId, PublishedValue> {
         let records = self.records.lock();
+        let copy = |location: &LocationRecord| Some(location.record.as_ref()?.payload.copy.clone());
         let records = records.iter().filter(|((_, of), _)| of == id);
-        records.filter_map(|(_, page)| Some(page.record.as_ref()?.payload.copy.clone())).collect()
+        records.filter_map(|((node, _), location)| Some((*node, copy(location)?))).collect()
+    }
+
+    fn store(&self, node: NodeId, record: Signed<PublishedObject>) -> CopyOutcome {
+        if record.payload.has_value() && self.full.lock().contains(&node) {
+            return CopyOutcome::Full;
+        }
+        let mut records = self.records.lock();
+        let location = records.entry((node, record.payload.id.clone())).or_default();
+        let (outcome, next) = location.publish(self.clock.wall(), record);
+        next.into_iter().for_each(|next| *location = next);
+        outcome
     }
 }
 
 impl Holders for FakeHolders {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
-        std::future::ready(self.holders_of(id)).boxed()
-    }
-
-    fn recently_changed(&self, _: &ObjectId) -> bool {
-        false
-    }
-
-    fn copy_holders(&self, _: &ObjectId) -> BoxFuture<'static, HolderReadSet> {
-        unreachable!("the publisher does not read copies")
+        std::future::ready(self.known_peers.borrow().by_distance(id, None)).boxed()
     }
 
     fn ask(
@@ -105,17 +135,18 @@ impl Holders for FakeHolders {
         request: HolderRequest,
         _: Duration,
     ) -> BoxFuture<'static, Result<HolderResponse, String>> {
-        assert_eq!(request.check(), Ok(()));
-        let result = if self.silent.lock().contains(&node) {
-            Err("no response".to_owned())
-        } else {
-            let mut records = self.records.lock();
-            let page = records.entry((node, request.id().unwrap().clone())).or_default();
-            let (response, next) = handle_request(self.clock.wall(), page, &request, &[]);
-            if let Some(next) = next {
-                *page = next;
+        let result = match request {
+            _ if self.silent.lock().contains(&node) => Err("no response".to_owned()),
+            HolderRequest::Publish(batch) => {
+                self.batches.lock().push(node);
+                let records = batch.open().unwrap().into_iter();
+                Ok(HolderResponse::Stored(records.map(|record| self.store(node, record)).collect()))
             }
-            Ok(response)
+            HolderRequest::Lookup { id, with_value } => {
+                let location = self.records.lock().get(&(node, id)).cloned().unwrap_or_default();
+                Ok(location.into_response(self.clock.wall(), with_value, None))
+            }
+            other => panic!("{other:?}"),
         };
         std::future::ready(result).boxed()
     }
@@ -134,7 +165,11 @@ impl Holders for FakeHolders {
 }
 
 /// Reports every object as live in this group, with implicit ownership.
-struct FakeRegisters;
+#[derive(Default)]
+struct FakeRegisters {
+    quorum_reads: Mutex<Vec<ObjectId>>,
+    forks: Mutex<Vec<(ObjectId, HomeClaim)>>,
+}
 
 impl RegisterClient for FakeRegisters {
     fn run(
@@ -144,18 +179,8 @@ impl RegisterClient for FakeRegisters {
         _: TraceContext,
         _: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
-        let object = Object {
-            value: Bytes::from(id.as_str().to_owned()),
-            id,
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: Version { time: 9 << 16, node: 1 },
-            content_type: None,
-            checksum: None,
-            position: None,
-        };
-        let value = Value::Live(object.with_checksum());
+        let value = Value::Live(object(&id));
+        self.quorum_reads.lock().push(id);
         let ownership = Ownership::implicit(&value);
         let state = OwnershipState { value, ownership, idempotency_records: Vec::new() };
         std::future::ready(RegisterOutcome::Ownership(Box::new(state))).boxed()
@@ -177,11 +202,14 @@ impl RegisterClient for FakeRegisters {
 
     fn release_receipts(&self, _: Vec<ObjectId>) {}
 
-    fn check_fork(&self, _: ObjectId, _: HomeClaim) {}
+    fn check_fork(&self, id: ObjectId, with: HomeClaim) {
+        self.forks.lock().push((id, with));
+    }
 }
 
 struct Harness {
     network: Arc<FakeHolders>,
+    registers: Arc<FakeRegisters>,
     store: Arc<MemoryStore>,
     status_cell: Arc<PublisherStatus>,
     handle: PublisherHandle,
@@ -192,10 +220,11 @@ struct Harness {
 impl Harness {
     async fn start(is_federated: bool) -> Self {
         let system: ActorSystem = test_system();
-        let nodes: Vec<_> = (1..=8).map(node).collect();
+        let registers = Arc::<FakeRegisters>::default();
         let network = Arc::new(FakeHolders {
-            known_peers: watch::Sender::new(Arc::new(KnownPeers::new(node(1), nodes.clone()))),
-            nodes,
+            known_peers: watch::Sender::new(Arc::new(KnownPeers::new(node(1), (1..=8).map(node)))),
+            full: Mutex::default(),
+            batches: Mutex::default(),
             records: Mutex::default(),
             silent: Mutex::default(),
             clock: Arc::clone(&system.clock),
@@ -218,7 +247,7 @@ impl Harness {
         let args = PublisherArgs {
             store: store.clone(),
             holders: network.clone(),
-            registers: Arc::new(FakeRegisters),
+            registers: registers.clone(),
             own: LocalGroup { view: Arc::clone(&view), log: watch::channel(log).1 },
             mode: OverlayMode::Full,
             inline_bytes: 10,
@@ -230,72 +259,142 @@ impl Harness {
         handle.bind(publisher, view);
         let children = vec![nested(&system, "network", "node", vec![spec])];
         let root = RootSupervisor::start(&system, "node", children).await.unwrap();
-        Self { network, store, status_cell, handle, from: "test".into(), root }
+        Self { network, registers, store, status_cell, handle, from: "test".into(), root }
     }
 
     async fn confirm(&self, id: &ObjectId) -> bool {
         self.handle.confirm(&self.from, RequestContext::default(), id).await
     }
+
+    /// Gives this node a replica of an object.
+    fn replicate(&self, id: &ObjectId) {
+        let ballot = Ballot { epoch: 1, counter: 1, node: 1 };
+        let value = Value::Live(object(id));
+        let register =
+            Register { promised: ballot, accepted: ballot, value, ..Register::default() };
+        self.store.submit(StoreJob::Registers(RegisterJob {
+            shard: shard_of(id),
+            wipe: false,
+            state: None,
+            writes: vec![(id.clone(), Some(register))],
+            done: Box::new(Result::unwrap),
+        }));
+    }
+}
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_reaches_holders_within_five_seconds() {
+async fn changes_reach_their_holders_in_one_batch_each() {
     let harness = Harness::start(true).await;
-    let (short, long) = (id("short"), id("a-long-value"));
-    for id in [&short, &long] {
-        harness.handle.changed(&harness.from, id);
+    let ids: Vec<_> = (0..100).map(|n| id(&format!("o{n}"))).collect();
+    ids.iter().for_each(|id| harness.handle.changed(&harness.from, id, None));
+    pass(1).await;
+    for id in &ids {
+        let holders = harness.network.holders_of(id).into_iter();
+        let expected = holders.map(|node| (node, PublishedValue::Whole(object(id))));
+        assert_eq!(harness.network.copies(id), expected.collect());
     }
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let copies = harness.network.copies(&short);
-    assert_eq!(copies.len(), 5);
-    assert!(copies.iter().all(|copy| matches!(copy, PublishedValue::Whole(of) if of.id == short)));
-    assert_eq!(harness.network.copies(&long), vec![PublishedValue::Pointer { len_bytes: 12 }; 5]);
-    assert_eq!(harness.status_cell.stats.read().published, 2);
+    assert_eq!(harness.network.batches.lock().len(), 7);
+    assert_eq!(harness.status_cell.stats.read().published, 100);
     harness.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn confirm_needs_four_holders_unless_standalone() {
+async fn only_a_committed_local_version_skips_the_quorum_read() {
+    let harness = Harness::start(true).await;
+    pass(1).await;
+    let [current, lagging, unknown] = ["current", "lagging", "unknown"].map(id);
+    let newer = Version { time: 10 << 16, node: 1 };
+    for (id, committed) in [(&current, Some(VERSION)), (&lagging, Some(newer)), (&unknown, None)] {
+        harness.replicate(id);
+        harness.handle.changed(&harness.from, id, committed);
+    }
+    pass(1).await;
+    assert_eq!(harness.network.copies(&current).len(), HOLDERS);
+    assert_eq!(*harness.registers.quorum_reads.lock(), [lagging, unknown]);
+    harness.root.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_value_is_published_whole_and_full_holder_gets_a_pointer() {
+    let harness = Harness::start(true).await;
+    let long = id("a-long-value");
+    let holders = harness.network.holders_of(&long);
+    harness.network.full.lock().extend(&holders[1..]);
+    harness.handle.changed(&harness.from, &long, None);
+    pass(1).await;
+    assert_eq!(
+        harness.network.copies(&long)[&holders[1]],
+        PublishedValue::Pointer { len_bytes: 12 }
+    );
+    assert_eq!(harness.status_cell.stats.read().waiting, 0);
+    let copies = read_copies(&*harness.network, &long, harness.network.clock.wall()).await.unwrap();
+    assert!(copies.iter().map(|record| &record.copy).eq([&PublishedValue::Whole(object(&long))]));
+    harness.root.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn confirm_needs_two_holders_unless_standalone_or_copies_have_expired() {
     let harness = Harness::start(true).await;
     let a = id("a");
     let holders = harness.network.holders_of(&a);
     harness.network.silent.lock().extend(&holders[..2]);
     assert!(!harness.confirm(&a).await);
     harness.network.silent.lock().remove(&holders[0]);
+    harness.network.full.lock().extend(&holders);
+    assert!(harness.confirm(&a).await);
+    harness.network.silent.lock().extend(&holders);
+    // Its version is decades old.
+    harness.replicate(&a);
     assert!(harness.confirm(&a).await);
     harness.root.stop().await;
     let standalone = Harness::start(false).await;
     assert!(standalone.confirm(&a).await);
-    standalone.handle.changed(&standalone.from, &a);
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    standalone.handle.changed(&standalone.from, &a, None);
+    pass(60).await;
     assert!(standalone.network.copies(&a).is_empty());
     standalone.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn holder_hands_off_when_another_holder_leaves() {
+async fn only_the_new_holder_gets_a_handoff() {
     let harness = Harness::start(true).await;
-    let held = (0..).map(|n| id(&format!("o{n}")));
-    let mut held = held.filter(|id| harness.network.holders_of(id)[0] == node(1));
-    let (object_id, gone) = (held.next().unwrap(), harness.network.nodes.clone());
-    // Store the record of one of the group's own objects, as any other holder would.
-    assert!(harness.confirm(&object_id).await);
-    let page = harness.network.records.lock()[&(node(1), object_id.clone())].clone();
-    let request = HolderRequest::Handoff { claims: page.claims, record: page.record };
-    let job = nomad_ports::holders::HolderJob {
-        request,
-        implied: Vec::new(),
-        done: Box::new(|response| assert_eq!(response, Ok(HolderResponse::Done))),
-    };
-    harness.store.submit(StoreJob::Holder(job));
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    let last = harness.network.holders_of(&object_id)[4];
-    let left: Vec<_> = gone.into_iter().filter(|node| *node != last).collect();
-    let new_holder = holders_among(&object_id, left.iter().copied())[4];
-    assert!(!harness.network.records.lock().contains_key(&(new_holder, object_id.clone())));
+    let a = id("a");
+    pass(1).await;
+    harness.replicate(&a);
+    harness.handle.changed(&harness.from, &a, None);
+    pass(1).await;
+    let gone = harness.network.holders_of(&a)[0];
+    let left = (1..=8).map(node).filter(|node| *node != gone);
+    harness.network.batches.lock().clear();
     harness.network.known_peers.send_replace(Arc::new(KnownPeers::new(node(1), left)));
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let page = harness.network.records.lock().get(&(new_holder, object_id)).cloned();
-    assert!(page.is_some_and(|page| page.record.is_some()));
+    pass(5).await;
+    assert_eq!(*harness.network.batches.lock(), harness.network.holders_of(&a)[HOLDERS - 1..]);
+    harness.root.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rival_copy_at_a_holder_or_on_this_node_starts_a_fork_check() {
+    let harness = Harness::start(true).await;
+    let [remote, local] = ["remote", "local"].map(id);
+    let public = key(102).public().to_bytes();
+    let signature = key(2).sign(&certificate_payload(&group_name(&node(2), 1), &public));
+    let other = GroupCredentials { founder: node(2), incarnation: 1, secret: [102; 32], signature };
+    let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: other.group().into() };
+    let rival = |id: &ObjectId| {
+        let (copy, at) = (PublishedValue::Tombstone, harness.network.clock.wall());
+        let record =
+            PublishedObject { id: id.clone(), claim: claim.clone(), version: VERSION, copy, at };
+        Signed::new(record, &other).unwrap()
+    };
+    harness.network.store(harness.network.holders_of(&remote)[0], rival(&remote));
+    let job = HolderJob { records: vec![rival(&local)], done: Box::new(drop) };
+    harness.store.submit(StoreJob::Holder(job));
+    [&remote, &local].into_iter().for_each(|id| harness.handle.changed(&harness.from, id, None));
+    pass(1).await;
+    assert_eq!(*harness.registers.forks.lock(), [(local, claim.clone()), (remote, claim)]);
     harness.root.stop().await;
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::ReplicaWriterMsg;
 use crate::publisher::PublisherHandle;
 use nomad_core::{
-    model::object::ObjectId,
+    model::object::{ObjectId, Version},
     register::{RegisterOp, RegisterOutcome, shard_of},
 };
 use nomad_ports::Clock;
@@ -30,12 +30,14 @@ struct ChangeGuard<'a> {
     from: &'a Arc<str>,
     id: &'a ObjectId,
     may_have_changed: bool,
+    /// The version that the round has decided, if that is known.
+    committed: Option<Version>,
 }
 
 impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         if self.may_have_changed {
-            self.publisher.changed(self.from, self.id);
+            self.publisher.changed(self.from, self.id, self.committed);
         }
     }
 }
@@ -74,11 +76,17 @@ impl ShardRouter {
         let latest = self.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64);
         let round_deadline = cx.deadline.map_or(latest, |deadline| deadline.min(latest));
         let may_have_changed = operation.may_change();
-        let mut change = ChangeGuard { publisher: &self.publisher, from, id, may_have_changed };
+        let (publisher, merged) = (&self.publisher, merged_version(&operation));
+        let mut change = ChangeGuard { publisher, from, id, may_have_changed, committed: None };
         let make =
             |reply| ReplicaWriterMsg::Begin { id: id.clone(), operation, round_deadline, reply };
         let ended = self.worker(id).ask(from, cx, make).await;
         change.may_have_changed &= ended.as_ref().map_or(true, RegisterOutcome::may_have_changed);
+        change.committed = match &ended {
+            Ok(RegisterOutcome::Written { version, .. }) => *version,
+            Ok(RegisterOutcome::Done) => merged,
+            _ => None,
+        };
         ended
     }
 
@@ -99,5 +107,16 @@ impl ShardRouter {
                 RegisterOutcome::Unknown
             }
         }
+    }
+}
+
+/// Returns the version of the fast write that an operation merges.
+fn merged_version(operation: &RegisterOp) -> Option<Version> {
+    match operation {
+        RegisterOp::Merge(value) => value.version(),
+        RegisterOp::Create { operation, .. } | RegisterOp::Granted { operation, .. } => {
+            merged_version(operation)
+        }
+        _ => None,
     }
 }

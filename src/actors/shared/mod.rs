@@ -6,4 +6,4 @@ pub(crate) mod blocking_reads;
 pub mod group_view;
 pub mod local_read;
 pub(crate) mod primary_replica;
-pub(crate) mod published_copies;
+pub mod published_copies;

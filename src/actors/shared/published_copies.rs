@@ -1,32 +1,78 @@
-//! Reads an object's published copies, for its adoption or to find its home.
+//! Reads the published copies of an object from its holders. Drives [`OverlayRead`].
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::timeout;
 
 use nomad_core::{
-    home::holder_message::{HolderRequest, HolderResponse, PublishedObject},
-    model::{object::ObjectId, time::UnixMs},
+    home::{
+        holder_message::{HolderRequest, PublishedObject},
+        overlay_read::{OverlayRead, PublishedCopy},
+    },
+    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
 use nomad_ports::Holders;
 
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a request for an adoption, and of each chunk of a download.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a request for a fast read, and the time that it waits for a further response once two
+/// holders agree.
+const FAST_TIMEOUT: Duration = Duration::from_millis(500);
+const FAST_GRACE: Duration = Duration::from_millis(20);
 
-/// Returns the verified copies of the reachable nodes that may have one; `None` if none responds.
+/// Returns the newest verified copy of each home that has published the object. `None` if there is
+/// none, and one may be on a node that did not respond.
 pub(crate) async fn read_copies(
     holders: &dyn Holders,
     id: &ObjectId,
     now: UnixMs,
 ) -> Option<Vec<PublishedObject>> {
-    let nodes = holders.copy_holders(id).await.nodes;
-    let read = async |node| {
-        let request = HolderRequest::Lookup { id: id.clone(), with_value: true };
-        let response = holders.ask(node, request, READ_TIMEOUT).await.ok()?;
-        response.check(id, now).inspect_err(|fault| holders.report_invalid(node, *fault)).ok()?;
-        let HolderResponse::Known { record, .. } = response else { return None };
-        Some(record.map(|record| record.payload))
+    search(holders, id, now, PATIENT_TIMEOUT, PATIENT_TIMEOUT).await.into_copies()
+}
+
+/// Returns the copy that a fast read may use, without waiting long for unreachable nodes.
+pub async fn read_newest(
+    holders: &dyn Holders,
+    id: &ObjectId,
+    now: UnixMs,
+) -> Option<PublishedCopy> {
+    search(holders, id, now, FAST_TIMEOUT, FAST_GRACE).await.into_newest()
+}
+
+async fn search(
+    holders: &dyn Holders,
+    id: &ObjectId,
+    now: UnixMs,
+    limit: Duration,
+    grace: Duration,
+) -> OverlayRead {
+    let mut read = OverlayRead::new(id.clone(), holders.closest(id).await);
+    let ask = async |node: NodeId, with_value: bool, limit: Duration| {
+        let request = HolderRequest::Lookup { id: id.clone(), with_value };
+        (node, holders.ask(node, request, limit).await.ok())
     };
-    let responses: Vec<_> =
-        join_all(nodes.into_iter().map(read)).await.into_iter().flatten().collect();
-    (!responses.is_empty()).then(|| responses.into_iter().flatten().collect())
+    let add = |read: &mut OverlayRead, (node, response): (NodeId, Option<_>)| {
+        if let Some(Err(fault)) = response.map(|response| read.on_response(now, node, response)) {
+            holders.report_invalid(node, fault);
+        }
+    };
+    loop {
+        let mut asks: FuturesUnordered<_> =
+            read.next_wave().into_iter().map(|node| ask(node, false, limit)).collect();
+        if asks.is_empty() {
+            break;
+        }
+        while let Some(response) = match read.is_corroborated() {
+            true => timeout(grace, asks.next()).await.unwrap_or_default(),
+            false => asks.next().await,
+        } {
+            add(&mut read, response);
+        }
+    }
+    while let Some(node) = read.next_download() {
+        let response = ask(node, true, PATIENT_TIMEOUT).await;
+        add(&mut read, response);
+    }
+    read
 }

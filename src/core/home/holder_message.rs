@@ -1,11 +1,9 @@
-//! Messages to and between the holders of an object. All are as untrusted as client input.
+//! Messages to the holders of published copies. All are as untrusted as client input.
 //!
-//! The *holders* of an object are the nodes closest to its id. They store the claims of the groups
-//! that may be its home, and one published record. A group signs with its own key, which every
-//! member has and which [`GroupCertificate`] binds to its name. So any node can verify a
-//! [`HomeClaim`] or a [`PublishedObject`], no matter who relays it.
-
-use std::slice;
+//! The *holders* of an object are the nodes closest to its id outside its home. Each stores the
+//! newest copy that the home has published. A group signs with its own key, which every member has
+//! and which [`GroupCertificate`] binds to its name. So any node can verify a [`PublishedObject`],
+//! no matter who relays it (home rule 21).
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -13,15 +11,13 @@ use thiserror::Error;
 
 use super::{
     GroupName, HomeEpoch,
-    holder::is_plausible_version,
+    chunks::Chunk,
+    holder::{is_plausible_time, is_plausible_version},
     inventory::HomeInventory,
-    lost_groups::{DECLARATIONS_PER_MESSAGE_MAX, LossDeclaration},
+    signed_batch::{self, SignedBatch},
 };
 use crate::{
-    group::{
-        advert::is_group_name,
-        credentials::{GroupCertificate, GroupCredentials, is_signed},
-    },
+    group::credentials::{GroupCertificate, GroupCredentials, is_signed},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
@@ -29,20 +25,12 @@ use crate::{
     },
 };
 
-/// Number of holders per object (home rule 5).
-pub const HOLDERS: usize = 5;
-/// Number of holders that must grant a claim.
-pub const GRANT_QUORUM: usize = 4;
-/// Number of holders that must respond to a lookup.
-pub const LOOKUP_QUORUM: usize = 4;
-/// A holder denies new claims once it has this many for an object.
-pub const CLAIMS_MAX: usize = 32;
-/// Maximum number of claims that a holder stores per object, including those received by handoff.
-/// Also the most that a claim can list as resolved.
-pub const CLAIMS_HARD_MAX: usize = 2 * CLAIMS_MAX;
-
+/// Number of holders per object (home rule 15).
+pub const HOLDERS: usize = 3;
 /// Maximum number of nodes that take part in one inventory.
 pub const INVENTORY_NODES_MAX: usize = 1_024;
+/// Approximate encoded size of a published record without its id and value.
+const RECORD_OVERHEAD_BYTES: usize = 128;
 
 /// States that a group is, or may become, an object's home at an epoch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,7 +47,8 @@ pub struct Signed<T> {
     /// Binds the signing key to the group's name.
     #[serde(rename = "title")]
     pub certificate: GroupCertificate,
-    /// Signature over [`Statement::signed_bytes`].
+    /// Signature over [`Statement::signed_bytes`]; for a statement from a [`SignedBatch`], the
+    /// batch's signature followed by the proof that the batch contains the statement.
     pub signature: Vec<u8>,
 }
 
@@ -93,22 +82,16 @@ impl<T: Statement> Signed<T> {
 
     /// Verifies the certificate and the signature.
     pub fn verify(&self) -> bool {
-        self.certificate.is_valid_for(self.payload.group())
-            && is_signed(&self.certificate.key, &self.payload.signed_bytes(), &self.signature)
+        let Self { payload, certificate, signature } = self;
+        certificate.is_valid_for(payload.group())
+            && signed_batch::signed_text(payload.signed_bytes(), signature)
+                .is_some_and(|(text, signature)| is_signed(&certificate.key, &text, signature))
     }
 }
 
-/// A claim on one object, as a group requests it and as holders relay it.
+/// A claim on one object, as found in the location records of releases whose holders granted claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectClaim {
-    pub id: ObjectId,
-    pub claim: HomeClaim,
-}
-
-/// A group's promise never to become an object's home at this epoch. It lets holders revoke the
-/// claim (home rule 6).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClaimRefusal {
     pub id: ObjectId,
     pub claim: HomeClaim,
 }
@@ -139,75 +122,76 @@ pub enum PublishedValue {
 /// A request to a holder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HolderRequest {
-    /// Read an object's location record. Response: [`HolderResponse::Known`].
+    /// Read an object's published copy. Response: [`HolderResponse::Known`].
     Lookup {
         id: ObjectId,
-        /// Whether to include the published value.
+        /// Whether to include the copy even if its value is large.
         with_value: bool,
     },
-    /// Ask to become the object's home (home rule 5). Response: [`HolderResponse::Granted`] or
-    /// [`HolderResponse::Known`].
-    Claim {
-        claim: Signed<ObjectClaim>,
-        /// The claim of the object's last proven home. All lower claims have ended.
-        base: Option<HomeClaim>,
-        /// Claims that the claimant has resolved: their groups have refused them or are gone.
-        resolved: Vec<HomeClaim>,
-    },
-    /// Remove a refused claim. Response: [`HolderResponse::Done`].
-    Revoke(Signed<ClaimRefusal>),
-    /// Store a published record. Response: [`HolderResponse::Done`], or [`HolderResponse::Known`]
-    /// if the holder has a record of a later home.
-    Publish {
-        /// The record's claim, which stays when the record expires.
-        claim: Signed<ObjectClaim>,
-        record: Box<Signed<PublishedObject>>,
-    },
-    /// Handoff from a holder to a new holder (home rule 15). Response: [`HolderResponse::Done`].
-    Handoff {
-        /// All claims on one object.
-        claims: Vec<Signed<ObjectClaim>>,
-        record: Option<Box<Signed<PublishedObject>>>,
-    },
-    /// Declare groups lost (home rule 11). Broadcast to every node. Response:
-    /// [`HolderResponse::Done`].
-    Losses(Vec<Signed<LossDeclaration>>),
+    /// Store published copies. Response: [`HolderResponse::Stored`].
+    Publish(Box<SignedBatch>),
     /// Count the known objects of a group. Response: [`HolderResponse::Inventory`].
     Inventory {
         group: GroupName,
-        /// The participating nodes, at most [`INVENTORY_NODES_MAX`]. Each counts the objects for
-        /// which it is the closest holder among them.
+        /// The participating nodes, at most [`INVENTORY_NODES_MAX`]. Each counts the objects to
+        /// which it is the closest among them.
         among: Vec<NodeId>,
     },
+    /// Response: [`HolderResponse::Pong`].
+    Ping,
+    /// A part of a long request. Response: [`HolderResponse::Done`] or, to the last part, that of
+    /// the whole request.
+    Chunk(Chunk),
+    /// Read a further part of a long response. Response: [`HolderResponse::Chunk`].
+    NextChunk { transfer: u64, offset: u64 },
 }
 
 /// The response to a [`HolderRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HolderResponse {
-    /// The object's location record. As the response to a claim, it is a denial.
+    /// What a node has of an object.
     Known {
-        /// Claims of the groups that may be the home, highest epoch first.
-        claims: Vec<Signed<ObjectClaim>>,
-        /// The newest published copy; its claim counts like the others. Omitted if it has a value
-        /// that was not requested and its claim is in `claims`.
+        /// The newest published copy, unless it is `withheld`.
         record: Option<Box<Signed<PublishedObject>>>,
-        /// Unsigned claims of the groups that have not published all their objects. They apply to
-        /// every object.
-        implied: Vec<HomeClaim>,
+        /// The home and version of a large copy that was not requested.
+        withheld: Option<(HomeClaim, Version)>,
+        /// The node's own group, of whose objects it is no holder.
+        group: Option<GroupName>,
     },
-    /// The claim is granted and durable.
-    Granted,
-    /// The request's content is durable, or was known already.
+    /// The outcome for each copy of a batch, in order. What is stored is durable.
+    Stored(Vec<CopyOutcome>),
+    /// Counts of a group's known objects.
+    Inventory(HomeInventory),
+    Pong {
+        /// The node's own group.
+        group: Option<GroupName>,
+    },
+    /// The part of a long request was received.
     Done,
-    /// The request was rejected, in whole or in part.
+    /// A part of a long response.
+    Chunk(Chunk),
+    /// The request was rejected.
     Refused {
         /// `None` if the request is not at fault: the holder is unavailable.
         fault: Option<StatementError>,
         /// A message for people.
         reason: String,
     },
-    /// Counts of a group's known objects.
-    Inventory(HomeInventory),
+}
+
+/// What a holder did with one published copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyOutcome {
+    /// It has this copy, or a newer one of the same home.
+    Stored,
+    /// It has no space for the copy.
+    Full,
+    /// It had a copy of a later home, or of another home with the same epoch (home rule 18).
+    Rival(Box<Signed<PublishedObject>>),
+    /// The copy is invalid.
+    Rejected(StatementError),
+    /// It cannot tell now; the copy is to be sent again.
+    Unavailable,
 }
 
 /// Reason for rejecting another node's statement about objects.
@@ -237,55 +221,6 @@ impl StatementError {
         [Self::Malformed, Self::Oversized, Self::Unsigned, Self::Early, Self::Outdated];
 }
 
-impl HolderRequest {
-    /// Returns the object's id; `None` if the request concerns a group or is malformed.
-    pub fn id(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Lookup { id, .. } => Some(id),
-            Self::Claim { claim, .. } | Self::Publish { claim, .. } => Some(&claim.payload.id),
-            Self::Revoke(refusal) => Some(&refusal.payload.id),
-            Self::Handoff { claims, record } => {
-                let record = record.as_deref().map(|record| &record.payload.id);
-                claims.first().map(|claim| &claim.payload.id).or(record)
-            }
-            Self::Losses(_) | Self::Inventory { .. } => None,
-        }
-    }
-
-    /// Validates format, limits and signatures. Expensive: up to two signature checks per
-    /// statement.
-    pub fn check(&self) -> Result<(), StatementError> {
-        match self {
-            // Each declaration is verified where it is stored.
-            Self::Losses(declarations) if declarations.len() <= DECLARATIONS_PER_MESSAGE_MAX => {
-                return Ok(());
-            }
-            Self::Inventory { group, among } if among.len() <= INVENTORY_NODES_MAX => {
-                return if is_group_name(group) { Ok(()) } else { Err(StatementError::Malformed) };
-            }
-            Self::Losses(_) | Self::Inventory { .. } => return Err(StatementError::Oversized),
-            _ => {}
-        }
-        // Hidden objects are internal to one group.
-        let id = self.id().filter(|id| !id.is_hidden()).ok_or(StatementError::Malformed)?;
-        match self {
-            Self::Lookup { .. } => Ok(()),
-            Self::Claim { resolved, .. } if resolved.len() > CLAIMS_HARD_MAX => {
-                Err(StatementError::Oversized)
-            }
-            Self::Claim { claim, .. } => check_all(id, slice::from_ref(claim), None),
-            Self::Revoke(refusal) if refusal.verify() => Ok(()),
-            Self::Revoke(_) => Err(StatementError::Unsigned),
-            Self::Publish { claim, record } if claim.payload.claim != record.payload.claim => {
-                Err(StatementError::Malformed)
-            }
-            Self::Publish { claim, record } => check_all(id, slice::from_ref(claim), Some(record)),
-            Self::Handoff { claims, record } => check_all(id, claims, record.as_deref()),
-            Self::Losses(_) | Self::Inventory { .. } => Ok(()),
-        }
-    }
-}
-
 impl HolderResponse {
     /// Builds the response to an invalid request.
     pub fn refused(fault: StatementError) -> Self {
@@ -296,47 +231,16 @@ impl HolderResponse {
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::Refused { fault: None, reason: reason.into() }
     }
-
-    /// Validates format, limits, timestamps and signatures of a response about `id`.
-    pub fn check(&self, id: &ObjectId, now: UnixMs) -> Result<(), StatementError> {
-        match self {
-            Self::Known { implied, .. } if implied.len() > CLAIMS_HARD_MAX => {
-                Err(StatementError::Oversized)
-            }
-            Self::Known { claims, record, .. } => {
-                check_all(id, claims, record.as_deref())?;
-                let published = record.iter().map(|record| &record.payload.claim);
-                let mut all = claims.iter().map(|claim| &claim.payload.claim).chain(published);
-                // No later claim could exceed an epoch from the future.
-                let is_given = all.all(|claim| is_plausible_version(now, claim.epoch.0));
-                if is_given { Ok(()) } else { Err(StatementError::Early) }
-            }
-            Self::Granted | Self::Done | Self::Refused { .. } | Self::Inventory(_) => Ok(()),
-        }
-    }
-}
-
-/// Checks that all statements concern `id` and are signed by their groups.
-fn check_all(
-    id: &ObjectId,
-    claims: &[Signed<ObjectClaim>],
-    record: Option<&Signed<PublishedObject>>,
-) -> Result<(), StatementError> {
-    if claims.len() > CLAIMS_HARD_MAX {
-        return Err(StatementError::Oversized);
-    }
-    if claims.iter().any(|claim| claim.payload.id != *id) {
-        return Err(StatementError::Malformed);
-    }
-    record.map_or(Ok(()), |record| record.check(id))?;
-    if claims.iter().all(Signed::verify) { Ok(()) } else { Err(StatementError::Unsigned) }
 }
 
 impl Signed<PublishedObject> {
-    /// Checks that the record concerns `id` and is signed by its home.
-    pub(super) fn check(&self, id: &ObjectId) -> Result<(), StatementError> {
-        if !self.payload.is_valid(id) {
+    /// Checks that the record concerns `id`, is not from the future, and is signed by its home.
+    pub fn check(&self, id: &ObjectId, now: UnixMs) -> Result<(), StatementError> {
+        if self.payload.id != *id || !self.payload.is_consistent() {
             return Err(StatementError::Malformed);
+        }
+        if !self.payload.is_plausible(now) {
+            return Err(StatementError::Early);
         }
         if self.verify() { Ok(()) } else { Err(StatementError::Unsigned) }
     }
@@ -347,6 +251,19 @@ impl PublishedObject {
         matches!(self.copy, PublishedValue::Whole(_))
     }
 
+    /// Returns the size of the value that the record contains.
+    pub fn value_bytes(&self) -> usize {
+        match &self.copy {
+            PublishedValue::Whole(object) => object.value.len(),
+            PublishedValue::Pointer { .. } | PublishedValue::Tombstone => 0,
+        }
+    }
+
+    /// Returns the approximate encoded size.
+    pub fn size_bytes(&self) -> usize {
+        RECORD_OVERHEAD_BYTES + 2 * self.id.as_str().len() + self.value_bytes()
+    }
+
     /// Returns the record with a pointer instead of the value; `None` if it has no value.
     pub fn without_value(&self) -> Option<Self> {
         let PublishedValue::Whole(object) = &self.copy else { return None };
@@ -354,35 +271,22 @@ impl PublishedObject {
         Some(Self { id: self.id.clone(), claim: self.claim.clone(), copy, ..*self })
     }
 
-    /// Returns whether the record concerns `id` and is consistent.
-    fn is_valid(&self, id: &ObjectId) -> bool {
+    /// Returns whether the record matches its object. Hidden objects are internal to one group.
+    pub(super) fn is_consistent(&self) -> bool {
         let is_copy = match &self.copy {
             PublishedValue::Whole(object) => {
-                object.id == *id && object.version == self.version && object.is_intact()
+                object.id == self.id && object.version == self.version && object.is_intact()
             }
             PublishedValue::Pointer { .. } | PublishedValue::Tombstone => true,
         };
-        self.id == *id && is_copy
-    }
-}
-
-impl Statement for ObjectClaim {
-    fn group(&self) -> &GroupName {
-        &self.claim.group
+        is_copy && !self.id.is_hidden()
     }
 
-    fn signed_bytes(&self) -> Vec<u8> {
-        statement(b"nomad entry, version 1\0", &self.id, &self.claim, &[])
-    }
-}
-
-impl Statement for ClaimRefusal {
-    fn group(&self) -> &GroupName {
-        &self.claim.group
-    }
-
-    fn signed_bytes(&self) -> Vec<u8> {
-        statement(b"nomad refusal, version 1\0", &self.id, &self.claim, &[])
+    /// Returns whether no timestamp is in the future. Nothing could replace such a record.
+    pub(super) fn is_plausible(&self, now: UnixMs) -> bool {
+        is_plausible_time(now, self.at)
+            && is_plausible_version(now, self.version)
+            && is_plausible_version(now, self.claim.epoch.0)
     }
 }
 
@@ -460,92 +364,76 @@ pub(super) mod tests {
         GroupCredentials { founder: id, incarnation: 1, secret: [secret + 1; 32], signature }
     }
 
-    fn claim(credentials: &GroupCredentials, id: &str) -> Signed<ObjectClaim> {
-        let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: credentials.group().into() };
-        Signed::new(ObjectClaim { id: ObjectId::parse(id).unwrap(), claim }, credentials).unwrap()
-    }
+    pub const NOW: UnixMs = UnixMs(1_000 * 3_600_000);
 
-    #[test]
-    fn claim_signed_by_another_group_is_rejected() {
-        let (ours, theirs) = (test_credentials(1), test_credentials(3));
-        let request =
-            |signed| HolderRequest::Claim { claim: signed, base: None, resolved: Vec::new() };
-        let good = claim(&ours, "a");
-        assert_eq!(request(good.clone()).check(), Ok(()));
-        assert_eq!(Signed::new(good.payload.clone(), &theirs), None);
-
-        let mut forged = claim(&theirs, "a");
-        forged.payload.claim.group = ours.group().into();
-        assert!(request(forged).check().is_err());
-        let mut changed = good.clone();
-        changed.payload.claim.epoch = HomeEpoch(Version { time: 9, node: 9 });
-        assert!(request(changed).check().is_err());
-        // A certificate that verified once must not validate another key, even on repeated
-        // attempts.
-        let (other, signature) = theirs.sign(&good.payload.signed_bytes()).unwrap();
-        let certificate = GroupCertificate { key: other.key, ..good.certificate.clone() };
-        let borrowed = Signed { payload: good.payload.clone(), certificate, signature };
-        assert!((0..2).all(|_| !borrowed.verify()));
-        let moved = Signed { certificate: claim(&theirs, "a").certificate, ..good };
-        assert!(request(moved).check().is_err());
-    }
-
-    #[test]
-    fn publish_requires_matching_claim_and_record() {
-        let (ours, theirs) = (test_credentials(1), test_credentials(3));
-        let version = Version { time: 5, node: 5 };
-        let record = |id: &str| {
-            let payload = claim(&ours, id).payload;
-            let copy = PublishedValue::Tombstone;
-            let record = PublishedObject {
-                id: payload.id,
-                claim: payload.claim,
-                version,
-                copy,
-                at: UnixMs(1),
-            };
-            Box::new(Signed::new(record, &ours).unwrap())
-        };
-        let publish =
-            |signed, record| HolderRequest::Publish { claim: signed, record }.check().is_ok();
-        assert!(publish(claim(&ours, "a"), record("a")));
-        assert!(!publish(claim(&ours, "a"), record("b")));
-        assert!(!publish(claim(&theirs, "a"), record("a")));
-        let mut older = record("a");
-        older.payload.version.time += 1;
-        assert!(!publish(claim(&ours, "a"), older));
-    }
-
-    #[test]
-    fn record_signature_covers_position() {
-        let (ours, id) = (test_credentials(1), ObjectId::parse("a").unwrap());
-        let at = |x| {
-            let spot = Spot::of(Position { x, y: 0.0 });
-            Some(Box::new(ObjectPosition::new(&id, Some(spot), Version { time: 7, node: 7 })))
-        };
-        let version = Version { time: 5, node: 5 };
+    /// A copy of an object whose home is the group of `credentials`.
+    pub fn test_record(credentials: &GroupCredentials, id: &str, value: &str) -> PublishedObject {
+        let (id, version) = (ObjectId::parse(id).unwrap(), Version { time: 5, node: 5 });
         let object = Object {
             id: id.clone(),
-            value: "a".into(),
+            value: value.to_owned().into(),
             creation_time: UnixSecs(1),
             expires_at: None,
             last_modified: UnixSecs(1),
             version,
             content_type: None,
             checksum: None,
-            position: at(1.0),
+            position: None,
         };
+        let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: credentials.group().into() };
         let copy = PublishedValue::Whole(object.with_checksum());
-        let home_claim = claim(&ours, "a").payload.claim;
-        let record =
-            PublishedObject { id: id.clone(), claim: home_claim, version, copy, at: UnixMs(1) };
-        let record = Signed::new(record, &ours).unwrap();
+        PublishedObject { id, claim, version, copy, at: NOW }
+    }
+
+    #[test]
+    fn record_signed_by_another_group_is_rejected() {
+        let (ours, theirs) = (test_credentials(1), test_credentials(3));
+        let good = Signed::new(test_record(&ours, "a", "v"), &ours).unwrap();
+        let id = good.payload.id.clone();
+        assert_eq!(good.check(&id, NOW), Ok(()));
+        assert_eq!(Signed::new(good.payload.clone(), &theirs), None);
+
+        let mut forged = Signed::new(test_record(&theirs, "a", "v"), &theirs).unwrap();
+        forged.payload.claim.group = ours.group().into();
+        assert_eq!(forged.check(&id, NOW), Err(StatementError::Unsigned));
+        let mut changed = good.clone();
+        changed.payload.claim.epoch = HomeEpoch(Version { time: 9, node: 9 });
+        assert_eq!(changed.check(&id, NOW), Err(StatementError::Unsigned));
+        // A certificate that verified once must not validate another key, even on repeated
+        // attempts.
+        let (other, signature) = theirs.sign(&good.payload.signed_bytes()).unwrap();
+        let certificate = GroupCertificate { key: other.key, ..good.certificate.clone() };
+        let borrowed = Signed { payload: good.payload.clone(), certificate, signature };
+        assert!((0..2).all(|_| !borrowed.verify()));
+        assert!(!Signed { certificate: other, ..good }.verify());
+    }
+
+    #[test]
+    fn record_of_another_id_or_from_the_future_is_rejected() {
+        let ours = test_credentials(1);
+        let record = Signed::new(test_record(&ours, "a", "v"), &ours).unwrap();
+        let other = ObjectId::parse("b").unwrap();
+        assert_eq!(record.check(&other, NOW), Err(StatementError::Malformed));
+        let before = UnixMs(NOW.0 - 60_000);
+        assert_eq!(record.check(&record.payload.id, before), Err(StatementError::Early));
+    }
+
+    #[test]
+    fn record_signature_covers_position() {
+        let ours = test_credentials(1);
+        let at = |x: Option<f64>| {
+            let mut record = test_record(&ours, "a", "v");
+            let PublishedValue::Whole(object) = &mut record.copy else { unreachable!() };
+            object.position = x.map(|x| {
+                let spot = Some(Spot::of(Position { x, y: 0.0 }));
+                Box::new(ObjectPosition::new(&record.id, spot, Version { time: 7, node: 7 }))
+            });
+            record
+        };
+        let record = Signed::new(at(Some(1.0)), &ours).unwrap();
         assert!(record.verify());
-        for elsewhere in [at(2.0), None] {
-            let mut moved = record.clone();
-            let PublishedValue::Whole(object) = &mut moved.payload.copy else { unreachable!() };
-            object.position = elsewhere;
-            assert!(!moved.verify());
+        for elsewhere in [Some(2.0), None] {
+            assert!(!Signed { payload: at(elsewhere), ..record.clone() }.verify());
         }
     }
 }

@@ -14,7 +14,8 @@ pub struct HomeInventory {
     pub bytes: u64,
     /// Objects whose value only the group has.
     pub pointers: u64,
-    /// Objects that the group has claimed but not published.
+    /// Objects that the group has claimed but not published. Only location records of releases whose
+    /// holders granted claims show these.
     pub unpublished: u64,
     /// Objects with a published tombstone.
     pub deleted: u64,

@@ -1,30 +1,21 @@
 //! The peers that a node knows, and holder selection among them.
 //!
-//! An object's holders are the nodes closest to its id by Kademlia's metric (Maymounkov and
-//! Mazières, 2002): the XOR of two SHA-256 hashes. Nodes agree on the holders without knowing the
-//! same peers: each knows all nodes close to itself, and all nodes of a small network.
-
-use std::{collections::BTreeSet, sync::Arc};
+//! An object's holders are the nodes outside its home that are closest to its id by Kademlia's
+//! metric (Maymounkov and Mazières, 2002): the XOR of two SHA-256 hashes. Nodes need not agree on
+//! them: a wrong guess costs a copy or a request, never safety.
 
 use sha2::{Digest as _, Sha256};
 
-use super::holder_message::{GRANT_QUORUM, HOLDERS};
-use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs};
+use super::holder_message::HOLDERS;
+use crate::model::{node_id::NodeId, object::ObjectId};
 
 /// Kademlia bucket size. A bucket that is not full contains all nodes at its distance.
 pub const BUCKET: usize = 20;
 
-/// Two holders of an object may be replaced at once (home rule 5). A larger network tolerates more
-/// departures, since they rarely hold the same object.
+/// So many nodes, or this fraction of a larger network, may leave at once without a partition being
+/// suspected.
 const GONE_MAX: usize = 2;
 const GONE_DIVISOR: usize = 3;
-
-/// Time within which a new holder receives the handoff from the others (home rule 15).
-const HANDOFF_WINDOW_US: u64 = 30_000_000;
-
-/// Number of copies stored outside an object's home, which survive its loss. A fast read trusts two
-/// that agree.
-const EXTERNAL_COPIES: usize = 2;
 
 /// A point in the key space.
 type Hash = [u8; 32];
@@ -64,22 +55,24 @@ impl KnownPeers {
         self.nodes.binary_search_by_key(&node, |(node, _)| *node).is_ok()
     }
 
-    /// Returns an object's holders among the known nodes, closest first: [`HOLDERS`] nodes, or all
-    /// if there are fewer.
-    pub fn holders(&self, id: &ObjectId) -> Vec<NodeId> {
-        closest(id, &self.nodes)
+    /// Returns the known nodes that are not members of a group. They can hold its copies.
+    #[must_use]
+    pub fn outside(&self, is_member: impl Fn(&NodeId) -> bool) -> Self {
+        let nodes = self.nodes.iter().filter(|(node, _)| !is_member(node)).copied().collect();
+        Self { me: self.me, nodes }
     }
 
-    /// Returns the nodes that need a copy in addition to the holders, so that `EXTERNAL_COPIES`
-    /// nodes outside the home have one.
-    pub fn extra_holders(&self, id: &ObjectId, is_member: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
-        let holders = self.holders(id);
-        if holders.iter().filter(|node| !is_member(node)).count() >= EXTERNAL_COPIES {
-            return Vec::new();
-        }
-        let outside = closest(id, self.nodes.iter().filter(|(node, _)| !is_member(node)));
-        let extra_holders = outside.into_iter().take(EXTERNAL_COPIES);
-        extra_holders.filter(|node| !holders.contains(node)).collect()
+    /// Returns the [`HOLDERS`] nodes closest to an object, closest first, or all if there are
+    /// fewer. Among the nodes [`outside`](Self::outside) its home, these are its holders.
+    pub fn holders(&self, id: &ObjectId) -> Vec<NodeId> {
+        closest(id, &self.nodes, HOLDERS)
+    }
+
+    /// Returns the known nodes and those that a lookup has `found`, closest to an object first.
+    pub fn by_distance(&self, id: &ObjectId, found: Option<&Neighborhood>) -> Vec<NodeId> {
+        let found = found.into_iter().flat_map(|found| &found.nodes);
+        let unknown = found.filter(|(node, _)| !self.contains(*node));
+        closest(id, self.nodes.iter().chain(unknown), usize::MAX)
     }
 
     /// Returns whether no unknown node can be closer to the object. That holds unless the bucket at
@@ -92,105 +85,40 @@ impl KnownPeers {
     }
 }
 
-/// The nodes to query for a published copy of an object.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HolderReadSet {
-    /// Number of holders, including unreachable ones.
-    pub holders: usize,
-    /// The reachable holders, closest first, with the next closest nodes substituting for
-    /// unreachable ones.
-    pub nodes: Vec<NodeId>,
-    /// Those of `nodes` that may not have received the handoff yet.
-    pub newcomers: Vec<NodeId>,
+/// The result of a Kademlia lookup. It contains all nodes of a subtree of the key space, so it
+/// serves every id in that subtree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Neighborhood {
+    key: Hash,
+    /// Length of the prefix of `key` that defines the subtree.
+    prefix_bits: u32,
+    nodes: Vec<(NodeId, Hash)>,
 }
 
-/// Tracks recent departures and unreachable nodes.
-///
-/// Only reads use substitutes for absent holders. Claims are granted by the holders themselves,
-/// which must not be replaced too early (home rule 15).
-#[derive(Debug, Default)]
-pub struct PeerPresence {
-    /// The known peers before the latest burst of changes.
-    before: Option<Arc<KnownPeers>>,
-    changed: MonotonicUs,
-    absent: BTreeSet<NodeId>,
-    /// Recently replaced nodes, with the time of their removal.
-    gone: Vec<(MonotonicUs, (NodeId, Hash))>,
-}
-
-impl PeerPresence {
-    /// Records a change of the known peers.
-    pub fn on_peers_changed(
-        &mut self,
-        now: MonotonicUs,
-        before: Arc<KnownPeers>,
-        known_peers: &KnownPeers,
-    ) {
-        self.gone.retain(|(at, (node, _))| {
-            now.since(*at) < HANDOFF_WINDOW_US && !known_peers.contains(*node)
-        });
-        let gone = before.nodes.iter().filter(|(node, _)| !known_peers.contains(*node));
-        self.gone.extend(gone.map(|node| (now, *node)));
-        if now.since(self.changed) >= HANDOFF_WINDOW_US {
-            self.before = None;
-        }
-        self.before.get_or_insert(before);
-        self.changed = now;
+impl Neighborhood {
+    /// Takes the result of a lookup of the [`BUCKET`] nodes closest to `id`; `None` if it is empty.
+    pub fn new(id: &ObjectId, found: impl IntoIterator<Item = NodeId>) -> Option<Self> {
+        let key = sha256(id.as_str().as_bytes());
+        let nodes: Vec<_> =
+            found.into_iter().map(|node| (node, sha256(&node.peer_id_bytes()))).collect();
+        let farthest = nodes.iter().map(|(_, hash)| common_prefix_bits(&key, hash)).min()?;
+        // A full result may omit nodes that share as many bits as its farthest one.
+        Some(Self { key, prefix_bits: farthest + u32::from(nodes.len() >= BUCKET), nodes })
     }
 
-    /// Sets the nodes that are currently unreachable.
-    pub fn set_absent(&mut self, absent: BTreeSet<NodeId>) {
-        self.absent = absent;
-    }
-
-    /// Returns the nodes that may have a copy of an object now.
-    pub fn read_set(
-        &self,
-        now: MonotonicUs,
+    /// Returns the first of `lookups` that serves an id.
+    pub fn covering<'a>(
         id: &ObjectId,
-        known_peers: &KnownPeers,
-    ) -> HolderReadSet {
-        let mut established = known_peers.holders(id);
-        let holders = established.len();
-        if let Some(before) =
-            self.before.as_ref().filter(|_| now.since(self.changed) < HANDOFF_WINDOW_US)
-        {
-            let were = before.holders(id);
-            established.retain(|node| were.contains(node));
-        }
-        let reachable = known_peers.nodes.iter().filter(|(node, _)| !self.absent.contains(node));
-        let nodes = closest(id, reachable);
-        let newcomers = nodes.iter().filter(|node| !established.contains(node)).copied().collect();
-        HolderReadSet { holders, nodes, newcomers }
-    }
-
-    /// Returns whether so many holders of an object left recently that newcomers alone could grant
-    /// a claim or report the object absent (home rule 15).
-    pub fn are_holders_new(
-        &self,
-        now: MonotonicUs,
-        id: &ObjectId,
-        known_peers: &KnownPeers,
-    ) -> bool {
-        if self.gone.len() < GRANT_QUORUM {
-            return false;
-        }
-        let gone = self.gone.iter().filter(|(at, _)| now.since(*at) < HANDOFF_WINDOW_US);
-        let were = closest(id, gone.map(|(_, node)| node).chain(&known_peers.nodes));
-        were.into_iter().filter(|node| !known_peers.contains(*node)).count() >= GRANT_QUORUM
+        lookups: impl IntoIterator<Item = &'a Self>,
+    ) -> Option<&'a Self> {
+        let key = sha256(id.as_str().as_bytes());
+        lookups.into_iter().find(|found| common_prefix_bits(&found.key, &key) >= found.prefix_bits)
     }
 }
 
-/// Returns the number of holders that must accept a write so that every lookup quorum includes one
-/// of them. In a network with fewer than [`HOLDERS`] nodes, all are holders and a majority
-/// suffices.
-pub fn write_quorum(holders: usize) -> usize {
-    if holders < HOLDERS { holders / 2 + 1 } else { GRANT_QUORUM }
-}
-
-/// Returns whether a node must not replace its unreachable peers: it is probably cut off itself, or
-/// so many left at once that records held only by them would be forgotten. `reachable` and `gone`
-/// count the other nodes.
+/// Returns whether a node must not forget its unreachable peers yet: it is probably cut off itself,
+/// or so many left at once that they are likely to return. `reachable` and `gone` count the other
+/// nodes.
 pub fn is_partitioned(reachable: usize, gone: usize) -> bool {
     let all = reachable + gone + 1;
     // At most one side of a partition has a majority.
@@ -198,19 +126,18 @@ pub fn is_partitioned(reachable: usize, gone: usize) -> bool {
     !is_majority || gone > GONE_MAX.max(all / GONE_DIVISOR)
 }
 
-/// Returns an object's holders among `nodes`, closest first.
-pub fn holders_among(id: &ObjectId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
-    let hashed = nodes.into_iter().map(|node| (node, sha256(&node.peer_id_bytes())));
-    closest(id, &hashed.collect::<Vec<_>>())
-}
-
-fn closest<'a>(id: &ObjectId, nodes: impl IntoIterator<Item = &'a (NodeId, Hash)>) -> Vec<NodeId> {
+/// Returns the `count` nodes closest to an object, closest first.
+fn closest<'a>(
+    id: &ObjectId,
+    nodes: impl IntoIterator<Item = &'a (NodeId, Hash)>,
+    count: usize,
+) -> Vec<NodeId> {
     let wanted = sha256(id.as_str().as_bytes());
     let nodes = nodes.into_iter().map(|(node, hash)| (distance(&wanted, hash), *node));
     let mut ranked: Vec<_> = nodes.collect();
-    if ranked.len() > HOLDERS {
-        ranked.select_nth_unstable(HOLDERS);
-        ranked.truncate(HOLDERS);
+    if ranked.len() > count {
+        ranked.select_nth_unstable(count);
+        ranked.truncate(count);
     }
     ranked.sort_unstable();
     ranked.into_iter().map(|(_, node)| node).collect()
@@ -253,12 +180,12 @@ mod tests {
             let holders = views[0].holders(&id);
             assert_eq!((holders.len(), views[0].knows_closest(&id)), (HOLDERS, true));
             assert!(views.iter().all(|known_peers| known_peers.holders(&id) == holders));
-            assert_eq!(holders_among(&id, all.clone()), holders);
+            assert_eq!(views[0].by_distance(&id, None)[..HOLDERS], holders);
             used.extend(holders);
         }
         assert_eq!(used.len(), all.len(), "objects are spread over all nodes");
-        let few = KnownPeers::new(all[0], all[..3].iter().copied());
-        assert_eq!(few.holders(&ids().next().unwrap()).len(), 3);
+        let few = KnownPeers::new(all[0], all[..2].iter().copied());
+        assert_eq!(few.holders(&ids().next().unwrap()).len(), 2);
     }
 
     #[test]
@@ -282,58 +209,32 @@ mod tests {
     }
 
     #[test]
-    fn new_holder_is_newcomer_during_handoff_window() {
-        let all = nodes(12);
-        let [before, between, after] =
-            [12, 11, 10].map(|count| Arc::new(KnownPeers::new(all[0], all[..count].to_vec())));
-        let id = ids().find(|id| before.holders(id) != after.holders(id)).unwrap();
-        let at = |s: u64| MonotonicUs(s * 1_000_000);
-        let mut presence = PeerPresence::default();
-        let new = |presence: &PeerPresence, s, known_peers: &KnownPeers| {
-            let read_set = presence.read_set(at(s), &id, known_peers);
-            assert_eq!((read_set.holders, &read_set.nodes), (HOLDERS, &known_peers.holders(&id)));
-            read_set.newcomers
-        };
-        assert_eq!(new(&presence, 1, &after), []);
-        presence.on_peers_changed(at(100), Arc::clone(&after), &before);
-        let joined = new(&presence, 101, &before);
-        assert!(
-            !joined.is_empty() && joined.iter().all(|node| !after.contains(*node)),
-            "{joined:?}"
-        );
-        // The reference is the set of peers before the whole burst of changes.
-        presence.on_peers_changed(at(129), between, &before);
-        assert_eq!(new(&presence, 158, &before), joined);
-        assert_eq!(new(&presence, 159, &before), []);
+    fn holders_are_the_closest_nodes_outside_the_home() {
+        let all = nodes(10);
+        let (known_peers, home) = (KnownPeers::new(all[0], all.clone()), &all[..5]);
+        let outside = known_peers.outside(|node| home.contains(node));
+        for id in ids() {
+            let mut ranked = known_peers.by_distance(&id, None);
+            ranked.retain(|node| !home.contains(node));
+            assert_eq!(outside.holders(&id), ranked[..HOLDERS]);
+        }
     }
 
     #[test]
-    fn two_copies_stay_readable_after_group_loss() {
-        let all = nodes(10);
-        let known_peers = KnownPeers::new(all[9], all.clone());
-        // Worst case: all holders of some objects are members of one group.
-        let group = known_peers.holders(&ids().next().unwrap());
-        let mut extra_holders = 0;
+    fn one_lookup_serves_a_subtree_of_ids() {
+        let all = nodes(200);
+        let (network, stranded) =
+            (KnownPeers::new(all[0], all.clone()), KnownPeers::new(all[0], []));
+        let (mut lookups, mut right) = (Vec::<Neighborhood>::new(), 0);
         for id in ids() {
-            let besides = known_peers.extra_holders(&id, |node| group.contains(node));
-            extra_holders += besides.len();
-            let has_copy: Vec<_> = known_peers.holders(&id).into_iter().chain(besides).collect();
-            let mut presence = PeerPresence::default();
-            presence.set_absent(group.iter().copied().collect());
-            let read_set = presence.read_set(MonotonicUs(0), &id, &known_peers);
-            assert_eq!(read_set.nodes.len(), 5);
-            let with_copy = read_set.nodes.iter().filter(|node| has_copy.contains(node));
-            assert!(with_copy.count() >= 2, "{id}");
-            let is_holder = |node: &NodeId| known_peers.holders(&id).contains(node);
-            let is_new = |node: &NodeId| read_set.newcomers.contains(node);
-            assert!(read_set.nodes.iter().all(|node| is_new(node) != is_holder(node)));
-            presence.set_absent(BTreeSet::new());
-            assert_eq!(
-                presence.read_set(MonotonicUs(0), &id, &known_peers).nodes,
-                known_peers.holders(&id)
-            );
+            if Neighborhood::covering(&id, &lookups).is_none() {
+                let found = network.by_distance(&id, None).into_iter().take(BUCKET);
+                lookups.extend(Neighborhood::new(&id, found));
+            }
+            let guess = stranded.by_distance(&id, Neighborhood::covering(&id, &lookups));
+            right += usize::from(guess[..HOLDERS] == network.holders(&id));
         }
-        assert!(extra_holders >= 2, "{extra_holders} for 200 objects");
+        assert!(lookups.len() <= 32 && right >= 195, "{} lookups, {right} right", lookups.len());
     }
 
     #[test]
@@ -366,26 +267,5 @@ mod tests {
         assert!(sure.len() > 5 && unsure.len() > 100, "{} {}", sure.len(), unsure.len());
         assert_eq!(common_prefix_bits(&[0; 32], &[0; 32]), 256);
         assert_eq!(common_prefix_bits(&[0xf0; 32], &[0xf1; 32]), 7);
-    }
-
-    /// If three holders leave with their group and a fourth at the same time, the four newcomers
-    /// must not let the object be created again.
-    #[test]
-    fn newcomer_quorum_is_blocked_during_handoff_window() {
-        let id = ObjectId::parse("a").unwrap();
-        let all: Vec<_> = (1..=20).map(|n| NodeId::from_key([n; 32])).collect();
-        let holders = holders_among(&id, all.iter().copied());
-        let without = |count: usize| {
-            let left = all.iter().copied().filter(|node| !holders[..count].contains(node));
-            KnownPeers::new(holders[4], left)
-        };
-        let (mut presence, now) = (PeerPresence::default(), MonotonicUs(1));
-        presence.on_peers_changed(now, Arc::new(without(0)), &without(3));
-        assert!(!presence.are_holders_new(now, &id, &without(3)), "every quorum has an old holder");
-        presence.on_peers_changed(now, Arc::new(without(3)), &without(4));
-        assert!(presence.are_holders_new(now, &id, &without(4)));
-        assert!(!presence.are_holders_new(now.plus_us(HANDOFF_WINDOW_US), &id, &without(4)));
-        presence.on_peers_changed(now, Arc::new(without(4)), &without(3));
-        assert!(!presence.are_holders_new(now, &id, &without(3)), "one holder is back");
     }
 }

@@ -17,6 +17,7 @@
 //!
 #![doc = include_str!("homes.md")]
 
+pub mod chunks;
 pub mod coordinator;
 mod epoch;
 pub mod event;
@@ -34,6 +35,7 @@ pub mod publisher;
 pub mod remote_groups;
 mod request_handler;
 pub mod settler;
+pub mod signed_batch;
 mod unreachable_groups;
 
 pub use epoch::HomeEpoch;

@@ -1,350 +1,278 @@
-//! Overlay read: a fast read from an object's holders. It yields the newest published copy, or
-//! defers to the home.
+//! Overlay read: finds the published copies of an object (home rules 15 and 21).
 //!
-//! Invariants:
-//! - A copy without a valid group signature is never returned.
-//! - Nor is a copy from a home that one holder reports and the other responders do not, because
-//!   anyone can found a group and sign copies with its key.
-//! - Missing responses never prove that the object is absent.
+//! The holders are the closest nodes outside the home, and a reader knows neither the home nor its
+//! members. So it asks the closest nodes in waves, until the responders include [`HOLDERS`] nodes
+//! outside every group, or two of them have a copy of the same home.
+//!
+//! Invariants: a copy without a valid group signature is never returned, and the lack of a copy
+//! never proves that the object is absent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
     GroupName,
     holder_message::{
-        HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
-        StatementError,
+        HOLDERS, HolderResponse, HomeClaim, PublishedObject, PublishedValue, StatementError,
     },
-    known_peers::HolderReadSet,
 };
-use crate::{
-    model::{node_id::NodeId, object::ObjectId},
-    register::{Tombstone, Value},
+use crate::model::{
+    node_id::NodeId,
+    object::{ObjectId, Version},
+    time::UnixMs,
 };
 
-/// Number of holders that must report a home before its copies count, if that many responded.
+/// Nodes asked at once: the holders, and the members of a group of the default size.
+pub const WAVE_NODES: usize = HOLDERS + 5;
+/// Number of holders that corroborate a home.
 const VOTES_MIN: usize = 2;
 
-/// A fast read of an object that this node's group does not have.
+/// A search for the copies of one object.
 #[derive(Debug)]
 pub struct OverlayRead {
     id: ObjectId,
-    own: GroupName,
-    /// Nodes that may not have received the handoff yet.
-    newcomers: Vec<NodeId>,
-    /// Size of the read quorum.
-    needed: usize,
-    responded: usize,
-    /// Whether any responder is not a newcomer.
-    has_established_holder: bool,
-    records: Vec<(NodeId, Signed<PublishedObject>)>,
-    /// The reported claims, each with the number of holders that reported it.
-    claims: BTreeMap<HomeClaim, usize>,
+    /// The nodes not asked yet, closest first.
+    waiting: VecDeque<NodeId>,
+    asked: usize,
+    /// The nodes that sent a valid response, with their groups.
+    responders: BTreeMap<NodeId, Option<GroupName>>,
+    /// The nodes that reported a copy, by the group that published it.
+    votes: BTreeMap<GroupName, BTreeSet<NodeId>>,
+    /// The newest verified copy of each home.
+    copies: BTreeMap<HomeClaim, PublishedObject>,
+    /// Large copies that have not been downloaded.
+    withheld: BTreeSet<(HomeClaim, Version, NodeId)>,
 }
 
-/// An object's state according to its holders.
+/// The copy that a fast read may return.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedCopy {
-    /// The object, possibly expired, or its absence.
-    pub value: Value,
-    /// `None` if the object has no home.
-    pub home: Option<GroupName>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct OverlayReadResult {
-    /// `None` if only the home can tell.
-    pub copy: Option<PublishedCopy>,
-    /// Whether only one holder responded. Its copy is used only if the home is unreachable too.
+    pub record: PublishedObject,
+    /// Whether only one holder has a copy of this home. Anyone can found a group and sign copies
+    /// with its key, so such a copy is a last resort.
     pub is_single_source: bool,
-    /// Holders that sent invalid records.
-    pub faults: Vec<(NodeId, StatementError)>,
 }
 
 impl OverlayRead {
-    /// Starts a read for a member of the group `own`. A majority of the holders suffices, since it
-    /// includes one that has the latest publication.
-    pub fn new(
-        id: ObjectId,
-        own: GroupName,
-        HolderReadSet { holders, newcomers, .. }: HolderReadSet,
-    ) -> Self {
+    /// Starts a search among `nodes`, which are sorted by their distance to the id.
+    pub fn new(id: ObjectId, nodes: Vec<NodeId>) -> Self {
         Self {
             id,
-            own,
-            newcomers,
-            needed: holders / 2 + 1,
-            responded: 0,
-            has_established_holder: false,
-            records: Vec::new(),
-            claims: BTreeMap::new(),
+            waiting: nodes.into(),
+            asked: 0,
+            responders: BTreeMap::new(),
+            votes: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            withheld: BTreeSet::new(),
         }
     }
 
-    /// Returns the request to send to every holder.
-    pub fn request(&self) -> HolderRequest {
-        HolderRequest::Lookup { id: self.id.clone(), with_value: true }
-    }
-
-    /// Adds a holder's response, which is not verified yet. Returns whether the quorum is reached.
-    pub fn on_response(&mut self, holder: NodeId, response: HolderResponse) -> bool {
-        if let HolderResponse::Known { claims, record, implied } = response {
-            let published = record.as_ref().map(|record| record.payload.claim.clone());
-            let claims = claims.into_iter().map(|signed| signed.payload.claim);
-            let reported: BTreeSet<_> = claims.chain(implied).chain(published).collect();
-            let is_new = self.newcomers.contains(&holder);
-            if !(reported.is_empty() && is_new) {
-                self.responded += 1;
-                self.has_established_holder |= !is_new;
-            }
-            for claim in reported {
-                *self.claims.entry(claim).or_default() += 1;
-            }
-            self.records.extend(record.map(|record| (holder, *record)));
+    /// Returns the nodes to ask once the previous wave is over; none if the search is finished.
+    pub fn next_wave(&mut self) -> Vec<NodeId> {
+        if self.is_corroborated() || self.covers_holders() {
+            return Vec::new();
         }
-        self.responded >= self.needed
+        let count = self.waiting.len().min(WAVE_NODES);
+        self.asked += count;
+        self.waiting.drain(..count).collect()
     }
 
-    /// Evaluates the responses so far. Below the quorum, as after the loss of a whole group, two
-    /// agreeing holders suffice for a copy but not to prove absence.
-    pub fn finish(mut self) -> OverlayReadResult {
-        let is_enough = self.responded >= self.needed;
-        let is_single_source = self.responded == 1 && !is_enough;
-        let mut end = OverlayReadResult { is_single_source, ..OverlayReadResult::default() };
-        if self.responded > 1 || is_enough || self.has_established_holder {
-            let copy = self.copy(&mut end.faults);
-            end.copy = copy.filter(|copy| is_enough || copy.home.is_some());
-        }
-        end
-    }
-
-    fn copy(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedCopy> {
-        let record = self.newest(faults);
-        let top = record.as_ref().map(|record| record.claim.epoch);
-        // A group with a higher claim may have the object without having published it yet. Claims
-        // of this node's own group are ignored, since it knows its own objects.
-        let mut others = self.claims.keys().filter(|claim| claim.group != self.own);
-        let is_known = others.all(|claim| Some(claim.epoch) <= top);
-        let Some(PublishedObject { claim, version, copy, .. }) = record else {
-            return is_known.then_some(PublishedCopy { value: Value::Absent, home: None });
+    /// Returns a node from which to download a large copy that is newer than those at hand.
+    pub fn next_download(&mut self) -> Option<NodeId> {
+        let is_needed = |(claim, version, _): &(HomeClaim, Version, NodeId)| {
+            let held = self.copies.get(claim);
+            held.is_none_or(|held| (held.version, is_complete(held)) < (*version, true))
         };
-        let value = match copy {
-            PublishedValue::Whole(object) => Value::Live(object),
-            // With a higher claim, the object may have been recreated.
-            PublishedValue::Tombstone if is_known => Value::Tombstone(Tombstone { version }),
-            PublishedValue::Tombstone | PublishedValue::Pointer { .. } => return None,
-        };
-        Some(PublishedCopy { value, home: Some(claim.group) })
+        std::iter::from_fn(|| self.withheld.pop_last()).find(is_needed).map(|(_, _, node)| node)
     }
 
-    /// Returns the newest record with a valid signature. Verification is expensive, so older
-    /// records are not verified. Nor are claims: a forged one only costs a request to a home.
-    fn newest(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedObject> {
-        let Self { id, responded, records, claims, .. } = self;
-        let votes = VOTES_MIN.min(*responded);
-        let is_corroborated =
-            |claim: &HomeClaim| claims.get(claim).is_some_and(|known| *known >= votes);
-        records.retain(|(_, record)| is_corroborated(&record.payload.claim));
-        records.sort_by_key(|(_, record)| (record.payload.claim.epoch, record.payload.version));
-        while let Some((holder, record)) = records.pop() {
-            match record.check(id) {
-                Ok(()) => return Some(record.payload),
-                Err(fault) => faults.push((holder, fault)),
-            }
+    /// Verifies and adds a node's response to a lookup.
+    pub fn on_response(
+        &mut self,
+        now: UnixMs,
+        node: NodeId,
+        response: HolderResponse,
+    ) -> Result<(), StatementError> {
+        let (record, withheld, group) = match response {
+            HolderResponse::Known { record, withheld, group } => (record, withheld, group),
+            HolderResponse::Refused { .. } => return Ok(()),
+            _ => return Err(StatementError::Malformed),
+        };
+        record.iter().try_for_each(|record| record.check(&self.id, now))?;
+        // A node's second response is a download, which cannot call for another.
+        let is_first = self.responders.insert(node, group).is_none();
+        if let Some(record) = record {
+            self.add_copy(node, record.payload);
+        } else if let Some((claim, version)) = withheld.filter(|_| is_first) {
+            self.votes.entry(claim.group.clone()).or_default().insert(node);
+            self.withheld.insert((claim, version, node));
         }
-        None
+        Ok(())
     }
+
+    fn add_copy(&mut self, node: NodeId, record: PublishedObject) {
+        self.votes.entry(record.claim.group.clone()).or_default().insert(node);
+        let rank = |record: &PublishedObject| (record.version, is_complete(record), record.at);
+        if self.copies.get(&record.claim).is_none_or(|held| rank(held) < rank(&record)) {
+            self.copies.insert(record.claim.clone(), record);
+        }
+    }
+
+    /// Returns whether two holders have reported the same home.
+    pub fn is_corroborated(&self) -> bool {
+        self.votes.values().any(|nodes| nodes.len() >= VOTES_MIN)
+    }
+
+    /// Returns whether as many nodes as an object has holders have responded from outside its home,
+    /// whichever group that is.
+    fn covers_holders(&self) -> bool {
+        let mut members = BTreeMap::<_, usize>::new();
+        self.responders
+            .values()
+            .flatten()
+            .for_each(|group| *members.entry(group).or_default() += 1);
+        self.responders.len() - members.into_values().max().unwrap_or(0) >= HOLDERS
+    }
+
+    /// Returns the newest copy of each home, for an adoption. `None` if there is none, and one may
+    /// be on a node that did not respond.
+    pub fn into_copies(self) -> Option<Vec<PublishedObject>> {
+        let has_failed_download = self.copies.is_empty() && !self.votes.is_empty();
+        let have_all_responded = self.asked > 0 && self.responders.len() == self.asked;
+        let is_conclusive = !self.copies.is_empty() || have_all_responded || self.covers_holders();
+        (is_conclusive && !has_failed_download).then(|| self.copies.into_values().collect())
+    }
+
+    /// Returns the copy of the latest home that two holders report or, if there is none, of the
+    /// only home that is reported.
+    pub fn into_newest(self) -> Option<PublishedCopy> {
+        let is_single_source = !self.is_corroborated();
+        let is_trusted = |record: &PublishedObject| match is_single_source {
+            true => self.votes.len() == 1,
+            false => self.votes.get(&record.claim.group).is_some_and(|by| by.len() >= VOTES_MIN),
+        };
+        let record = self.copies.into_values().rfind(is_trusted)?;
+        Some(PublishedCopy { record, is_single_source })
+    }
+}
+
+/// Returns whether a copy is more than a pointer, which a full holder stores in its stead.
+fn is_complete(record: &PublishedObject) -> bool {
+    !matches!(record.copy, PublishedValue::Pointer { .. })
 }
 
 #[cfg(test)]
 mod tests {
-    use libp2p_identity::ed25519::{Keypair, SecretKey};
-
     use super::*;
     use crate::{
-        group::credentials::{GroupCredentials, certificate_payload},
-        home::{HomeEpoch, holder_message::ObjectClaim},
-        membership::group_name,
-        model::{
-            object::{Object, Version},
-            time::{UnixMs, UnixSecs},
+        group::credentials::GroupCredentials,
+        home::{
+            HomeEpoch,
+            holder_message::{
+                Signed,
+                tests::{NOW, test_credentials, test_record},
+            },
         },
     };
 
-    fn test_credentials(secret: u8) -> GroupCredentials {
-        let founder = Keypair::from(SecretKey::try_from_bytes([secret; 32]).unwrap());
-        let id = NodeId::from_key(founder.public().to_bytes());
-        let key = Keypair::from(SecretKey::try_from_bytes([secret + 1; 32]).unwrap()).public();
-        let signature = founder.sign(&certificate_payload(&group_name(&id, 1), &key.to_bytes()));
-        GroupCredentials { founder: id, incarnation: 1, secret: [secret + 1; 32], signature }
+    fn node(n: usize) -> NodeId {
+        NodeId::from_key([n as u8; 32])
     }
 
-    fn id() -> ObjectId {
-        ObjectId::parse("a").unwrap()
+    fn begin(nodes: usize) -> OverlayRead {
+        OverlayRead::new(ObjectId::parse("a").unwrap(), (0..nodes).map(node).collect())
     }
 
-    fn version(time: u64) -> Version {
-        Version { time, node: 1 }
+    fn tombstone(home: &GroupCredentials, epoch: u64, time: u64) -> PublishedObject {
+        let mut record = test_record(home, "a", "");
+        record.claim.epoch = HomeEpoch(Version { time: epoch, node: 1 });
+        let version = Version { time, node: 1 };
+        PublishedObject { version, copy: PublishedValue::Tombstone, ..record }
     }
 
-    fn claim(credentials: &GroupCredentials, epoch: u64) -> HomeClaim {
-        HomeClaim { epoch: HomeEpoch(version(epoch)), group: credentials.group().into() }
+    fn has(home: &GroupCredentials, record: &PublishedObject) -> HolderResponse {
+        let record = Signed::new(record.clone(), home).map(Box::new);
+        HolderResponse::Known { record, withheld: None, group: None }
     }
 
-    /// A tombstone published by one home.
-    fn record(credentials: &GroupCredentials, epoch: u64, time: u64) -> Signed<PublishedObject> {
-        let (copy, at) = (PublishedValue::Tombstone, UnixMs(1));
-        let record = PublishedObject {
-            id: id(),
-            claim: claim(credentials, epoch),
-            version: version(time),
-            copy,
-            at,
-        };
-        Signed::new(record, credentials).unwrap()
+    fn nothing(group: &str) -> HolderResponse {
+        HolderResponse::Known { record: None, withheld: None, group: Some(group.into()) }
     }
 
-    fn known(record: Option<Signed<PublishedObject>>, claims: &[HomeClaim]) -> HolderResponse {
-        let signed =
-            |claim: &HomeClaim| Signed::unsigned(ObjectClaim { id: id(), claim: claim.clone() });
-        let claims = claims.iter().map(signed).collect();
-        HolderResponse::Known { claims, record: record.map(Box::new), implied: Vec::new() }
-    }
-
-    fn holder(number: usize) -> NodeId {
-        NodeId::from_key([number as u8; 32])
-    }
-
-    /// Starts a read of an object with five holders.
-    fn begin(own: &GroupCredentials, newcomers: Vec<NodeId>) -> OverlayRead {
-        let read_set = HolderReadSet { holders: 5, newcomers, ..HolderReadSet::default() };
-        OverlayRead::new(id(), own.group().into(), read_set)
-    }
-
-    /// Evaluates responses from three of five holders.
-    fn end(own: &GroupCredentials, responses: [HolderResponse; 3]) -> OverlayReadResult {
-        let mut read = begin(own, Vec::new());
-        let responses = responses.into_iter().enumerate();
-        let enough: Vec<_> =
-            responses.map(|(n, response)| read.on_response(holder(n), response)).collect();
-        assert_eq!(enough, [false, false, true]);
-        read.finish()
-    }
-
-    fn read(own: &GroupCredentials, responses: [HolderResponse; 3]) -> Option<PublishedCopy> {
-        end(own, responses).copy
+    /// Asks five nodes, of which the first ones respond.
+    fn read(responses: impl IntoIterator<Item = HolderResponse>) -> OverlayRead {
+        let mut read = begin(5);
+        read.next_wave();
+        for (n, response) in responses.into_iter().enumerate() {
+            read.on_response(NOW, node(n), response).unwrap();
+        }
+        read
     }
 
     #[test]
     fn newest_validly_signed_copy_wins() {
-        let (own, home) = (test_credentials(1), test_credentials(3));
-        let mut forged = record(&home, 7, 7);
-        forged.payload.version = version(90);
-        let responses = [record(&home, 7, 7), forged, record(&home, 7, 8)];
-        let found = end(&own, responses.map(|record| known(Some(record), &[])));
-        let value = Value::Tombstone(Tombstone { version: version(8) });
-        assert_eq!(found.copy, Some(PublishedCopy { value, home: Some(home.group().into()) }));
-        assert_eq!(found.faults, [(holder(1), StatementError::Unsigned)]);
+        let home = test_credentials(3);
+        let mut read = read([7, 8].map(|time| has(&home, &tombstone(&home, 7, time))));
+        let mut forged = Signed::new(tombstone(&home, 7, 7), &home).unwrap();
+        forged.payload.version.time = 90;
+        let (record, withheld, group) = (Some(Box::new(forged)), None, None);
+        let response = HolderResponse::Known { record, withheld, group };
+        assert_eq!(read.on_response(NOW, node(2), response), Err(StatementError::Unsigned));
+        let newest = PublishedCopy { record: tombstone(&home, 7, 8), is_single_source: false };
+        assert_eq!(read.into_newest(), Some(newest));
     }
 
     /// One malicious holder has founded its own group, which claims to be the home.
     #[test]
-    fn home_reported_by_one_holder_is_ignored() {
-        let (own, home, invented) = (test_credentials(1), test_credentials(3), test_credentials(5));
-        let true_one = || known(Some(record(&home, 7, 8)), &[]);
-        let lie = || known(Some(record(&invented, 90, 90)), &[claim(&invented, 90)]);
-        let of_home = |copy: PublishedCopy| copy.home == Some(home.group().into());
-        // A tombstone is inconclusive if there may be a later home.
-        assert_eq!(read(&own, [true_one(), lie(), true_one()]), None);
-        let object = Object {
-            id: id(),
-            value: "true".into(),
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: version(8),
-            content_type: None,
-            checksum: None,
-            position: None,
-        };
-        let mut whole = record(&home, 7, 8).payload;
-        whole.copy = PublishedValue::Whole(object.with_checksum());
-        let whole = || known(Signed::new(whole.clone(), &home), &[]);
-        assert!(read(&own, [whole(), lie(), whole()]).is_some_and(of_home));
-        let nothing = || known(None, &[]);
-        assert_eq!(read(&own, [nothing(), lie(), nothing()]), None);
-    }
-
-    #[test]
-    fn newer_claim_defers_read_to_home() {
-        let (own, home, later) = (test_credentials(1), test_credentials(3), test_credentials(5));
-        let nothing = || known(None, &[]);
-        let absent = PublishedCopy { value: Value::Absent, home: None };
-        assert_eq!(read(&own, [nothing(), nothing(), nothing()]), Some(absent.clone()));
-        let claimed = |by| known(None, &[claim(by, 9)]);
-        assert_eq!(read(&own, [nothing(), claimed(&later), nothing()]), None);
-        assert_eq!(read(&own, [nothing(), claimed(&own), nothing()]), Some(absent));
-        let deleted = || known(Some(record(&home, 7, 7)), &[claim(&home, 7)]);
-        assert!(read(&own, [deleted(), nothing(), deleted()]).is_some());
-        assert_eq!(read(&own, [deleted(), claimed(&later), deleted()]), None);
-    }
-
-    /// Evaluates responses from less than a majority. The last `newcomers` of them come from new
-    /// holders.
-    fn finish_below_quorum(responses: &[HolderResponse], newcomers: usize) -> OverlayReadResult {
-        let established = responses.len() - newcomers;
-        let newcomers = (established..responses.len()).map(holder).collect();
-        let mut read = begin(&test_credentials(1), newcomers);
-        for (n, response) in responses.iter().enumerate() {
-            assert!(!read.on_response(holder(n), response.clone()));
-        }
-        read.finish()
-    }
-
-    #[test]
-    fn two_agreeing_holders_suffice_below_quorum() {
+    fn home_reported_by_one_holder_is_a_last_resort() {
         let (home, invented) = (test_credentials(3), test_credentials(5));
-        let has = |credentials: &GroupCredentials, time| {
-            known(Some(record(credentials, 7, time)), &[claim(credentials, 7)])
-        };
-        let reported = |responses: &[HolderResponse]| {
-            let OverlayReadResult { copy, is_single_source, .. } =
-                finish_below_quorum(responses, 0);
-            let version = copy.and_then(|copy| copy.value.version());
-            (version.map(|version| version.time), is_single_source)
-        };
-        assert_eq!(reported(&[has(&home, 7), has(&home, 8)]), (Some(8), false));
-        assert_eq!(reported(&[has(&home, 8)]), (Some(8), true));
-        assert_eq!(reported(&[has(&home, 8), has(&invented, 90)]), (None, false));
-        assert_eq!(reported(&[has(&home, 8), HolderResponse::Done]), (Some(8), true));
+        let record = tombstone(&home, 7, 8);
+        let (truth, lie) = (|| has(&home, &record), || has(&invented, &tombstone(&invented, 9, 9)));
+        let copy =
+            |is_single_source| Some(PublishedCopy { record: record.clone(), is_single_source });
+        assert_eq!(read([truth(), lie(), truth()]).into_newest(), copy(false));
+        assert_eq!(read([truth(), lie()]).into_newest(), None);
+        assert_eq!(read([truth(), nothing("x")]).into_newest(), copy(true));
     }
 
     #[test]
-    fn missing_responses_do_not_prove_absence() {
-        let nothing = || known(None, &[]);
-        for responses in [&[][..], &[nothing()], &[nothing(), nothing()]] {
-            assert_eq!(finish_below_quorum(responses, 0).copy, None, "{responses:?}");
+    fn search_continues_past_the_members_of_a_large_home() {
+        let mut read = begin(40);
+        let mut asked = 0;
+        while let wave @ [_, ..] = &read.next_wave()[..] {
+            for node in wave {
+                let group = if asked < 15 { "home" } else { "other" };
+                read.on_response(NOW, *node, nothing(group)).unwrap();
+                asked += 1;
+            }
         }
-        assert_eq!(
-            finish_below_quorum(&[HolderResponse::Done, HolderResponse::Done], 0).copy,
-            None
-        );
+        assert_eq!((asked, read.into_copies()), (3 * WAVE_NODES, Some(Vec::new())));
     }
 
-    /// A whole group has left, and the replacement holders have not received the handoff yet.
     #[test]
-    fn empty_response_from_new_holder_is_ignored() {
-        let (nothing, home) = (|| known(None, &[]), test_credentials(3));
-        let has = || known(Some(record(&home, 7, 7)), &[claim(&home, 7)]);
-        let found = finish_below_quorum(&[has(), has(), nothing(), nothing(), nothing()], 3);
-        assert!(found.copy.is_some() && !found.is_single_source);
-        let found = finish_below_quorum(&[has(), nothing(), nothing(), nothing(), nothing()], 4);
-        assert!(found.copy.is_some() && found.is_single_source);
-        assert_eq!(finish_below_quorum(&[(); 5].map(|()| nothing()), 5).copy, None);
-        // A newcomer's lone record may be invented: it has received no handoff.
-        assert_eq!(
-            finish_below_quorum(&[nothing(), nothing(), nothing(), nothing(), has()], 5).copy,
-            None
-        );
+    fn missing_responses_do_not_prove_that_there_is_no_copy() {
+        assert_eq!(begin(0).into_copies(), None);
+        assert_eq!(read(["x", "x", "y", "y"].map(nothing)).into_copies(), None);
+        assert_eq!(read(["x"; 5].map(nothing)).into_copies(), Some(Vec::new()));
+        assert_eq!(read(["x"; 5].map(nothing)).into_newest(), None);
+    }
+
+    #[test]
+    fn large_copy_is_downloaded_once_and_outranks_its_pointer() {
+        let home = test_credentials(3);
+        let whole = test_record(&home, "a", "large");
+        let withheld = || {
+            let withheld = Some((whole.claim.clone(), whole.version));
+            HolderResponse::Known { record: None, withheld, group: None }
+        };
+        let mut failed = read([withheld(), withheld()]);
+        while let Some(node) = failed.next_download() {
+            failed.on_response(NOW, node, withheld()).unwrap();
+        }
+        assert_eq!(failed.into_copies(), None);
+
+        let mut read = read([withheld(), has(&home, &whole.without_value().unwrap()), withheld()]);
+        let from = read.next_download().unwrap();
+        read.on_response(NOW, from, has(&home, &whole)).unwrap();
+        assert_eq!((read.next_download(), read.into_copies()), (None, Some(vec![whole])));
     }
 }

@@ -423,7 +423,7 @@ impl From<Object> for ObjectRepr {
         }
     }
 }
-pub(super) mod plain_bytes {
+pub(crate) mod plain_bytes {
     use std::fmt;
 
     use bytes::Bytes;

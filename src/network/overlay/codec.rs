@@ -6,7 +6,7 @@ use std::io;
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use libp2p::{StreamProtocol, request_response};
 
-/// Maximum packet size: the largest value that a holder stores, plus its envelope.
+/// Maximum packet size: longer holder messages travel in chunks.
 pub const PACKET_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -23,9 +23,7 @@ use nomad_core::{
         credentials::certificate_payload,
     },
     home::{
-        holder_message::{
-            ClaimRefusal, HolderRequest, HolderResponse, ObjectClaim, PublishedObject, Statement,
-        },
+        holder_message::{HolderRequest, HolderResponse, PublishedObject, Statement},
         lost_groups::LossDeclaration,
         remote_groups::MembershipProof,
     },
@@ -54,7 +52,7 @@ fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
     });
 }
 
-/// A signed text has its version in its prefix: `nomad entry, version 1\0`.
+/// A signed text has its version in its prefix: `nomad record, version 1\0`.
 fn check_signed(name: &str, texts: Vec<Vec<u8>>) {
     let first = String::from_utf8_lossy(&texts[0]).into_owned();
     let (prefix, _) = first.split_once('\0').unwrap();
@@ -92,8 +90,6 @@ fn sync_messages_match() {
 
 #[test]
 fn signed_texts_match() {
-    check_statement::<ObjectClaim>("signed-claim");
-    check_statement::<ClaimRefusal>("signed-refusal");
     check_statement::<PublishedObject>("signed-record");
     check_statement::<LossDeclaration>("signed-lost-group");
     check_statement::<MembershipProof>("signed-introduction");

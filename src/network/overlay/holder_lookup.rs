@@ -18,7 +18,7 @@ use super::{event_loop::SwarmLoop, events::to_node_id, holder_service::HolderCal
 use nomad_core::{
     home::{
         holder_message::HolderRequest,
-        known_peers::{KnownPeers, holders_among, is_partitioned},
+        known_peers::{BUCKET, KnownPeers, Neighborhood, is_partitioned},
     },
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
@@ -28,13 +28,13 @@ const OUTBOUND_MAX: usize = 128;
 const SEARCHES_MAX: usize = 32;
 /// Maximum number of inbound requests in flight.
 const INBOUND_MAX: usize = 512;
-/// Lookup result size: the holders, plus spares for those that are gone.
-const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("8 is above 0");
+/// Lookup result size.
+const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(BUCKET).expect("a bucket is not empty");
 /// Time a node may be absent before others replace it as a holder (home rule 15); it may only be
 /// restarting.
 const ABSENCE_GRACE_US: u64 = 10_000_000;
-/// Time a possibly partitioned node keeps the same holders, so that neither side grants a claim
-/// that the other cannot know of.
+/// Time a possibly partitioned node keeps redialing its absent peers, before it forgets them and
+/// hands their copies off.
 const PARTITION_GRACE_US: u64 = 300_000_000;
 /// A peer counts as reachable if it responded this recently. The connection alone detects a silent
 /// peer only after a minute.
@@ -57,7 +57,7 @@ struct AbsentPeer {
 #[derive(Default)]
 pub(super) struct HolderRpcState {
     asks: HashMap<OutboundRequestId, oneshot::Sender<Result<Vec<u8>, String>>>,
-    searches: HashMap<kad::QueryId, (ObjectId, oneshot::Sender<Vec<NodeId>>)>,
+    searches: HashMap<kad::QueryId, (ObjectId, oneshot::Sender<()>)>,
     /// Inbound requests in flight.
     pub served: JoinSet<(ResponseChannel<Vec<u8>>, Vec<u8>)>,
     absent: BTreeMap<PeerId, AbsentPeer>,
@@ -167,9 +167,17 @@ impl SwarmLoop {
                     )) => peers,
                     _ => Vec::new(),
                 };
-                let found = found.iter().filter_map(|found| to_node_id(&found.peer_id));
-                let nodes = found.chain([self.shared.node]);
-                let _ = reply.send(holders_among(&object, nodes));
+                let nodes = found.iter().filter_map(|found| to_node_id(&found.peer_id));
+                if let Some(neighborhood) = Neighborhood::new(&object, nodes) {
+                    self.shared.holders.cache_lookup(self.now(), neighborhood);
+                }
+                // Kademlia forgets the addresses of the peers for which its buckets have no space.
+                for kad::PeerInfo { peer_id, addrs } in found {
+                    addrs
+                        .into_iter()
+                        .for_each(|address| self.swarm.add_peer_address(peer_id, address));
+                }
+                let _ = reply.send(());
                 self.take_calls();
             }
             _ => {}
@@ -190,10 +198,10 @@ impl SwarmLoop {
         }
     }
 
-    /// Publishes the absent peers for reads.
+    /// Publishes the absent peers, which are skipped as holders.
     fn publish_absent(&self) {
         let absent = self.holder_state.absent.keys().filter_map(to_node_id).collect();
-        self.shared.holders.presence.lock().set_absent(absent);
+        *self.shared.holders.absent.lock() = absent;
     }
 
     /// Redials absent peers, and drops those whose grace period has expired.
@@ -234,10 +242,9 @@ impl SwarmLoop {
             return;
         }
         self.holder_state.next_probe = now.plus_us(PROBE_INTERVAL_US);
-        // An empty loss list is the cheapest request.
-        let Ok(nothing) = postcard::to_allocvec(&HolderRequest::Losses(Vec::new())) else { return };
+        let Ok(ping) = postcard::to_allocvec(&HolderRequest::Ping) else { return };
         for peer in self.connected() {
-            self.swarm.behaviour_mut().hold.send_request(&peer, nothing.clone());
+            self.swarm.behaviour_mut().hold.send_request(&peer, ping.clone());
         }
     }
 
@@ -247,8 +254,9 @@ impl SwarmLoop {
         self.holder_state.is_stale = true;
     }
 
-    /// Publishes the known peers if they have changed.
+    /// Publishes the known peers if they have changed, and drops abandoned transfers.
     pub(super) fn update_known_peers(&mut self, now: MonotonicUs) {
+        self.shared.holders.chunks.lock().expire(now);
         let begun = *self.holder_state.begun.get_or_insert(now);
         let is_bootstrapped = self.holder_state.is_bootstrapped
             || self.holder_state.met.is_some_and(|met| now.since(met) >= WARMUP_US)
@@ -271,16 +279,11 @@ impl SwarmLoop {
         for bucket in kad.kbuckets() {
             nodes.extend(bucket.iter().filter_map(|entry| to_node_id(entry.node.key.preimage())));
         }
-        let (now, service) = (self.now(), &self.shared.holders);
         let known_peers = KnownPeers::new(self.shared.node, nodes);
-        service.known_peers.send_if_modified(|known| {
+        self.shared.holders.known_peers.send_if_modified(|known| {
             let is_new = **known != known_peers;
             if is_new {
-                let before = std::mem::replace(known, Arc::new(known_peers));
-                // Peers found during bootstrap are not newcomers.
-                if *service.is_bootstrapped.borrow() {
-                    service.presence.lock().on_peers_changed(now, before, known);
-                }
+                *known = Arc::new(known_peers);
             }
             is_new
         });

@@ -1,8 +1,7 @@
-//! Holder state shared by the port's callers and the swarm, and this node's request handler as a
-//! holder.
+//! Holder state shared by the port's callers and the swarm, and the client for holders.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -10,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -18,40 +18,27 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::{Libp2pOverlay, codec::PACKET_BYTES_MAX, state::SharedOverlayState};
 use nomad_core::{
     home::{
-        holder::{self, LocationRecord},
-        holder_message::{HolderRequest, HolderResponse, HomeClaim, Signed, StatementError},
-        inventory::HomeInventory,
-        known_peers::{HolderReadSet, KnownPeers, PeerPresence},
-        lost_groups::LossDeclaration,
+        chunks::{Assembly, CHUNK_BYTES, Chunk, ChunkBuffers},
+        holder_message::{HolderRequest, HolderResponse, StatementError},
+        known_peers::{KnownPeers, Neighborhood},
     },
-    model::{
-        log_limiter::LogLimiter,
-        node_id::NodeId,
-        object::ObjectId,
-        time::{MonotonicUs, UnixMs},
-    },
+    model::{log_limiter::LogLimiter, node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
-use nomad_ports::{
-    holders::{HolderJob, HolderTraffic, Holders, LocationStore, LostGroupSink},
-    object_store::{StoreError, StoreJob},
-};
+use nomad_ports::holders::{HolderTraffic, Holders, LocationStore};
 
 /// Maximum number of calls queued for the swarm.
 const WAITING_MAX: usize = 4_096;
-/// Lifetime and capacity of the holder lookup cache.
-const LOOKUP_CACHE_TTL_US: u64 = 20_000_000;
-const LOOKUP_CACHE_MAX: usize = 16_384;
-/// Timeout of a holder lookup.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Time budget of an inventory, and the location records read per page.
-const INVENTORY_BUDGET_US: u64 = 3_000_000;
-const INVENTORY_PAGE: usize = 1_024;
+/// Lifetime and capacity of the cache of Kademlia lookups.
+const LOOKUP_CACHE_TTL_US: u64 = 60_000_000;
+const LOOKUP_CACHE_MAX: usize = 1_024;
+/// Time that a caller waits for the bootstrap, and for a Kademlia lookup.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A call queued for the swarm.
 pub enum HolderCall {
-    /// Find the nodes closest to an object.
-    Find(ObjectId, oneshot::Sender<Vec<NodeId>>),
+    /// Find the nodes closest to an object. Replies once they are in the lookup cache.
+    Find(ObjectId, oneshot::Sender<()>),
     /// Send a packet to a node and return its response.
     Ask(NodeId, Vec<u8>, oneshot::Sender<Result<Vec<u8>, String>>),
 }
@@ -74,18 +61,20 @@ pub struct HolderService {
     pub called: Notify,
     /// Written by the running swarm.
     pub known_peers: watch::Sender<Arc<KnownPeers>>,
-    /// Recent arrivals and absences of peers.
-    pub presence: Mutex<PeerPresence>,
+    /// The known peers that are unreachable now.
+    pub absent: Mutex<BTreeSet<NodeId>>,
     /// Whether the known peers are complete enough; until then no holders are named.
     pub is_bootstrapped: watch::Sender<bool>,
-    /// Time and result of recent holder lookups.
-    lookup_cache: Mutex<BTreeMap<ObjectId, (MonotonicUs, Vec<NodeId>)>>,
+    /// Time and result of recent Kademlia lookups, oldest first.
+    lookup_cache: Mutex<VecDeque<(MonotonicUs, Neighborhood)>>,
     /// This node's location records; set once its store is open.
     pub store: OnceLock<Arc<dyn LocationStore>>,
-    /// Receives loss declarations; set at the same time.
-    pub losses: OnceLock<Arc<dyn LostGroupSink>>,
+    /// Other nodes' long requests and responses.
+    pub chunks: Mutex<ChunkBuffers>,
+    /// Number of this node's last long request.
+    last_transfer: AtomicU64,
     /// Held during an inventory, which is slow.
-    inventory: Mutex<()>,
+    pub inventory: Mutex<()>,
     pub traffic: TrafficCounters,
     log_limiter: Mutex<LogLimiter>,
 }
@@ -118,11 +107,12 @@ impl HolderService {
             waiting: Mutex::default(),
             called: Notify::new(),
             known_peers: watch::Sender::new(Arc::new(KnownPeers::new(me, []))),
-            presence: Mutex::default(),
+            absent: Mutex::default(),
             is_bootstrapped: watch::Sender::new(false),
             lookup_cache: Mutex::default(),
             store: OnceLock::new(),
-            losses: OnceLock::new(),
+            chunks: Mutex::default(),
+            last_transfer: AtomicU64::new(0),
             inventory: Mutex::default(),
             traffic: TrafficCounters::default(),
             log_limiter: Mutex::default(),
@@ -148,20 +138,25 @@ impl HolderService {
         std::iter::from_fn(|| waiting.pop_front()).find(|call| !call.is_abandoned())
     }
 
-    fn cached_holders(&self, now: MonotonicUs, id: &ObjectId) -> Option<Vec<NodeId>> {
-        let found = self.lookup_cache.lock();
-        let (at, nodes) = found.get(id)?;
-        (now.since(*at) < LOOKUP_CACHE_TTL_US).then(|| nodes.clone())
+    /// Caches the result of a Kademlia lookup.
+    pub fn cache_lookup(&self, now: MonotonicUs, found: Neighborhood) {
+        let mut cache = self.lookup_cache.lock();
+        if cache.len() >= LOOKUP_CACHE_MAX {
+            cache.pop_front();
+        }
+        cache.push_back((now, found));
     }
 
-    fn cache_holders(&self, now: MonotonicUs, id: ObjectId, nodes: Vec<NodeId>) {
-        let mut found = self.lookup_cache.lock();
-        if found.len() >= LOOKUP_CACHE_MAX {
-            found.retain(|_, (at, _)| now.since(*at) < LOOKUP_CACHE_TTL_US);
+    /// Returns the nodes by their distance to an object; `None` if that needs a Kademlia lookup.
+    fn known_closest(&self, now: MonotonicUs, id: &ObjectId) -> Option<Vec<NodeId>> {
+        let known_peers = Arc::clone(&self.known_peers.borrow());
+        if known_peers.knows_closest(id) {
+            return Some(known_peers.by_distance(id, None));
         }
-        if found.len() < LOOKUP_CACHE_MAX {
-            found.insert(id, (now, nodes));
-        }
+        let mut cache = self.lookup_cache.lock();
+        while cache.pop_front_if(|(at, _)| now.since(*at) >= LOOKUP_CACHE_TTL_US).is_some() {}
+        let found = Neighborhood::covering(id, cache.iter().map(|(_, found)| found))?;
+        Some(known_peers.by_distance(id, Some(found)))
     }
 }
 
@@ -169,50 +164,28 @@ impl Holders for Libp2pOverlay {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
         let (shared, id) = (Arc::clone(&self.shared), id.clone());
         Box::pin(async move {
+            let service = &shared.holders;
             // A node that has just started knows no peers and would name only itself.
-            let mut bootstrapped = shared.holders.is_bootstrapped.subscribe();
+            let mut bootstrapped = service.is_bootstrapped.subscribe();
             let bootstrapped = bootstrapped
                 .wait_for(|is_bootstrapped| *is_bootstrapped)
                 .map(|bootstrapped| bootstrapped.is_ok());
-            if tokio::time::timeout(LOOKUP_TIMEOUT, bootstrapped).await != Ok(true) {
+            if tokio::time::timeout(BOOTSTRAP_TIMEOUT, bootstrapped).await != Ok(true) {
                 return Vec::new();
             }
-            let known_peers = Arc::clone(&shared.holders.known_peers.borrow());
-            if known_peers.knows_closest(&id) {
-                return known_peers.holders(&id);
+            let mut nodes = service.known_closest(shared.clock.monotonic(), &id);
+            if nodes.is_none() {
+                let (reply, found) = oneshot::channel();
+                service.call(HolderCall::Find(id.clone(), reply));
+                // Without a result, the known peers are the best guess.
+                let _ = tokio::time::timeout(LOOKUP_TIMEOUT, found).await;
+                nodes = service.known_closest(shared.clock.monotonic(), &id);
             }
-            let now = shared.clock.monotonic();
-            if let Some(nodes) = shared.holders.cached_holders(now, &id) {
-                return nodes;
-            }
-            let (reply, found) = oneshot::channel();
-            shared.holders.call(HolderCall::Find(id.clone(), reply));
-            match tokio::time::timeout(LOOKUP_TIMEOUT, found).await {
-                Ok(Ok(nodes)) if !nodes.is_empty() => {
-                    shared.holders.cache_holders(now, id, nodes.clone());
-                    nodes
-                }
-                // Fall back to the known peers, which are close enough for another attempt.
-                _ => known_peers.holders(&id),
-            }
-        })
-    }
-
-    fn recently_changed(&self, id: &ObjectId) -> bool {
-        let (now, service) = (self.shared.clock.monotonic(), &self.shared.holders);
-        let known_peers = Arc::clone(&service.known_peers.borrow());
-        service.presence.lock().are_holders_new(now, id, &known_peers)
-    }
-
-    fn copy_holders(&self, id: &ObjectId) -> BoxFuture<'static, HolderReadSet> {
-        let (shared, id, closest) = (Arc::clone(&self.shared), id.clone(), self.closest(id));
-        Box::pin(async move {
-            let nodes = closest.await;
-            let known_peers = Arc::clone(&shared.holders.known_peers.borrow());
-            if nodes.is_empty() || !known_peers.knows_closest(&id) {
-                return HolderReadSet { holders: nodes.len(), nodes, newcomers: Vec::new() };
-            }
-            shared.holders.presence.lock().read_set(shared.clock.monotonic(), &id, &known_peers)
+            let mut nodes =
+                nodes.unwrap_or_else(|| service.known_peers.borrow().by_distance(&id, None));
+            let absent = service.absent.lock();
+            nodes.retain(|node| !absent.contains(node));
+            nodes
         })
     }
 
@@ -223,31 +196,13 @@ impl Holders for Libp2pOverlay {
         limit: Duration,
     ) -> BoxFuture<'static, Result<HolderResponse, String>> {
         let shared = Arc::clone(&self.shared);
-        let asked = async move {
-            if node == shared.node {
-                return Ok(shared.serve(request).await);
-            }
-            let packet = postcard::to_allocvec(&request).map_err(|error| error.to_string())?;
-            if packet.len() > PACKET_BYTES_MAX {
-                return Err(format!("{} bytes are too many for a message", packet.len()));
-            }
-            let (reply, response) = oneshot::channel();
-            shared.holders.call(HolderCall::Ask(node, packet, reply));
-            let response =
-                response.await.map_err(|_| "the overlay is busy, or was started again")?;
-            let response = response?;
-            if response.is_empty() {
-                return Err("the stream ended without a response".to_owned());
-            }
-            decode(&response).map_err(|fault| {
-                shared.report_invalid(node, MessageDirection::Response, fault);
-                fault.to_string()
-            })
-        };
         Box::pin(async move {
-            match tokio::time::timeout(limit, asked).await {
-                Ok(response) => response,
-                Err(_) => Err(format!("no response within {limit:?}")),
+            if node == shared.node {
+                return within(limit, shared.serve(request)).await;
+            }
+            match shared.send_request(node, encode(&request)?, limit).await? {
+                HolderResponse::Chunk(first) => shared.receive_chunks(node, first, limit).await,
+                response => Ok(response),
             }
         })
     }
@@ -276,21 +231,69 @@ impl Holders for Libp2pOverlay {
 }
 
 impl SharedOverlayState {
-    /// Serves a holder request from a peer. The packet is untrusted.
-    pub async fn serve_packet(self: Arc<Self>, from: NodeId, packet: Vec<u8>) -> Vec<u8> {
-        let response = match decode(&packet) {
-            Ok(request) => self.serve(request).await,
-            Err(fault) => HolderResponse::refused(fault),
-        };
-        self.holders.traffic.served.fetch_add(1, Relaxed);
-        if let HolderResponse::Refused { fault, .. } = &response {
-            self.holders.traffic.refused.fetch_add(1, Relaxed);
-            fault
-                .iter()
-                .for_each(|fault| self.report_invalid(from, MessageDirection::Request, *fault));
+    /// Sends an encoded request, in chunks if it is long.
+    async fn send_request(
+        &self,
+        node: NodeId,
+        request: Vec<u8>,
+        limit: Duration,
+    ) -> Result<HolderResponse, String> {
+        if request.len() <= CHUNK_BYTES {
+            return self.round_trip(node, request, limit).await;
         }
-        // Encoding cannot fail: the response is built from well-formed messages of bounded size.
-        postcard::to_allocvec(&response).unwrap_or_default()
+        let transfer = self.holders.last_transfer.fetch_add(1, Relaxed);
+        let (request, mut offset) = (Bytes::from(request), 0);
+        while let Some(chunk) = Chunk::of(transfer, &request, offset) {
+            offset = chunk.end();
+            match self.round_trip(node, encode(&HolderRequest::Chunk(chunk))?, limit).await? {
+                HolderResponse::Done => {}
+                response => return Ok(response),
+            }
+        }
+        Err(self.invalid_response(node, StatementError::Malformed))
+    }
+
+    /// Reads the rest of a long response.
+    async fn receive_chunks(
+        &self,
+        node: NodeId,
+        mut chunk: Chunk,
+        limit: Duration,
+    ) -> Result<HolderResponse, String> {
+        let invalid = |fault| self.invalid_response(node, fault);
+        let mut assembly = Assembly::new(chunk.total_bytes).map_err(invalid)?;
+        loop {
+            if let Some(whole) = assembly.push(&chunk).map_err(invalid)? {
+                return decode(&whole).map_err(invalid);
+            }
+            let next = HolderRequest::NextChunk { transfer: chunk.transfer, offset: chunk.end() };
+            match self.round_trip(node, encode(&next)?, limit).await? {
+                HolderResponse::Chunk(next) => chunk = next,
+                response => return Ok(response),
+            }
+        }
+    }
+
+    /// Sends one packet and decodes the response.
+    async fn round_trip(
+        &self,
+        node: NodeId,
+        packet: Vec<u8>,
+        limit: Duration,
+    ) -> Result<HolderResponse, String> {
+        let (reply, response) = oneshot::channel();
+        self.holders.call(HolderCall::Ask(node, packet, reply));
+        let response = within(limit, response).await?;
+        let response = response.map_err(|_| "the overlay is busy, or was started again")??;
+        if response.is_empty() {
+            return Err("the stream ended without a response".to_owned());
+        }
+        decode_packet(&response).map_err(|fault| self.invalid_response(node, fault))
+    }
+
+    fn invalid_response(&self, node: NodeId, fault: StatementError) -> String {
+        self.report_invalid(node, MessageDirection::Response, fault);
+        fault.to_string()
     }
 
     /// Counts and logs an invalid message from a peer.
@@ -308,111 +311,23 @@ impl SharedOverlayState {
             tracing::warn!(%node, ?what, %fault, count, "a node sent an invalid holder message");
         }
     }
+}
 
-    fn on_loss_declarations(&self, declarations: Vec<Signed<LossDeclaration>>) -> HolderResponse {
-        match self.holders.losses.get().map(|losses| losses.receive(declarations)) {
-            Some(Ok(())) => HolderResponse::Done,
-            Some(Err(reason)) => HolderResponse::unavailable(reason),
-            None => HolderResponse::unavailable("this node is starting"),
-        }
-    }
+async fn within<T>(limit: Duration, response: impl Future<Output = T>) -> Result<T, String> {
+    let response = tokio::time::timeout(limit, response).await;
+    response.map_err(|_| format!("no response within {limit:?}"))
+}
 
-    /// Counts a group's objects for which this node is the closest holder. Runs one at a time,
-    /// within a time budget.
-    fn inventory(
-        &self,
-        store: &dyn LocationStore,
-        group: &str,
-        known_peers: &KnownPeers,
-    ) -> HolderResponse {
-        let Some(_counting) = self.holders.inventory.try_lock() else {
-            return HolderResponse::unavailable(
-                "this node is running another inventory; try again in a moment",
-            );
-        };
-        let (begun, mut inventory, mut after) =
-            (self.clock.monotonic(), HomeInventory::default(), None);
-        loop {
-            let locations = match store.location_records(after.as_ref(), INVENTORY_PAGE) {
-                Ok(locations) => locations,
-                Err(error) => return HolderResponse::unavailable(error.to_string()),
-            };
-            let Some((last, _)) = locations.last() else {
-                return HolderResponse::Inventory(inventory);
-            };
-            after = Some(last.clone());
-            for (id, location) in locations {
-                if known_peers.holders(&id).first() == Some(&self.node) {
-                    inventory.count(&location, group);
-                }
-            }
-            if self.clock.monotonic().since(begun) > INVENTORY_BUDGET_US {
-                return HolderResponse::Inventory(HomeInventory { is_partial: true, ..inventory });
-            }
-        }
-    }
-
-    /// Serves a holder request.
-    async fn serve(self: &Arc<Self>, request: HolderRequest) -> HolderResponse {
-        let Some(store) = self.holders.store.get().cloned() else {
-            return HolderResponse::unavailable("this node is starting");
-        };
-        let (now, implied) = (self.clock.wall(), self.unpublished());
-        let (reply, response) = oneshot::channel();
-        let shared = Arc::clone(self);
-        // Signature checks and disk reads are slow.
-        let begun = tokio::task::spawn_blocking(move || {
-            if let Err(fault) = request.check() {
-                return Some(HolderResponse::refused(fault));
-            }
-            let request = match request {
-                HolderRequest::Losses(declarations) => {
-                    return Some(shared.on_loss_declarations(declarations));
-                }
-                HolderRequest::Inventory { group, among } => {
-                    let known_peers = KnownPeers::new(shared.node, among);
-                    return Some(shared.inventory(&*store, &group, &known_peers));
-                }
-                request => request,
-            };
-            if let HolderRequest::Lookup { id, .. } = &request {
-                let result = serve_lookup(&*store, now, id, &request, &implied);
-                return Some(
-                    result.unwrap_or_else(|error| HolderResponse::unavailable(error.to_string())),
-                );
-            }
-            let done = Box::new(move |response| drop(reply.send(response)));
-            store.submit(StoreJob::Holder(HolderJob { request, implied, done }));
-            None
-        });
-        match begun.await {
-            Ok(Some(response)) => response,
-            Ok(None) => match response.await {
-                Ok(Ok(response)) => response,
-                Ok(Err(error)) => HolderResponse::unavailable(error.to_string()),
-                Err(_) => HolderResponse::unavailable("this node is stopping"),
-            },
-            Err(error) => HolderResponse::unavailable(error.to_string()),
-        }
-    }
+fn encode(request: &HolderRequest) -> Result<Vec<u8>, String> {
+    postcard::to_allocvec(request).map_err(|error| error.to_string())
 }
 
 /// Decodes a peer's packet.
-fn decode<T: DeserializeOwned>(packet: &[u8]) -> Result<T, StatementError> {
-    if packet.len() > PACKET_BYTES_MAX {
-        return Err(StatementError::Oversized);
-    }
-    postcard::from_bytes(packet).map_err(|_| StatementError::Malformed)
+pub fn decode_packet<T: DeserializeOwned>(packet: &[u8]) -> Result<T, StatementError> {
+    if packet.len() > PACKET_BYTES_MAX { Err(StatementError::Oversized) } else { decode(packet) }
 }
 
-/// Serves a lookup directly, bypassing the store's writer.
-fn serve_lookup(
-    store: &dyn LocationStore,
-    now: UnixMs,
-    id: &ObjectId,
-    request: &HolderRequest,
-    implied: &[HomeClaim],
-) -> Result<HolderResponse, StoreError> {
-    let location: LocationRecord = store.location_record(id)?.unwrap_or_default();
-    Ok(holder::handle_request(now, &location, request, implied).0)
+/// Decodes a peer's message, whose size has been checked.
+pub fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, StatementError> {
+    postcard::from_bytes(message).map_err(|_| StatementError::Malformed)
 }

@@ -22,6 +22,7 @@ mod event_loop;
 mod events;
 mod group_discovery;
 mod holder_lookup;
+mod holder_server;
 mod holder_service;
 mod local_announcements;
 mod mdns;
@@ -66,7 +67,7 @@ use nomad_core::{
     world::Position,
 };
 use nomad_ports::{
-    Clock, LocationStore, LostGroupSink,
+    Clock, LocationStore,
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
 };
 
@@ -178,11 +179,6 @@ impl Libp2pOverlay {
     /// starting".
     pub fn set_location_store(&self, store: Arc<dyn LocationStore>) {
         let _ = self.shared.holders.store.set(store);
-    }
-
-    /// Sets the receiver of loss declarations.
-    pub fn set_lost_group_store(&self, losses: Arc<dyn LostGroupSink>) {
-        let _ = self.shared.holders.losses.set(losses);
     }
 
     pub fn port(&self) -> u16 {

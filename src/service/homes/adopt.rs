@@ -118,10 +118,11 @@ async fn collect_inventory(
 ) -> (HomeInventory, (usize, usize)) {
     let known_peers = Arc::clone(&remote.holders.known_peers().borrow());
     let nodes: Vec<_> = known_peers.all().take(INVENTORY_NODES_MAX).collect();
-    // An empty list of losses is the cheapest request, and serves as a ping.
+    // Surviving members of the group hold none of its copies.
     let pings = nodes.iter().map(async |node| {
-        let request = HolderRequest::Losses(Vec::new());
-        remote.holders.ask(*node, request, PING_TIMEOUT).await.is_ok().then_some(*node)
+        let response = remote.holders.ask(*node, HolderRequest::Ping, PING_TIMEOUT).await;
+        matches!(response, Ok(HolderResponse::Pong { group: own }) if own.as_ref() != Some(group))
+            .then_some(*node)
     });
     let among: Vec<_> = join_all(pings).await.into_iter().flatten().collect();
     let asked = among.iter().map(|node| {

@@ -15,7 +15,8 @@ use nomad_core::{
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
-        holder_message::{HolderRequest, HolderResponse, HomeClaim, PublishedObject},
+        holder_message::{HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject},
+        overlay_read::WAVE_NODES,
         remote_groups::ReplicaLocation,
     },
     model::{
@@ -261,27 +262,34 @@ fn record_transfer(group: &GroupName, ownership: &Ownership, location: &mut Loca
     }
 }
 
-/// Queries all holders of an object.
+/// Queries the nodes closest to an object. Returns its holders, and other nodes that have a copy.
 async fn holders(remote: &RemoteGroups, id: &ObjectId, now: UnixMs) -> Vec<HolderStatus> {
     let nodes = remote.holders.closest(id).await;
-    let asked = nodes.into_iter().map(async |node| {
-        // Without `with_value`, holders omit a published record that adds nothing to the claims.
+    let asked = nodes.into_iter().take(WAVE_NODES).map(async |node| {
         let request = HolderRequest::Lookup { id: id.clone(), with_value: true };
         let response = remote.holders.ask(node, request, HOLDER_TIMEOUT).await;
-        let checked = response.ok().filter(|response| {
-            let fault = response.check(id, now).err();
-            fault.iter().for_each(|fault| remote.holders.report_invalid(node, *fault));
-            fault.is_none()
-        });
-        let known = match checked {
-            Some(HolderResponse::Known { claims, record, implied }) => {
-                let claims = claims.into_iter().map(|signed| signed.payload.claim).chain(implied);
-                let record = record.map(|record| record.payload);
-                Some(HolderReport { entries: claims.collect(), record })
-            }
-            _ => None,
+        let Ok(HolderResponse::Known { record, group, .. }) = response else {
+            return (HolderStatus { node, known: None }, None);
         };
-        HolderStatus { node, known }
+        let fault = record.as_ref().and_then(|record| record.check(id, now).err());
+        fault.iter().for_each(|fault| remote.holders.report_invalid(node, *fault));
+        let record = record.map(|record| record.payload);
+        let entries = record.iter().map(|record| record.claim.clone()).collect();
+        (
+            HolderStatus {
+                node,
+                known: fault.is_none().then_some(HolderReport { entries, record }),
+            },
+            group,
+        )
     });
-    join_all(asked).await
+    let mut nodes = join_all(asked).await;
+    let claim = |status: &HolderStatus| status.known.as_ref()?.entries.first().cloned();
+    let home = nodes.iter().filter_map(|(status, _)| claim(status)).max().map(|claim| claim.group);
+    nodes.retain(|(_, group)| home.is_none() || *group != home);
+    let ranked = nodes.into_iter().map(|(status, _)| status).enumerate();
+    ranked
+        .filter(|(rank, status)| *rank < HOLDERS || claim(status).is_some())
+        .map(|(_, it)| it)
+        .collect()
 }

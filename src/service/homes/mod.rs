@@ -21,6 +21,7 @@ pub use self::{
 };
 
 use self::location_cache::LocationCache;
+pub(crate) use self::overlay_read::{Fallback, RemoteRead};
 use super::{Provenance, ServiceError, Source};
 use nomad_actors::{
     homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,

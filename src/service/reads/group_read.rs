@@ -52,7 +52,7 @@ impl Hedge {
         Duration::from_micros(latency.estimate_us().clamp(HEDGE_US_MIN, HEDGE_US_MAX))
     }
 
-    fn observe(&self, took_us: u64) {
+    pub(super) fn observe(&self, took_us: u64) {
         self.latency.lock().unwrap_or_else(PoisonError::into_inner).observe(took_us);
     }
 }
@@ -64,6 +64,8 @@ pub(super) enum AbsenceQuorum {
     All,
     /// A majority, which intersects every write quorum.
     Majority,
+    /// The first that responds, because the caller goes on to ask the object's home.
+    One,
 }
 
 impl ReadPath {
@@ -109,6 +111,7 @@ impl ReadPath {
         let enough = match enough {
             AbsenceQuorum::All => replicas,
             AbsenceQuorum::Majority => replicas / 2 + 1,
+            AbsenceQuorum::One => 1,
         };
         let mut waiting = others.into_iter();
         let mut asks = FuturesUnordered::new();

@@ -54,6 +54,8 @@ pub struct ReadPath {
     transport: Arc<dyn PeerTransport>,
     homes: HomePath,
     hedge: Arc<Hedge>,
+    /// The same estimate for the homes of remote objects.
+    home_hedge: Arc<Hedge>,
     hedges: Arc<AtomicU64>,
     session: SessionGuarantees,
 }
@@ -65,8 +67,8 @@ impl ReadPath {
         store: Arc<dyn ObjectStore>,
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, hedges, session) = Default::default();
-        Self { actor, store, system, view, transport, homes, hedge, hedges, session }
+        let (hedge, home_hedge, hedges, session) = Default::default();
+        Self { actor, store, system, view, transport, homes, hedge, home_hedge, hedges, session }
     }
 
     /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.

@@ -1,63 +1,93 @@
-//! Reads an object that this node lacks, in a network of several groups: first from the group's
-//! other replicas and, if they are slow or lack it too, from the copies that its home has
-//! published.
+//! Reads an object that this node lacks, in a network of several groups: from its home and, as the
+//! hedge if that is slow or down, from the published copies or this group's other replicas.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::{pin, select, time::sleep};
+use futures::future::{Either, select};
+use tokio::{pin, time::timeout};
 
 use super::{ReadPath, group_read::AbsenceQuorum};
-use crate::{Provenance, ServiceError, Source};
-use nomad_actors::shared::local_read::Fetched;
-use nomad_core::{group::RetrievalMode, model::object::ObjectId};
+use crate::{
+    Provenance, ServiceError, Source,
+    homes::{Fallback, RemoteRead},
+};
+use nomad_core::{
+    group::RetrievalMode, model::object::ObjectId, register::error::ReplicationError,
+};
 use nomad_runtime::RequestContext;
 
-/// The result of a read, and its provenance.
-type RemoteReadResult = Result<(Fetched, Option<Provenance>), ServiceError>;
+/// The minimum time that a read waits for the home before it also asks for copies. They may be
+/// stale, and finding them takes several requests.
+const HOME_HEDGE_MIN: Duration = Duration::from_millis(50);
+/// The further time that a read waits for the home before it uses a last resort.
+const LAST_RESORT_DELAY: Duration = Duration::from_millis(500);
 
 impl ReadPath {
     /// Reads an object that this node lacks or knows only to have left: it may have returned while
     /// this node lags.
+    ///
+    /// # Errors
+    /// Fails if the home does not respond and there is no copy that is new enough.
     pub(super) async fn read_remote(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> RemoteReadResult {
-        let in_group = self.read_in_group(cx, id, mode);
-        let remote = self.read_from_overlay(from, cx, id);
-        pin!(in_group, remote);
-        let hedge = self.hedge.delay();
-        let in_time = select! {
-            biased;
-            found = &mut in_group => Some(found),
-            () = sleep(hedge) => None,
+    ) -> Result<RemoteRead, ServiceError> {
+        let hedge = self.home_hedge.delay().max(HOME_HEDGE_MIN);
+        // A node that is no replica cannot tell whether its own group has the object.
+        if !self.homes.is_known_remote(id) && !self.is_replica(id, &self.view.load()) {
+            let in_group = self.read_in_group(cx, id, mode, AbsenceQuorum::One);
+            if let Ok(Some(read)) = timeout(hedge, in_group).await {
+                return Ok(read);
+            }
+        }
+        let (clock, wall) = (&self.system.clock, self.system.clock.wall());
+        let at_home = async {
+            let start = clock.monotonic();
+            let read = self.homes.read_from_home(from, cx, id).await?;
+            self.home_hedge.observe(clock.monotonic().since(start));
+            Ok(read)
         };
-        match in_time {
-            Some(Some(found)) => Ok(found),
-            Some(None) => remote.await,
-            None => select! {
-                local = &mut in_group => match local {
-                    Some(found) => Ok(found),
-                    None => remote.await,
-                },
-                published = &mut remote => match published {
-                    Ok((found @ Fetched::Live(_), provenance)) => Ok((found, provenance)),
-                    // Absence also needs the group's response.
-                    published => in_group.await.map_or(published, Ok),
-                },
-            },
+        let fallback = || Box::pin(self.read_fallback(cx, id, mode));
+        let read = hedged(at_home, hedge, fallback).await?;
+        self.session.record_remote_read(id, &read.0, wall);
+        Ok(read)
+    }
+
+    /// Asks the holders and this group's replicas at once.
+    async fn read_fallback(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        mode: RetrievalMode,
+    ) -> Option<Fallback> {
+        let in_group = async {
+            let read = self.read_in_group(cx, id, mode, AbsenceQuorum::All).await?;
+            Some(Fallback { read, is_last_resort: false })
+        };
+        let published = async {
+            let copy = self.homes.read_published(id, self.system.clock.wall()).await;
+            copy.filter(|copy| self.session.admits(id, &copy.read.0))
+        };
+        pin!(in_group, published);
+        match select(in_group, published).await {
+            Either::Left((None, published)) => published.await,
+            Either::Right((None, in_group)) => in_group.await,
+            Either::Left((found, _)) | Either::Right((found, _)) => found,
         }
     }
 
-    /// Queries the other replicas. Returns `None` if they do not know the object or do not respond.
+    /// Queries the other replicas. Returns `None` if they have no value that is new enough, or do
+    /// not respond.
     async fn read_in_group(
         &self,
         cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> Option<(Fetched, Option<Provenance>)> {
+        enough: AbsenceQuorum,
+    ) -> Option<RemoteRead> {
         let view = self.view.load_full();
         if view.is_single_member() {
             return None;
@@ -65,23 +95,79 @@ impl ReadPath {
         let found = if mode == RetrievalMode::Parallel {
             self.read_parallel(cx, id, &view).await
         } else {
-            self.read_hedged(cx, id, &view, AbsenceQuorum::All).await
+            self.read_hedged(cx, id, &view, enough).await
         };
-        let found = found.ok().filter(|found| found.version().is_some())?;
+        let found = found
+            .ok()
+            .filter(|found| found.version().is_some() && self.session.admits(id, found))?;
         let home = view.group().map(|table| table.name.as_str().into());
         Some((found, Some(Provenance::new(home, Source::Group))))
     }
+}
 
-    /// Queries the holders of published copies, and the home itself if they are inconclusive.
-    async fn read_from_overlay(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        id: &ObjectId,
-    ) -> RemoteReadResult {
-        let bound = self.session.bound(id);
-        let is_new_enough = |found: &Fetched| bound.is_none_or(|bound| bound.is_met_by(found));
-        let now = self.system.clock.wall();
-        self.homes.read_published(from, cx, id, now, is_new_enough).await
+/// Returns the home's response, or a fallback if the home fails or takes longer than `delay`.
+async fn hedged<F: Future<Output = Option<Fallback>> + Unpin>(
+    at_home: impl Future<Output = Result<RemoteRead, ServiceError>>,
+    delay: Duration,
+    fallback: impl FnOnce() -> F,
+) -> Result<RemoteRead, ServiceError> {
+    // The home has responded that the value is lost. A copy would be older.
+    let is_final = |read: &Result<_, _>| {
+        matches!(read, Ok(_) | Err(ServiceError::NotDone(ReplicationError::Unrecoverable)))
+    };
+    pin!(at_home);
+    let first = match timeout(delay, &mut at_home).await {
+        Ok(read) if is_final(&read) => return read,
+        Ok(failed) => Either::Left((failed, fallback())),
+        Err(_) => select(at_home, fallback()).await,
+    };
+    match first {
+        Either::Left((read, _)) if is_final(&read) => read,
+        Either::Left((failed, fallback)) => fallback.await.map_or(failed, |copy| Ok(copy.read)),
+        Either::Right((None, at_home)) => at_home.await,
+        Either::Right((Some(copy), _)) if !copy.is_last_resort => Ok(copy.read),
+        Either::Right((Some(copy), at_home)) => {
+            timeout(LAST_RESORT_DELAY, at_home).await.ok().filter(is_final).unwrap_or(Ok(copy.read))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use nomad_actors::shared::local_read::Fetched;
+    use nomad_core::home::group_message::HomeError;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Runs a read whose home responds or fails after `home_ms`. `copy` is whether a copy is a last
+    /// resort. Returns the source of the result.
+    async fn source(home_ms: u64, responds: bool, copy: Option<bool>) -> Option<Source> {
+        let read = |source| (Fetched::Nothing, Some(Provenance::new(None, source)));
+        let at_home = async {
+            sleep(Duration::from_millis(home_ms)).await;
+            if responds { Ok(read(Source::Home)) } else { Err(HomeError::TimedOut.into()) }
+        };
+        let copy =
+            copy.map(|is_last_resort| Fallback { read: read(Source::Overlay), is_last_resort });
+        let found = hedged(at_home, HOME_HEDGE_MIN, || ready(copy)).await;
+        Some(found.ok()?.1?.source)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copies_are_the_hedge_for_a_slow_or_failed_home() {
+        assert_eq!(source(10, true, Some(false)).await, Some(Source::Home));
+        assert_eq!(source(100, true, Some(false)).await, Some(Source::Overlay));
+        assert_eq!(source(10, false, Some(true)).await, Some(Source::Overlay));
+        assert_eq!(source(100, true, Some(true)).await, Some(Source::Home));
+        assert_eq!(source(5_000, true, Some(true)).await, Some(Source::Overlay));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_copy_does_not_prove_absence() {
+        assert_eq!(source(5_000, true, None).await, Some(Source::Home));
+        assert_eq!((source(10, false, None).await, source(100, false, None).await), (None, None));
     }
 }

@@ -1,9 +1,10 @@
 //! Session guarantees: read-your-writes and monotonic reads at one node.
 //!
 //! Tracks the versions that this node has shown to clients but does not have on disk: its fast
-//! writes to objects that it does not replicate, and values read from others while its own replica
-//! lags. A client must not get anything older here, although a replica may briefly lack a write
-//! that a quorum has. The bounds are held in memory, for recent objects only.
+//! writes to objects that it does not replicate, values read from others while its own replica
+//! lags, and values read from other groups. A client must not get anything older here, although a
+//! replica or a published copy may briefly lack a write that a quorum has. The bounds are held in
+//! memory, for recent objects only.
 
 use std::sync::Arc;
 
@@ -11,7 +12,9 @@ use hashlink::LruCache;
 use nomad_actors::shared::local_read::Fetched;
 use nomad_core::model::{
     change::Written,
+    hlc,
     object::{ObjectId, Version},
+    time::UnixMs,
 };
 use parking_lot::Mutex;
 
@@ -43,13 +46,37 @@ impl ReadBound {
     }
 }
 
-/// An LRU cache of read bounds by object. Cheap to clone.
+/// What a read from another group has returned.
+#[derive(Debug, Clone, Copy)]
+enum LastRead {
+    Version(Version),
+    /// The object did not exist at this time. The home does not report the version of a deletion.
+    Absent(UnixMs),
+}
+
+impl LastRead {
+    fn rank(self) -> (UnixMs, Option<Version>) {
+        match self {
+            Self::Version(version) => (hlc::to_wall(version), Some(version)),
+            Self::Absent(at) => (at, None),
+        }
+    }
+}
+
+/// LRU caches of read bounds by object. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct SessionGuarantees(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
+pub struct SessionGuarantees {
+    bounds: Arc<Mutex<LruCache<ObjectId, ReadBound>>>,
+    /// Separate, so that many reads do not evict the bound of a write.
+    remote_reads: Arc<Mutex<LruCache<ObjectId, LastRead>>>,
+}
 
 impl Default for SessionGuarantees {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(LruCache::new(CAPACITY))))
+        Self {
+            bounds: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
+            remote_reads: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
+        }
     }
 }
 
@@ -58,7 +85,7 @@ impl SessionGuarantees {
     /// no version of its own. Concurrent writes may be recorded in either order: a bound never
     /// decreases.
     pub fn record_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
-        let mut remembered = self.0.lock();
+        let mut remembered = self.bounds.lock();
         let before = remembered.peek(id).copied();
         let newest = before.map(ReadBound::version);
         let bound = match (written, before) {
@@ -75,13 +102,35 @@ impl SessionGuarantees {
     }
 
     pub fn bound(&self, id: &ObjectId) -> Option<ReadBound> {
-        self.0.lock().peek(id).copied()
+        self.bounds.lock().peek(id).copied()
+    }
+
+    /// Records the result of a read from another group that began at `began`.
+    pub fn record_remote_read(&self, id: &ObjectId, found: &Fetched, began: UnixMs) {
+        let read = found.version().map_or(LastRead::Absent(began), LastRead::Version);
+        let mut reads = self.remote_reads.lock();
+        // Concurrent reads may be recorded in either order.
+        let before = reads.peek(id).copied().filter(|before| before.rank() > read.rank());
+        reads.insert(id.clone(), before.unwrap_or(read));
+    }
+
+    /// Returns whether a value that does not come from the object's home is new enough.
+    pub fn admits(&self, id: &ObjectId, found: &Fetched) -> bool {
+        let is_monotonic = match (self.remote_reads.lock().peek(id), found) {
+            (Some(LastRead::Version(version)), _) => found.version() >= Some(*version),
+            (Some(LastRead::Absent(at)), Fetched::Live(object)) => {
+                hlc::to_wall(object.version) >= *at
+            }
+            (Some(LastRead::Absent(_)) | None, _) => true,
+        };
+        is_monotonic && self.bound(id).is_none_or(|bound| bound.is_met_by(found))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nomad_core::model::{object::Object, time::UnixSecs};
 
     const OLD: Version = Version { time: 1, node: 1 };
     const NEW: Version = Version { time: 2, node: 1 };
@@ -110,6 +159,31 @@ mod tests {
         assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
         writes.record_write(&id, stored(NEW), None);
         assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
+    }
+
+    #[test]
+    fn copy_older_than_the_last_remote_read_is_not_admitted() {
+        let (session, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
+        let live = |ms: u64| {
+            Fetched::Live(Object {
+                id: id.clone(),
+                value: "v".into(),
+                creation_time: UnixSecs(1),
+                expires_at: None,
+                last_modified: UnixSecs(1),
+                version: Version { time: ms << 16, node: 1 },
+                content_type: None,
+                checksum: None,
+                position: None,
+            })
+        };
+        for ms in [20, 10] {
+            session.record_remote_read(&id, &live(ms), UnixMs(25));
+        }
+        assert!(session.admits(&id, &live(20)) && !session.admits(&id, &live(19)));
+        session.record_remote_read(&id, &Fetched::Nothing, UnixMs(30));
+        assert!(!session.admits(&id, &live(20)), "the object was deleted since");
+        assert!(session.admits(&id, &Fetched::Gone(OLD)) && session.admits(&id, &live(30)));
     }
 
     #[test]

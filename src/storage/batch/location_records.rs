@@ -1,20 +1,21 @@
-//! Holder requests (home rule 5): each is checked against the location record and applied in the
-//! same batch.
-//! This runs in the writer thread, so that a claim is compared and set in one step.
+//! Published copies (home rule 15): each is compared with the location record and stored in the
+//! same batch, within the holder quota.
 
 use bytes::Bytes;
+use tracing::warn;
 
 use super::BatchBuilder;
 use crate::{
     location_records::{
-        KEY_HELD, decode_location_record, encode_location_record, encode_sum, location_key,
+        KEY_CHECKPOINT, KEY_HELD, decode_checked, encode_checked, encode_sum, location_key,
     },
     table::RecordTable,
 };
 use nomad_core::{
     home::{
-        holder::{self, LocationRecord},
-        holder_message::{HolderRequest, HolderResponse, HomeClaim, StatementError},
+        holder::LocationRecord,
+        holder_message::{CopyOutcome, HolderResponse, PublishedObject, Signed},
+        publisher::PublishCheckpoint,
     },
     model::object::ObjectId,
 };
@@ -23,86 +24,105 @@ use nomad_ports::{
     object_store::StoreError,
 };
 
-/// Claims are small and prevent duplicate homes, so records without a value may exceed the quota by
-/// `1 / ENTRIES_SHARE`.
-const ENTRIES_SHARE: u64 = 8;
+/// Pointers and tombstones are small and tell an adopter what existed, so they may exceed the quota
+/// by `1 / VALUELESS_SHARE`.
+const VALUELESS_SHARE: u64 = 8;
+/// A response includes no further rival copies once they have this size.
+const RIVAL_BYTES_MAX: usize = 1 << 20;
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    /// Applies a holder request and returns its response.
-    pub(super) fn apply_holder_request(
-        &mut self,
-        request: &HolderRequest,
-        implied: &[HomeClaim],
-    ) -> Result<HolderResponse, StoreError> {
-        let Some(id) = request.id() else {
-            return Ok(HolderResponse::refused(StatementError::Malformed));
-        };
-        let (before, page) = self.location_record(id)?;
-        let (response, next) = holder::handle_request(self.now, &page, request, implied);
-        let Some(next) = next else { return Ok(response) };
-        let after = encode_non_empty(&next)?;
-        if let Some(after) = after.as_ref().filter(|after| before.is_none_or(|b| after.len() > b)) {
-            self.ensure_space()?;
-            let has_value = next.record.as_ref().is_some_and(|record| record.payload.has_value());
-            let max_bytes = self.held_max;
-            let max_bytes =
-                if has_value { max_bytes } else { max_bytes + max_bytes / ENTRIES_SHARE };
-            if self.staged.metadata.held.bytes + after.len() as u64 > max_bytes {
-                let reason = format!("this node has reached its holder quota of {max_bytes} bytes");
-                return Ok(HolderResponse::unavailable(reason));
+    /// Stores published copies, each independently of the others.
+    pub(super) fn store_copies(&mut self, records: Vec<Signed<PublishedObject>>) -> HolderResponse {
+        let mut rival_bytes = 0;
+        let store = |record| match self.store_copy(record) {
+            Ok(CopyOutcome::Rival(_)) if rival_bytes >= RIVAL_BYTES_MAX => CopyOutcome::Unavailable,
+            Ok(CopyOutcome::Rival(rival)) => {
+                rival_bytes += rival.payload.size_bytes();
+                CopyOutcome::Rival(rival)
             }
-        }
-        self.set_location_record(id, before, after);
-        Ok(response)
+            Ok(outcome) => outcome,
+            Err(error) => {
+                warn!(%error, "cannot store a published copy");
+                CopyOutcome::Unavailable
+            }
+        };
+        HolderResponse::Stored(records.into_iter().map(store).collect())
     }
 
-    /// Drops expired data from the given location records or, when low on space, their published
-    /// copies.
+    fn store_copy(&mut self, record: Signed<PublishedObject>) -> Result<CopyOutcome, StoreError> {
+        let (id, has_value) = (record.payload.id.clone(), record.payload.has_value());
+        let value_bytes = record.payload.value_bytes();
+        let (before, location) = self.location_record(&id)?;
+        let (outcome, next) = location.publish(self.now, record);
+        let Some(next) = next else { return Ok(outcome) };
+        let after = encode_checked(&next)?;
+        // Even a full holder must take a refresh or a tombstone, or its copy would expire or stay
+        // wrong.
+        let grows = location.record.is_none_or(|held| held.payload.value_bytes() < value_bytes);
+        let extra_bytes = if has_value { 0 } else { self.held_max / VALUELESS_SHARE };
+        let fits = self.usage_after(&id, before, Some(&after)).bytes <= self.held_max + extra_bytes;
+        if grows && (!fits || self.ensure_space().is_err()) {
+            return Ok(CopyOutcome::Full);
+        }
+        self.set_location_record(&id, before, Some(after));
+        Ok(outcome)
+    }
+
+    /// Drops those of the given location records that are still not needed.
     pub(super) fn tidy(
         &mut self,
         LocationCleanup { ids, is_low_on_space }: &LocationCleanup,
     ) -> Result<(), StoreError> {
         for id in ids {
-            let (before, page) = self.location_record(id)?;
-            let without_record = || LocationRecord { record: None, ..page.clone() };
-            let left =
-                page.without_expired(self.now).or_else(|| is_low_on_space.then(without_record));
-            if let Some(left) = left.filter(|left| *left != page) {
-                let after = encode_non_empty(&left)?;
-                self.set_location_record(id, before, after);
+            let (before, location) = self.location_record(id)?;
+            let is_evicted = *is_low_on_space && location.has_missed_refresh(self.now);
+            if before.is_some() && (is_evicted || location.is_expired(self.now)) {
+                self.set_location_record(id, before, None);
             }
         }
         Ok(())
     }
 
-    /// Returns the stored length and the contents of an object's location record.
+    pub(super) fn set_checkpoint(
+        &mut self,
+        checkpoint: &PublishCheckpoint,
+    ) -> Result<(), StoreError> {
+        self.staged.ops.insert(KEY_CHECKPOINT.to_vec(), Some(encode_checked(checkpoint)?));
+        Ok(())
+    }
+
+    /// Returns the stored length and the contents of an object's location record. A corrupt one
+    /// counts as empty, so that the next copy replaces it.
     fn location_record(
         &self,
         id: &ObjectId,
     ) -> Result<(Option<usize>, LocationRecord), StoreError> {
-        let Some(record) = self.record(&location_key(id))? else {
-            return Ok((None, LocationRecord::default()));
-        };
-        Ok((Some(record.len()), decode_location_record(id, &record)?))
+        let record = self.record(&location_key(id))?;
+        let location = record.as_deref().and_then(decode_checked).unwrap_or_default();
+        Ok((record.map(|record| record.len()), location))
+    }
+
+    /// Returns the usage once a location record of length `before` is replaced.
+    fn usage_after(
+        &self,
+        id: &ObjectId,
+        before: Option<usize>,
+        after: Option<&Bytes>,
+    ) -> LocationUsage {
+        let key_bytes = location_key(id).len();
+        let bytes = |len: Option<usize>| len.map_or(0, |len| (key_bytes + len) as u64);
+        let LocationUsage { records, bytes: all } = self.staged.metadata.held;
+        LocationUsage {
+            records: (records + u64::from(after.is_some())).saturating_sub(before.is_some().into()),
+            bytes: (all + bytes(after.map(Bytes::len))).saturating_sub(bytes(before)),
+        }
     }
 
     fn set_location_record(&mut self, id: &ObjectId, before: Option<usize>, after: Option<Bytes>) {
-        let key = location_key(id);
-        let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
-        let LocationUsage { records, bytes: all } = self.staged.metadata.held;
-        let (was, is) = (bytes(before), bytes(after.as_ref().map(Bytes::len)));
-        let held = LocationUsage {
-            records: (records + u64::from(after.is_some())).saturating_sub(before.is_some().into()),
-            bytes: (all + is).saturating_sub(was),
-        };
+        let held = self.usage_after(id, before, after.as_ref());
         self.staged.metadata.held = held;
         self.staged.needs_fsync = true;
-        self.replace(key, before, after);
+        self.replace(location_key(id), before, after);
         self.staged.ops.insert(KEY_HELD.to_vec(), Some(encode_sum(held)));
     }
-}
-
-/// Encodes a location record; `None` if it is empty and need not be stored.
-fn encode_non_empty(page: &LocationRecord) -> Result<Option<Bytes>, StoreError> {
-    if page.is_empty() { Ok(None) } else { encode_location_record(page).map(Some) }
 }

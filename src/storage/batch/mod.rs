@@ -32,7 +32,7 @@ use nomad_core::{
     },
 };
 use nomad_ports::{
-    holders::{CleanupJob, HolderDone, HolderJob},
+    holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob},
     object_store::{
         Completion, JobDone, OutboxJob, Receipt, StoreError, StoreJob, SweepResult, WriteJob,
         WriteResult,
@@ -124,8 +124,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::Outbox(OutboxJob { change, done }) => {
                     PendingResponse::Persisted(done, self.outbox(change))
                 }
-                StoreJob::Holder(HolderJob { request, implied, done }) => {
-                    PendingResponse::Holder(done, self.apply_holder_request(&request, &implied))
+                StoreJob::Holder(HolderJob { records, done }) => {
+                    PendingResponse::Holder(done, Ok(self.store_copies(records)))
+                }
+                StoreJob::Checkpoint(CheckpointJob { checkpoint, done }) => {
+                    PendingResponse::Persisted(done, self.set_checkpoint(&checkpoint))
                 }
                 StoreJob::Cleanup(CleanupJob { cleanup, done }) => {
                     PendingResponse::Persisted(done, self.tidy(&cleanup))

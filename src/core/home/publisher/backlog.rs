@@ -1,94 +1,186 @@
-//! Backlog search: finds changes that a departed member may have left unpublished (home rule 15).
+//! Backlog searches: scans of this node's replicas for objects to publish that no queue has (home
+//! rule 15).
 //!
 //! A change is published by the member that ran its round, and the pending publication exists only
-//! in that member's memory. So when a member leaves, the others scan their replicas and publish
-//! what it may have changed recently.
+//! in that member's memory. So it is searched for when that member leaves or restarts. Objects
+//! whose holders have changed are found in the same way.
 
-use std::collections::BTreeSet;
-
-use crate::{
-    model::{
-        hlc,
-        node_id::NodeId,
-        object::{ObjectId, Version},
-        time::{MonotonicUs, UnixMs},
-    },
-    register::Ballot,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+    sync::Arc,
 };
 
-/// How far back to search: twice the lag at which a publisher warns.
+use super::{PublishCause, PublisherEffect};
+use crate::{
+    home::known_peers::KnownPeers,
+    model::{
+        node_id::NodeId,
+        object::ObjectId,
+        time::{MonotonicUs, UnixMs},
+    },
+};
+
+/// How far back to search for a departed member's changes: twice the lag at which a publisher
+/// warns.
 const LOOKBACK_MS: u64 = 2 * super::LAG_US / 1_000;
 /// Grace period for a departed member's last rounds to become durable here.
 const LAST_ROUNDS_US: u64 = 500_000;
 
-/// Filter for changes that may be unpublished.
+/// Filter for objects that may need publishing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Backlog {
-    since: UnixMs,
-    /// Tags of the members that were present throughout. They publish their own changes.
-    survivors: BTreeSet<u64>,
+pub enum Backlog {
+    /// Recent changes by members that have left.
+    Departed {
+        since: UnixMs,
+        /// Tags of the members that were present throughout. They publish their own changes.
+        survivors: BTreeSet<u64>,
+    },
+    /// This node's changes after its last watermark.
+    Restarted { since: UnixMs, tag: u64 },
+    /// Objects that have new holders, given the nodes outside the group before and now.
+    Handoff { before: Arc<KnownPeers>, now: Arc<KnownPeers> },
 }
 
 impl Backlog {
-    /// Returns whether a value may be unpublished. The ballot alone does not identify the writer,
-    /// since a read may have written the value back.
-    pub fn contains(&self, version: Version, accepted: Ballot) -> bool {
-        let is_covered =
-            [version.node, accepted.node].iter().all(|tag| self.survivors.contains(tag));
-        hlc::to_wall(version) >= self.since && !is_covered
+    /// Returns whether this node is to publish an object. `authors` are the tags of its version and
+    /// of its last ballot: neither alone identifies the writer, since a read may have written the
+    /// value back.
+    pub fn contains(
+        &self,
+        id: &ObjectId,
+        changed_at: UnixMs,
+        authors: [u64; 2],
+        is_primary: impl FnOnce() -> bool,
+    ) -> bool {
+        match self {
+            Self::Departed { since, survivors } => {
+                changed_at >= *since && !authors.iter().all(|tag| survivors.contains(tag))
+            }
+            Self::Restarted { since, tag } => changed_at >= *since && authors.contains(tag),
+            Self::Handoff { before, now } => {
+                let had_copy = before.holders(id);
+                now.holders(id).iter().any(|node| !had_copy.contains(node)) && is_primary()
+            }
+        }
+    }
+
+    /// Returns the cause for the objects found, and the time from which the watermark must cover
+    /// them.
+    fn cause(&self) -> (PublishCause, Option<UnixMs>) {
+        match self {
+            Self::Departed { .. } => (PublishCause::Unknown, None),
+            Self::Restarted { since, .. } => (PublishCause::Unknown, Some(*since)),
+            Self::Handoff { before, .. } => (PublishCause::Handoff(Arc::clone(before)), None),
+        }
     }
 }
 
-/// Schedules backlog searches, one at a time.
-#[derive(Debug, Default)]
-pub(super) struct BacklogSearch {
-    /// Tags of the members that are present.
-    members: BTreeSet<u64>,
-    running: Option<Backlog>,
-    /// The next search and its start time.
-    next: Option<(Backlog, MonotonicUs)>,
+#[derive(Debug)]
+struct Search {
+    backlog: Backlog,
+    /// Exclusive cursor.
+    after: Option<ObjectId>,
+    /// When to read the next page; `None` while one is being read.
+    due: Option<MonotonicUs>,
 }
 
-impl BacklogSearch {
+/// Schedules backlog searches, one of each kind at a time.
+#[derive(Debug, Default)]
+pub(super) struct BacklogSearches {
+    /// Tags of the members that are present.
+    members: BTreeSet<u64>,
+    /// By sequence number.
+    searches: BTreeMap<u64, Search>,
+    last_number: u64,
+}
+
+impl BacklogSearches {
     /// Records the present members, and schedules a search if any has left.
     pub fn on_members(&mut self, now: MonotonicUs, wall: UnixMs, members: &[NodeId]) {
         let before =
             std::mem::replace(&mut self.members, members.iter().map(NodeId::tag).collect());
-        if !before.is_subset(&self.members) {
-            let since = UnixMs(wall.0.saturating_sub(LOOKBACK_MS));
-            self.plan(now, Backlog { since, survivors: &before & &self.members });
+        if before.is_subset(&self.members) {
+            return;
         }
+        let mut since = UnixMs(wall.0.saturating_sub(LOOKBACK_MS));
+        let mut survivors = &before & &self.members;
+        // Absorb a search that has not begun.
+        self.searches.retain(|_, search| match search {
+            Search {
+                backlog: Backlog::Departed { since: planned, survivors: stayed },
+                after: None,
+                due: Some(_),
+            } => {
+                (since, survivors) = (since.min(*planned), &survivors & &*stayed);
+                false
+            }
+            _ => true,
+        });
+        self.plan(now.plus_us(LAST_ROUNDS_US), Backlog::Departed { since, survivors });
     }
 
-    fn plan(&mut self, now: MonotonicUs, mut backlog: Backlog) {
-        if let Some((planned, _)) = self.next.take() {
-            backlog.since = backlog.since.min(planned.since);
-            backlog.survivors = &backlog.survivors & &planned.survivors;
+    pub fn plan(&mut self, at: MonotonicUs, backlog: Backlog) {
+        self.last_number += 1;
+        self.searches.insert(self.last_number, Search { backlog, after: None, due: Some(at) });
+    }
+
+    /// Drops all searches. Pages that are still being read will be ignored.
+    pub fn clear(&mut self) {
+        self.members.clear();
+        self.searches.clear();
+    }
+
+    pub fn has_handoff(&self) -> bool {
+        self.searches.values().any(|search| matches!(search.backlog, Backlog::Handoff { .. }))
+    }
+
+    /// Returns the time from which this node's own changes are still being searched for.
+    pub fn oldest_change(&self) -> Option<UnixMs> {
+        self.searches.values().filter_map(|search| search.backlog.cause().1).min()
+    }
+
+    /// Returns the search whose next page is due first. Handoffs wait for `has_spare_capacity`.
+    pub fn next_due(&self, has_spare_capacity: bool) -> Option<(MonotonicUs, u64)> {
+        let may_run = |(number, search): &(&u64, &Search)| {
+            let kind = discriminant(&search.backlog);
+            let mut earlier = self.searches.range(..**number);
+            (has_spare_capacity || !matches!(search.backlog, Backlog::Handoff { .. }))
+                && earlier.all(|(_, other)| discriminant(&other.backlog) != kind)
+        };
+        let runnable = self.searches.iter().filter(may_run);
+        runnable.filter_map(|(number, search)| Some((search.due?, *number))).min()
+    }
+
+    /// Starts reading a page, if one is due.
+    pub fn begin(&mut self, now: MonotonicUs, has_spare_capacity: bool) -> Option<PublisherEffect> {
+        let (_, number) = self.next_due(has_spare_capacity).filter(|(due, _)| *due <= now)?;
+        let search = self.searches.get_mut(&number)?;
+        search.due = None;
+        let (backlog, after) = (search.backlog.clone(), search.after.clone());
+        Some(PublisherEffect::Search { search: number, backlog, after })
+    }
+
+    /// Records a page that was read. Returns the [cause](Backlog::cause) for its objects; `None` if
+    /// the search was dropped.
+    pub fn on_page(
+        &mut self,
+        now: MonotonicUs,
+        number: u64,
+        next: Option<ObjectId>,
+    ) -> Option<(PublishCause, Option<UnixMs>)> {
+        let backlog = self.searches.remove(&number)?.backlog;
+        let cause = backlog.cause();
+        if next.is_some() {
+            self.searches.insert(number, Search { backlog, after: next, due: Some(now) });
         }
-        self.next = Some((backlog, now.plus_us(LAST_ROUNDS_US)));
+        Some(cause)
     }
 
-    pub fn next_due(&self) -> Option<MonotonicUs> {
-        self.next.as_ref().filter(|_| self.running.is_none()).map(|(_, at)| *at)
-    }
-
-    /// Starts a search if one is due.
-    pub fn begin(&mut self, now: MonotonicUs) -> Option<Backlog> {
-        self.next_due().filter(|due| *due <= now)?;
-        self.running = self.next.take().map(|(backlog, _)| backlog);
-        self.running.clone()
-    }
-
-    /// Records a page that was read. Returns the filter for the next page, if there is one.
-    pub fn on_page(&mut self, next: Option<&ObjectId>) -> Option<Backlog> {
-        self.running.take_if(|_| next.is_none());
-        self.running.clone()
-    }
-
-    /// Restarts the search after `at`, because a page could not be read.
-    pub fn on_failed(&mut self, at: MonotonicUs) {
-        if let Some(backlog) = self.running.take() {
-            self.plan(at, backlog);
+    /// Reads a page again at `at`, because it could not be read.
+    pub fn on_failed(&mut self, number: u64, at: MonotonicUs) {
+        if let Some(search) = self.searches.get_mut(&number) {
+            search.due = Some(at);
         }
     }
 }

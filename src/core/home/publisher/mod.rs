@@ -1,308 +1,105 @@
 //! Publisher: schedules what a node sends to holders (home rule 15).
 //!
-//! It publishes its group's changes, periodically republishes all objects, and as a holder hands
-//! records off to new holders. All three share one bandwidth limit. A draining group transfers its
+//! It publishes its group's changes in batches, periodically republishes all objects, and hands
+//! objects off to new holders. All three share one bandwidth limit. A draining group transfers its
 //! objects instead of publishing them (home rule 19).
 //!
 //! Invariants: at most one publication per object is in flight, and a change during it is published
 //! again. A standalone group publishes nothing.
 
 mod backlog;
+mod bandwidth;
+mod event;
 mod queue;
 mod record;
+mod sweep;
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::Arc,
-};
-
-use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 pub use self::{
     backlog::Backlog,
+    event::{
+        FederatedGroup, OverlayMode, PublishBatch, PublishCheckpoint, PublisherEffect,
+        PublisherEvent, PublisherStats, SweepCursor,
+    },
+    queue::{PublishCause, PublishResult, PublishTask},
     record::{DrainTask, PublishOutcome, build_record},
 };
-use self::{backlog::BacklogSearch, queue::PublishQueue};
-use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers};
+use self::{
+    backlog::BacklogSearches,
+    bandwidth::Bandwidth,
+    queue::{COALESCE_US, PublishQueue},
+    sweep::Sweep,
+};
+use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers, signed_batch::BATCH_RECORDS_MAX};
 use crate::{
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable},
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+        time::{MonotonicUs, UnixMs},
+    },
     state_machine::{Now, StateMachine},
 };
 
-/// Maximum number of concurrent publications and handoffs.
-const IN_FLIGHT_MAX: usize = 32;
+/// Number of batches in flight. Changes do not wait for slow ones: up to the maximum, one more may
+/// start after each coalescing delay.
+const BATCHES: usize = 2;
+const BATCHES_MAX: usize = 12;
+/// Size at which a batch is full, unless the bandwidth calls for less.
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+/// Objects per batch of a sweep, and per batch of a draining group.
+const SWEEP_BATCH: usize = 256;
+const DRAIN_BATCH: usize = 16;
+/// Sweeps and handoffs pause while the queue has this many objects, or this many large values.
+const BACKGROUND_QUEUED_MAX: usize = 4_096;
+const BACKGROUND_PARKED_MAX: usize = 64;
 /// Interval at which all objects are republished.
 const SWEEP_US: u64 = RECORD_TTL_MS * 1_000 / 3;
-/// The next page is read once fewer items than this are queued.
-const PAGE_LOW: usize = 64;
-/// How long the known peers must be stable before a handoff starts.
+/// Delay after a page could not be read.
+const READ_RETRY_US: u64 = 10_000_000;
+/// How long the nodes outside the group must be stable before a handoff starts.
 const PEERS_STABLE_US: u64 = 1_000_000;
-/// Time after startup in which a node only discovers its peers.
-const WARMUP_US: u64 = 10_000_000;
-/// Interval at which a holder drops expired records.
+/// Time after startup in which a node rediscovers its peers: their arrival causes no handoff.
+const WARMUP_US: u64 = 30_000_000;
+/// Delay and interval of the cleanup of expired location records.
+const FIRST_CLEANUP_US: u64 = 600_000_000;
 const CLEANUP_INTERVAL_US: u64 = 3_600_000_000;
+/// Interval between checkpoints while there is progress.
+const CHECKPOINT_US: u64 = 3_000_000;
+/// Upper bound on the time from a change's version to its notification: the timeout of a round.
+const ROUND_US: u64 = 2_000_000;
 /// Lag at which a warning is reported, and below which it is re-armed.
 const LAG_US: u64 = 60_000_000;
 const LAG_RECOVERED_US: u64 = 5_000_000;
-/// Attempts per handoff. Few suffice: an unreachable node is soon replaced as a holder.
-const HANDOFF_ATTEMPTS_MAX: u32 = 3;
-
-/// How much of its group's objects a node publishes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum OverlayMode {
-    /// Complete copies of all objects up to the size limit.
-    #[default]
-    Full,
-    /// Only each object's location.
-    Pointer,
-    /// Nothing: other groups query this group for every object.
-    Off,
-}
-
-/// State of a node's group once it is federated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FederatedGroup {
-    /// The epoch of the group configuration.
-    pub epoch: u64,
-    /// Whether all its objects have been published at least once.
-    pub is_published: bool,
-    /// Whether the group is transferring its objects away in order to end.
-    pub is_draining: bool,
-}
-
-/// Input of the [`Publisher`].
-#[derive(Debug, Clone, PartialEq)]
-pub enum PublisherEvent {
-    /// The group's state; `None` if it is standalone or the node has no group.
-    Group(Option<FederatedGroup>),
-    /// This node has changed an object.
-    Changed(ObjectId),
-    /// The members that are present, including this node.
-    Members(Vec<NodeId>),
-    /// One page of a [`PublisherEffect::Search`].
-    Searched {
-        ids: Vec<ObjectId>,
-        /// Cursor of the next page; `None` on the last one.
-        next: Option<ObjectId>,
-    },
-    /// A page of the search could not be read.
-    SearchFailed,
-    /// One page of a [`PublisherEffect::List`].
-    Listed {
-        sweep: u64,
-        ids: Vec<ObjectId>,
-        /// Cursor of the next page; `None` on the last one.
-        next: Option<ObjectId>,
-    },
-    /// A page of the sweep could not be read.
-    ListFailed {
-        sweep: u64,
-    },
-    /// Completion of [`PublisherEffect::Publish`].
-    Published {
-        id: ObjectId,
-        bytes: u64,
-        /// Whether a quorum of holders has the record, or this group is not the home.
-        is_done: bool,
-    },
-    /// Other traffic that counts against the bandwidth limit.
-    BytesSent {
-        bytes: u64,
-    },
-    /// The current known peers.
-    Nodes(Arc<KnownPeers>),
-    /// One page of a [`PublisherEffect::HolderScan`].
-    HolderScanned {
-        handoffs: Vec<HandoffRecord>,
-        /// Cursor of the next page; `None` on the last one.
-        next: Option<ObjectId>,
-    },
-    /// Completion of [`PublisherEffect::Handoff`].
-    HandoffDone {
-        /// The handoff, with only the nodes that it failed to reach left in `to`.
-        handoff: HandoffRecord,
-        bytes: u64,
-    },
-    Tick,
-}
-
-impl Traceable for PublisherEvent {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Published { .. } => "Published",
-            Self::HolderScanned { .. } => "HolderScanned",
-            Self::HandoffDone { .. } => "HandoffDone",
-            Self::Searched { .. } | Self::SearchFailed => "Searched",
-            _ => "Listed",
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Published { id, .. } => Some(id),
-            Self::HandoffDone { handoff, .. } => Some(&handoff.id),
-            _ => None,
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Published { bytes, is_done, .. } => format!("{bytes} bytes, done: {is_done}"),
-            Self::HandoffDone { handoff, bytes } => {
-                format!("{bytes} bytes, {} nodes have not responded", handoff.to.len())
-            }
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-/// A pending handoff of one object's location record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HandoffRecord {
-    pub id: ObjectId,
-    /// The new holders.
-    pub to: Vec<NodeId>,
-    /// Whether to include the published record. One old holder sends it; all of them send the
-    /// claims.
-    pub with_record: bool,
-    /// Attempts so far.
-    pub attempts: u32,
-}
-
-impl HandoffRecord {
-    /// Returns the handoff that `me` must perform for an object after the known peers changed, if
-    /// any.
-    pub fn compute(
-        id: &ObjectId,
-        me: NodeId,
-        before: &KnownPeers,
-        now: &KnownPeers,
-    ) -> Option<Self> {
-        let was = before.holders(id);
-        let to: Vec<_> = now.holders(id).into_iter().filter(|node| !was.contains(node)).collect();
-        let first = was.iter().find(|node| now.contains(**node));
-        (was.contains(&me) && !to.is_empty()).then(|| Self {
-            id: id.clone(),
-            to,
-            with_record: first == Some(&me),
-            attempts: 0,
-        })
-    }
-}
-
-/// Output of the [`Publisher`].
-#[derive(Debug, Clone, PartialEq)]
-pub enum PublisherEffect {
-    /// Publish an object's current state, or transfer it if the group is draining. Completes with
-    /// [`PublisherEvent::Published`].
-    Publish(ObjectId),
-    /// List the objects that this node publishes: those for which it is the first replica, or any
-    /// replica if the group is draining. Completes with [`PublisherEvent::Listed`].
-    List {
-        sweep: u64,
-        /// Exclusive cursor.
-        after: Option<ObjectId>,
-    },
-    /// Scan this node's replicas for a departed member's unpublished changes. Completes with
-    /// [`PublisherEvent::Searched`].
-    Search {
-        backlog: Backlog,
-        /// Exclusive cursor.
-        after: Option<ObjectId>,
-    },
-    /// Scan this node's location records: drop expired records and find the handoffs
-    /// ([`HandoffRecord::compute`]). Completes with [`PublisherEvent::HolderScanned`].
-    HolderScan {
-        /// Exclusive cursor.
-        after: Option<ObjectId>,
-        /// The known peers at the last scan.
-        before: Arc<KnownPeers>,
-        /// The current known peers.
-        now: Arc<KnownPeers>,
-    },
-    /// Send a location record to new holders. Completes with [`PublisherEvent::HandoffDone`].
-    Handoff(HandoffRecord),
-    /// Report that this node has published all its objects since this epoch began.
-    AllPublished { epoch: u64 },
-    /// Report that publishing is falling behind.
-    Lagging {
-        /// Age of the oldest pending change.
-        behind_us: u64,
-        /// Number of pending objects.
-        waiting: usize,
-    },
-}
-
-/// Counters and backlog of a publisher.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PublisherStats {
-    /// Objects with unpublished changes.
-    pub waiting: u64,
-    /// Time of the oldest unpublished change.
-    pub oldest: Option<MonotonicUs>,
-    /// Publications that reached a quorum of holders.
-    pub published: u64,
-    /// Publications that failed and are retried.
-    pub failed: u64,
-    /// Completed handoffs to new holders.
-    pub handoffs: u64,
-    /// Total bytes sent.
-    pub bytes: u64,
-}
-
-/// One pass over all objects that this node publishes.
-#[derive(Debug, Default)]
-struct Sweep {
-    /// Sequence number, to discard pages read for an earlier sweep.
-    number: u64,
-    /// The group epoch in which the sweep began.
-    epoch: u64,
-    ids: VecDeque<ObjectId>,
-    /// Cursor of the next page, set when a page arrives.
-    next: Option<ObjectId>,
-    is_listing: bool,
-    /// Listed objects that are not published yet.
-    unpublished: BTreeSet<ObjectId>,
-    /// Objects whose publication was in flight when the sweep began. They are published again,
-    /// since the group may be draining or the object changed by now.
-    in_flight_at_start: BTreeSet<ObjectId>,
-}
-
-/// One pass over this node's location records.
-#[derive(Debug)]
-struct HolderScan {
-    before: Arc<KnownPeers>,
-    now: Arc<KnownPeers>,
-    next: Option<ObjectId>,
-    is_reading: bool,
-}
 
 #[derive(Debug)]
 pub struct Publisher {
-    bandwidth: u64,
-    is_off: bool,
+    mode: OverlayMode,
+    /// This node's tag in versions and ballots.
+    tag: u64,
     group: Option<FederatedGroup>,
+    /// The checkpoint from before the restart, until the group is known.
+    restored: Option<PublishCheckpoint>,
     queue: PublishQueue,
-    search: BacklogSearch,
+    searches: BacklogSearches,
     sweep: Option<Sweep>,
     sweeps: u64,
     /// Start time of the next sweep.
     sweep_at: Option<MonotonicUs>,
     started: Option<MonotonicUs>,
-    /// The known peers and the time of their last change.
-    nodes: Option<(Arc<KnownPeers>, MonotonicUs)>,
-    /// The known peers at the last holder scan.
-    scanned_peers: Option<Arc<KnownPeers>>,
-    scan: Option<HolderScan>,
-    cleanup_at: MonotonicUs,
-    handoffs: VecDeque<HandoffRecord>,
-    handoffs_in_flight: usize,
-    /// Token bucket, in bytes; negative after overspending.
-    budget: i64,
-    refilled: MonotonicUs,
-    /// Alternates between handoffs and publications.
-    is_handoff_turn: bool,
+    /// The known nodes outside the group, and the time of their last change.
+    outsiders: Option<(Arc<KnownPeers>, MonotonicUs)>,
+    /// The nodes among which the existing copies were distributed; `None` during the warm-up.
+    distributed_among: Option<Arc<KnownPeers>>,
+    /// Start time of the next cleanup; `None` while one is running.
+    cleanup_at: Option<MonotonicUs>,
+    checkpoint_at: Option<MonotonicUs>,
+    /// Time of the last event that a checkpoint must reflect.
+    progressed_at: MonotonicUs,
+    bandwidth: Bandwidth,
+    batches_in_flight: usize,
+    last_batch_at: MonotonicUs,
+    is_large_in_flight: bool,
     is_lagging: bool,
     stats: PublisherStats,
     out: Vec<PublisherEffect>,
@@ -315,56 +112,69 @@ impl StateMachine for Publisher {
 
     fn step(&mut self, now: Now, event: PublisherEvent, (): &()) -> Vec<PublisherEffect> {
         let at = now.monotonic;
-        self.started.get_or_insert(at);
-        self.refill(at);
+        if self.started.is_none() {
+            (self.started, self.cleanup_at) = (Some(at), Some(at.plus_us(FIRST_CLEANUP_US)));
+        }
+        self.bandwidth.refill(at);
         self.handle_event(now, event);
-        if let Some(backlog) = self.search.begin(at) {
-            self.out.push(PublisherEffect::Search { backlog, after: None });
+        self.begin_handoff(at);
+        while let Some(search) = self.searches.begin(at, self.has_spare_capacity()) {
+            self.out.push(search);
         }
         self.begin_sweep(at);
-        self.begin_scan(at);
         self.send(at);
+        self.continue_sweep(at);
+        if self.cleanup_at.take_if(|due| *due <= at).is_some() {
+            self.out.push(PublisherEffect::Cleanup { after: None });
+        }
+        self.checkpoint(now);
         self.report_lag(at);
         std::mem::take(&mut self.out)
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let wanted = self.queue.next_due();
-        let has_more = !self.handoffs.is_empty()
-            || self.sweep.as_ref().is_some_and(|sweep| !sweep.ids.is_empty());
-        let wanted = if has_more { Some(self.refilled) } else { wanted };
-        // With all slots in use, the next completion triggers a step.
-        let wanted = wanted
-            .filter(|_| self.in_flight() < IN_FLIGHT_MAX)
-            .map(|at| at.max(self.budget_ready_at()));
-        let sweep = self.sweep_at.filter(|_| self.sweep.is_none());
-        let scan = self.scan_at().filter(|_| self.scan.is_none());
-        wanted.into_iter().chain(sweep).chain(scan).chain(self.search.next_due()).min()
+        let timers = [
+            self.changes_due(),
+            self.sweep_batch_due(),
+            self.large_due(),
+            self.sweep_at.filter(|_| self.sweep.is_none()),
+            self.handoff_due(),
+            self.searches.next_due(self.has_spare_capacity()).map(|(due, _)| due),
+            self.cleanup_at,
+            self.checkpoint_at,
+        ];
+        timers.into_iter().flatten().min()
     }
 }
 
 impl Publisher {
-    /// Creates a publisher limited to `bandwidth` bytes per second.
-    pub fn new(mode: OverlayMode, bandwidth: u64) -> Self {
+    /// Creates the publisher of the node with this `tag`, limited to `bandwidth` bytes per second.
+    pub fn new(
+        mode: OverlayMode,
+        bandwidth: u64,
+        tag: u64,
+        checkpoint: Option<PublishCheckpoint>,
+    ) -> Self {
         Self {
-            bandwidth: bandwidth.max(1),
-            is_off: mode == OverlayMode::Off,
+            mode,
+            tag,
             group: None,
+            restored: checkpoint.filter(|checkpoint| checkpoint.mode == mode),
             queue: PublishQueue::default(),
-            search: BacklogSearch::default(),
+            searches: BacklogSearches::default(),
             sweep: None,
             sweeps: 0,
             sweep_at: None,
             started: None,
-            nodes: None,
-            scanned_peers: None,
-            scan: None,
-            cleanup_at: MonotonicUs(0),
-            handoffs: VecDeque::new(),
-            handoffs_in_flight: 0,
-            budget: 0,
-            refilled: MonotonicUs(0),
-            is_handoff_turn: false,
+            outsiders: None,
+            distributed_among: None,
+            cleanup_at: None,
+            checkpoint_at: None,
+            progressed_at: MonotonicUs(0),
+            bandwidth: Bandwidth::new(bandwidth),
+            batches_in_flight: 0,
+            last_batch_at: MonotonicUs(0),
+            is_large_in_flight: false,
             is_lagging: false,
             stats: PublisherStats::default(),
             out: Vec::new(),
@@ -379,211 +189,289 @@ impl Publisher {
     fn handle_event(&mut self, now: Now, event: PublisherEvent) {
         let at = now.monotonic;
         match event {
-            PublisherEvent::Group(group) => self.on_group(at, group),
-            PublisherEvent::Changed(id) => self.on_changed(at, id),
+            PublisherEvent::Group(group) => self.on_group(now, group),
+            PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
             PublisherEvent::Members(members) if self.group.is_some() => {
-                self.search.on_members(at, now.wall, &members);
+                self.searches.on_members(at, now.wall, &members);
             }
-            PublisherEvent::Searched { ids, next } => {
-                ids.into_iter().for_each(|id| self.on_changed(at, id));
-                if let Some(backlog) = self.search.on_page(next.as_ref()) {
-                    self.out.push(PublisherEffect::Search { backlog, after: next });
+            PublisherEvent::Outsiders(nodes) => self.on_outsiders(at, nodes),
+            PublisherEvent::Searched { search, ids, next } => {
+                let Some((cause, since)) = self.searches.on_page(at, search, next) else { return };
+                for id in ids {
+                    self.enqueue(at, PublishTask { id, cause: cause.clone() }, since);
                 }
             }
-            PublisherEvent::SearchFailed => self.search.on_failed(at.plus_us(WARMUP_US)),
+            PublisherEvent::SearchFailed { search } => {
+                self.searches.on_failed(search, at.plus_us(READ_RETRY_US));
+            }
             PublisherEvent::Listed { sweep: number, ids, next } => {
-                let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.number == number) else {
-                    return;
-                };
-                sweep.is_listing = false;
-                sweep.unpublished.extend(ids.iter().cloned());
-                sweep.ids.extend(ids);
-                sweep.next = next;
+                if let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.number == number) {
+                    sweep.on_page(ids, next);
+                }
             }
             PublisherEvent::ListFailed { sweep: number } => {
                 if self.sweep.take_if(|sweep| sweep.number == number).is_some() {
-                    self.sweep_at = Some(at.plus_us(WARMUP_US));
+                    self.sweep_at = Some(at.plus_us(READ_RETRY_US));
                 }
             }
-            PublisherEvent::Published { id, bytes, is_done } => {
-                self.spend(bytes);
-                self.stats.published += u64::from(is_done);
-                self.stats.failed += u64::from(!is_done);
-                if let Some(sweep) = &mut self.sweep {
-                    if sweep.in_flight_at_start.remove(&id) {
-                        self.queue.mark_changed(at, id.clone());
-                    } else if is_done {
-                        sweep.unpublished.remove(&id);
-                    }
+            PublisherEvent::Published { results, bytes, is_large } => {
+                match is_large {
+                    true => self.is_large_in_flight = false,
+                    false => self.batches_in_flight = self.batches_in_flight.saturating_sub(1),
                 }
-                self.queue.finish(at, id, is_done, now.entropy);
+                self.spend(bytes, is_large);
+                results.into_iter().for_each(|(id, result)| self.on_result(now, id, result));
             }
-            PublisherEvent::BytesSent { bytes } => self.spend(bytes),
-            PublisherEvent::Nodes(nodes) => self.nodes = Some((nodes, at)),
-            PublisherEvent::HolderScanned { handoffs, next } => self.on_scanned(at, handoffs, next),
-            PublisherEvent::HandoffDone { mut handoff, bytes } => {
-                self.handoffs_in_flight -= 1;
-                self.spend(bytes);
-                self.stats.handoffs += u64::from(handoff.to.is_empty());
-                handoff.attempts += 1;
-                if !handoff.to.is_empty() && handoff.attempts < HANDOFF_ATTEMPTS_MAX {
-                    self.handoffs.push_back(handoff);
-                }
+            PublisherEvent::BytesSent { bytes } => self.spend(bytes, false),
+            PublisherEvent::Cleaned { next: None } => {
+                self.cleanup_at = Some(at.plus_us(CLEANUP_INTERVAL_US));
+            }
+            PublisherEvent::Cleaned { next } => {
+                self.out.push(PublisherEffect::Cleanup { after: next });
             }
             PublisherEvent::Members(_) | PublisherEvent::Tick => {}
         }
     }
 
-    fn on_changed(&mut self, now: MonotonicUs, id: ObjectId) {
-        if self.group.is_some() && !self.queue.mark_changed(now, id) {
+    fn on_changed(&mut self, now: Now, id: ObjectId, committed: Option<Version>) {
+        let cause = committed.map_or(PublishCause::Unknown, PublishCause::Committed);
+        let changed_at = committed.map_or_else(|| round_start(now), hlc::to_wall);
+        self.enqueue(now.monotonic, PublishTask { id, cause }, Some(changed_at));
+    }
+
+    fn enqueue(&mut self, now: MonotonicUs, task: PublishTask, changed_at: Option<UnixMs>) {
+        if self.group.is_none() {
+            return;
+        }
+        if !self.queue.push(now, task, changed_at) {
             self.sweep_at = Some(now);
+        }
+        self.on_progress(now);
+    }
+
+    fn on_result(&mut self, now: Now, id: ObjectId, result: PublishResult) {
+        let at = now.monotonic;
+        let result = match result {
+            // Unless the group is alone, no handoff would make up for it.
+            PublishResult::NoHolders if !self.is_alone() => PublishResult::Failed,
+            result => result,
+        };
+        match result {
+            PublishResult::Done if self.queue.is_handoff(&id) => self.stats.handoffs += 1,
+            PublishResult::Done => self.stats.published += 1,
+            PublishResult::Failed => self.stats.failed += 1,
+            PublishResult::NoHolders | PublishResult::Deferred | PublishResult::Large => {}
+        }
+        if result == PublishResult::Done && self.distributed_among.is_none() {
+            self.distributed_among = self.outsiders.as_ref().map(|(nodes, _)| Arc::clone(nodes));
+        }
+        if let Some(sweep) = &mut self.sweep {
+            if sweep.in_flight_at_start.remove(&id) {
+                let again = PublishTask { id: id.clone(), cause: PublishCause::Unknown };
+                self.queue.push(at, again, None);
+            } else if matches!(result, PublishResult::Done | PublishResult::NoHolders) {
+                sweep.on_published(&id);
+            }
+        }
+        self.queue.finish(at, id, result, now.entropy);
+        self.on_progress(at);
+    }
+
+    fn on_group(&mut self, now: Now, group: Option<FederatedGroup>) {
+        let at = now.monotonic;
+        let group = group.filter(|group| self.mode != OverlayMode::Off || group.is_draining);
+        let before = std::mem::replace(&mut self.group, group.clone());
+        let Some(group) = group else {
+            (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
+            return self.searches.clear();
+        };
+        let is_whole = group.is_published && !group.is_draining;
+        let restored = self.restored.take().filter(|restored| restored.group == group.name);
+        match before.filter(|before| before.name == group.name) {
+            // A new epoch means other members, so other objects fall to this node.
+            Some(before) if before.epoch == group.epoch || is_whole => return,
+            _ => (self.sweep, self.sweep_at) = (None, Some(at)),
+        }
+        self.queue.retry_all(at);
+        if let Some(checkpoint) = restored.filter(|_| !group.is_draining) {
+            self.resume(now, &group, checkpoint);
         }
     }
 
-    fn on_group(&mut self, now: MonotonicUs, group: Option<FederatedGroup>) {
-        let group = group.filter(|group| !self.is_off || group.is_draining);
-        let before = std::mem::replace(&mut self.group, group);
-        let Some(group) = group else {
-            (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
-            return;
-        };
-        // A new epoch means other members, so other objects fall to this node.
-        let is_other = before.is_none_or(|before| before.epoch != group.epoch);
-        let is_whole = group.is_published && !group.is_draining;
-        if before.is_none() || (is_other && !is_whole) {
-            (self.sweep, self.sweep_at) = (None, Some(now));
+    /// Continues where this node stopped before its restart.
+    fn resume(&mut self, now: Now, group: &FederatedGroup, checkpoint: PublishCheckpoint) {
+        let PublishCheckpoint { watermark, sweep_at, sweep, .. } = checkpoint;
+        let at = now.monotonic;
+        self.searches.plan(at, Backlog::Restarted { since: watermark, tag: self.tag });
+        // A group that is not published yet needs a whole sweep in its current epoch.
+        let sweep = sweep.filter(|sweep| group.is_published || sweep.epoch == group.epoch);
+        if group.is_published || sweep.is_some() {
+            let wait_us = sweep_at.0.saturating_sub(now.wall.0).saturating_mul(1_000);
+            self.sweep_at = Some(at.plus_us(wait_us.min(SWEEP_US)));
+        }
+        if let Some(cursor) = sweep {
+            self.start_sweep(cursor);
         }
     }
 
     fn begin_sweep(&mut self, now: MonotonicUs) {
-        let Some(group) = self.group else { return };
+        let Some(epoch) = self.group.as_ref().map(|group| group.epoch) else { return };
         if self.sweep.is_none() && self.sweep_at.is_some_and(|at| at <= now) {
-            (self.sweeps, self.sweep_at) = (self.sweeps + 1, None);
-            self.sweep = Some(Sweep {
-                number: self.sweeps,
-                epoch: group.epoch,
-                is_listing: true,
-                in_flight_at_start: self.queue.in_flight_ids(),
-                ..Sweep::default()
-            });
-            self.out.push(PublisherEffect::List { sweep: self.sweeps, after: None });
+            self.sweep_at = Some(now.plus_us(SWEEP_US));
+            self.start_sweep(SweepCursor { epoch, after: None });
         }
-        let Some(sweep) = &mut self.sweep else { return };
-        if sweep.is_listing {
+    }
+
+    fn start_sweep(&mut self, from: SweepCursor) {
+        self.sweeps += 1;
+        self.sweep = Some(Sweep::new(self.sweeps, from, self.queue.in_flight_ids()));
+    }
+
+    fn continue_sweep(&mut self, now: MonotonicUs) {
+        self.out.extend(self.sweep.as_mut().and_then(Sweep::list));
+        if let Some(sweep) = self.sweep.take_if(|sweep| sweep.is_finished()) {
+            self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
+            self.on_progress(now);
+        }
+    }
+
+    fn on_outsiders(&mut self, now: MonotonicUs, nodes: Arc<KnownPeers>) {
+        if self.outsiders.as_ref().is_some_and(|(known, _)| *known == nodes) {
             return;
         }
-        if let Some(next) = sweep.next.take_if(|_| sweep.ids.len() < PAGE_LOW) {
-            sweep.is_listing = true;
-            self.out.push(PublisherEffect::List { sweep: sweep.number, after: Some(next) });
-        } else if sweep.next.is_none() && sweep.unpublished.is_empty() {
-            self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
-            self.sweep = None;
-            // Do not postpone a sweep requested by a queue overflow: the dropped change may concern
-            // an object that this sweep had passed.
-            self.sweep_at.get_or_insert(now.plus_us(SWEEP_US));
+        if nodes.count() == 0 && self.distributed_among.is_some() {
+            self.distributed_among = Some(Arc::clone(&nodes));
+        }
+        self.outsiders = Some((nodes, now));
+        self.queue.retry_all(now);
+    }
+
+    /// Returns whether there is no node to publish to. The first to appear gets every object by
+    /// handoff.
+    fn is_alone(&self) -> bool {
+        self.distributed_among.as_ref().is_some_and(|nodes| nodes.count() == 0)
+    }
+
+    fn handoff_due(&self) -> Option<MonotonicUs> {
+        let (nodes, since) = self.outsiders.as_ref()?;
+        match &self.distributed_among {
+            None => Some(self.started?.plus_us(WARMUP_US)),
+            Some(before) if before == nodes || self.searches.has_handoff() => None,
+            Some(_) => Some(since.plus_us(PEERS_STABLE_US)),
         }
     }
 
-    /// Returns when the next holder scan is due, assuming none is running.
-    fn scan_at(&self) -> Option<MonotonicUs> {
-        let (nodes, since) = self.nodes.as_ref()?;
-        let stable_at = since.plus_us(PEERS_STABLE_US);
-        match &self.scanned_peers {
-            None => Some(stable_at.max(self.started?.plus_us(WARMUP_US))),
-            Some(scanned_peers) if scanned_peers != nodes => Some(stable_at),
-            Some(_) => Some(self.cleanup_at),
+    fn begin_handoff(&mut self, at: MonotonicUs) {
+        let is_due = self.handoff_due().is_some_and(|due| due <= at);
+        let Some((now, _)) = self.outsiders.clone().filter(|_| is_due) else { return };
+        let before = self.distributed_among.replace(Arc::clone(&now));
+        match before.filter(|_| self.group.as_ref().is_some_and(|group| !group.is_draining)) {
+            Some(before) => self.searches.plan(at, Backlog::Handoff { before, now }),
+            None => self.queue.retry_all(at),
         }
     }
 
-    fn begin_scan(&mut self, now: MonotonicUs) {
-        if self.scan.is_none() && self.scan_at().is_some_and(|at| at <= now) {
-            let Some((nodes, _)) = &self.nodes else { return };
-            // Other holders have handled the changes from before this node started.
-            let before = Arc::clone(self.scanned_peers.as_ref().unwrap_or(nodes));
-            let nodes = Arc::clone(nodes);
-            self.scan = Some(HolderScan { before, now: nodes, next: None, is_reading: false });
-            self.scan_next_page();
-        } else if self.handoffs.len() < PAGE_LOW
-            && self.scan.as_ref().is_some_and(|scan| !scan.is_reading)
-        {
-            self.scan_next_page();
+    /// Returns whether sweeps and handoffs may add to the queue.
+    fn has_spare_capacity(&self) -> bool {
+        self.queue.len() < BACKGROUND_QUEUED_MAX && self.queue.parked() < BACKGROUND_PARKED_MAX
+    }
+
+    fn is_draining(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.is_draining)
+    }
+
+    /// Returns when the next batch of queued objects is due; `None` also if a completion must come
+    /// first.
+    fn changes_due(&self) -> Option<MonotonicUs> {
+        let due = self.queue.next_due()?.max(self.bandwidth.batch_ready_at());
+        match self.batches_in_flight {
+            ..BATCHES => Some(due),
+            BATCHES..BATCHES_MAX => Some(due.max(self.last_batch_at.plus_us(COALESCE_US))),
+            _ => None,
         }
     }
 
-    fn scan_next_page(&mut self) {
-        let Some(scan) = &mut self.scan else { return };
-        scan.is_reading = true;
-        let (before, now) = (Arc::clone(&scan.before), Arc::clone(&scan.now));
-        self.out.push(PublisherEffect::HolderScan { after: scan.next.take(), before, now });
+    fn sweep_batch_due(&self) -> Option<MonotonicUs> {
+        let has_ids = self.sweep.as_ref().is_some_and(|sweep| !sweep.ids.is_empty());
+        let has_capacity = self.has_spare_capacity() || self.is_draining();
+        (has_ids && has_capacity && self.batches_in_flight < BATCHES)
+            .then(|| self.bandwidth.batch_ready_at())
     }
 
-    fn on_scanned(
-        &mut self,
-        now: MonotonicUs,
-        handoffs: Vec<HandoffRecord>,
-        next: Option<ObjectId>,
-    ) {
-        let Some(scan) = &mut self.scan else { return };
-        self.handoffs.extend(handoffs);
-        scan.is_reading = false;
-        scan.next = next;
-        if scan.next.is_none() {
-            self.scanned_peers = self.scan.take().map(|scan| scan.now);
-            self.cleanup_at = now.plus_us(CLEANUP_INTERVAL_US);
-        }
-    }
-
-    fn in_flight(&self) -> usize {
-        self.queue.in_flight() + self.handoffs_in_flight
-    }
-
-    fn refill(&mut self, now: MonotonicUs) {
-        let passed = now.since(self.refilled).min(1_000_000);
-        let more = (self.bandwidth as i64).saturating_mul(passed as i64) / 1_000_000;
-        if more > 0 {
-            self.budget = self.budget.saturating_add(more).min(self.bandwidth as i64);
-            self.refilled = now;
-        }
-    }
-
-    fn spend(&mut self, bytes: u64) {
-        self.stats.bytes += bytes;
-        self.budget = self.budget.saturating_sub(bytes as i64);
-    }
-
-    /// Returns when the budget allows sending again.
-    fn budget_ready_at(&self) -> MonotonicUs {
-        let missing = 1_i64.saturating_sub(self.budget).max(0) as u64;
-        let delay_us = missing.saturating_mul(1_000_000).div_ceil(self.bandwidth);
-        // `refill` credits at most one second at a time.
-        self.refilled.plus_us(delay_us.min(1_000_000))
+    fn large_due(&self) -> Option<MonotonicUs> {
+        (self.queue.parked() > 0 && !self.is_large_in_flight).then(|| match self.is_draining() {
+            true => self.bandwidth.batch_ready_at(),
+            false => self.bandwidth.large_ready_at(),
+        })
     }
 
     fn send(&mut self, now: MonotonicUs) {
-        while self.budget > 0 && self.in_flight() < IN_FLIGHT_MAX {
-            self.is_handoff_turn = !self.is_handoff_turn;
-            let handoff = self.handoffs.pop_front_if(|_| self.is_handoff_turn);
-            if let Some(handoff) = handoff {
-                self.start_handoff(handoff);
-            } else if let Some(id) = self.queue.next(now).or_else(|| self.next_of_sweep(now)) {
-                self.out.push(PublisherEffect::Publish(id));
-            } else if let Some(handoff) = self.handoffs.pop_front() {
-                self.start_handoff(handoff);
+        let is_due = |due: Option<MonotonicUs>| due.is_some_and(|due| due <= now);
+        let limit = |count| if self.is_draining() { DRAIN_BATCH } else { count };
+        let (changes_max, sweep_max) = (limit(BATCH_RECORDS_MAX), limit(SWEEP_BATCH));
+        loop {
+            let tasks = if is_due(self.changes_due()) {
+                self.queue.take_batch(now, changes_max)
+            } else if is_due(self.sweep_batch_due()) {
+                self.take_from_sweep(now, sweep_max)
             } else {
-                return;
+                break;
+            };
+            if !tasks.is_empty() {
+                (self.batches_in_flight, self.last_batch_at) = (self.batches_in_flight + 1, now);
+                self.publish(tasks, false);
             }
+        }
+        if is_due(self.large_due())
+            && let Some(task) = self.queue.take_parked()
+        {
+            self.is_large_in_flight = true;
+            self.publish(vec![task], true);
         }
     }
 
-    fn start_handoff(&mut self, handoff: HandoffRecord) {
-        self.handoffs_in_flight += 1;
-        self.out.push(PublisherEffect::Handoff(handoff));
+    fn take_from_sweep(&mut self, now: MonotonicUs, limit: usize) -> Vec<PublishTask> {
+        let ids = std::iter::from_fn(|| self.sweep.as_mut()?.ids.pop_front());
+        ids.filter_map(|id| self.queue.begin(now, id)).take(limit).collect()
     }
 
-    fn next_of_sweep(&mut self, now: MonotonicUs) -> Option<ObjectId> {
-        let sweep = self.sweep.as_mut()?;
-        // Skip objects that are queued already: the queue publishes them.
-        std::iter::from_fn(|| sweep.ids.pop_front()).find(|id| self.queue.begin(now, id))
+    fn publish(&mut self, tasks: Vec<PublishTask>, is_large: bool) {
+        // Each record is sent to several holders.
+        let bytes_max = (self.bandwidth.rate() / 2).min(BATCH_BYTES_MAX) as usize;
+        self.out.push(PublisherEffect::Publish(PublishBatch { tasks, bytes_max, is_large }));
+    }
+
+    fn spend(&mut self, bytes: u64, is_large: bool) {
+        self.stats.bytes += bytes;
+        self.bandwidth.spend(bytes, is_large);
+    }
+
+    fn on_progress(&mut self, now: MonotonicUs) {
+        self.progressed_at = now;
+        self.checkpoint_at.get_or_insert(now.plus_us(CHECKPOINT_US));
+    }
+
+    /// Emits a checkpoint if one is due. An idle node writes none.
+    fn checkpoint(&mut self, now: Now) {
+        let at = now.monotonic;
+        if self.checkpoint_at.take_if(|due| *due <= at).is_none() {
+            return;
+        }
+        let Some(group) = self.group.as_ref().filter(|group| !group.is_draining) else { return };
+        let unpublished =
+            self.queue.oldest_change().into_iter().chain(self.searches.oldest_change());
+        // A restart would forget the handoff that a group that is alone relies on.
+        let wait_us = self.sweep_at.filter(|_| !self.is_alone()).map_or(0, |due| due.since(at));
+        self.out.push(PublisherEffect::Checkpoint(PublishCheckpoint {
+            group: group.name.clone(),
+            mode: self.mode,
+            watermark: unpublished.fold(round_start(now), UnixMs::min),
+            sweep_at: UnixMs(now.wall.0.saturating_add(wait_us / 1_000)),
+            sweep: self.sweep.as_ref().map(Sweep::cursor),
+        }));
+        if at.since(self.progressed_at) <= ROUND_US {
+            self.checkpoint_at = Some(at.plus_us(CHECKPOINT_US));
+        }
     }
 
     fn report_lag(&mut self, now: MonotonicUs) {
@@ -595,6 +483,11 @@ impl Publisher {
             self.is_lagging = false;
         }
     }
+}
+
+/// Returns the earliest time at which a round that is running now can have begun.
+fn round_start(now: Now) -> UnixMs {
+    UnixMs(now.wall.0.saturating_sub(ROUND_US / 1_000))
 }
 
 #[cfg(test)]

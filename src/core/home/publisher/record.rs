@@ -5,21 +5,24 @@ use super::OverlayMode;
 use crate::{
     home::{
         GroupName, OwnershipPhase, OwnershipState,
-        holder_message::{HolderResponse, HomeClaim, PublishedObject, PublishedValue},
-        known_peers::write_quorum,
+        holder::is_rival,
+        holder_message::{CopyOutcome, HomeClaim, PublishedObject, PublishedValue},
     },
     model::{object::ObjectId, time::UnixMs},
     register::Value,
 };
 
+/// Number of holders that must respond to a publication, if there are that many.
+const HOLDERS_NEEDED: usize = 2;
+
 /// Builds an object's published record; `None` if the group is not its home or the value is
-/// unrecoverable. Values longer than `inline_bytes` are published as pointers.
+/// unrecoverable.
 pub fn build_record(
     id: &ObjectId,
     group: GroupName,
     state: OwnershipState,
     at: UnixMs,
-    (mode, inline_bytes): (OverlayMode, u64),
+    mode: OverlayMode,
 ) -> Option<PublishedObject> {
     let OwnershipState { value, ownership, .. } = state;
     if !ownership.is_home(&value) {
@@ -29,8 +32,8 @@ pub fn build_record(
         Value::Live(object) => {
             let (version, len_bytes) = (object.version, object.value.len() as u64);
             let copy = match mode {
-                OverlayMode::Full if len_bytes <= inline_bytes => PublishedValue::Whole(object),
-                _ => PublishedValue::Pointer { len_bytes },
+                OverlayMode::Full => PublishedValue::Whole(object),
+                OverlayMode::Pointer | OverlayMode::Off => PublishedValue::Pointer { len_bytes },
             };
             (version, copy)
         }
@@ -46,34 +49,45 @@ pub fn build_record(
     })
 }
 
-/// Result of publishing one object.
+/// The holders' responses to the publication of one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishOutcome {
-    /// Whether a quorum of holders has the record.
-    pub is_done: bool,
-    /// Another home that holders have a record of and that may still exist (home rule 18).
+    claim: HomeClaim,
+    /// Number of further holders that must settle the publication.
+    missing: usize,
+    /// Another home that a holder has a copy of and that may still exist (home rule 18).
     pub rival: Option<HomeClaim>,
 }
 
 impl PublishOutcome {
-    /// Evaluates the responses to a publication under `claim`. `holders` is the total number of
-    /// holders.
-    pub fn from_responses<'a>(
-        claim: &HomeClaim,
-        holders: usize,
-        responses: impl IntoIterator<Item = &'a HolderResponse>,
-    ) -> Self {
-        let (mut held, mut rival) = (0, None);
-        for response in responses {
-            let other = match response {
-                HolderResponse::Done => None,
-                HolderResponse::Known { record: Some(record), .. } => Some(&record.payload.claim),
-                _ => continue,
-            };
-            held += usize::from(other <= Some(claim));
-            rival = rival.max(other.filter(|other| other.group != claim.group));
+    /// Starts the tally of a publication under `claim` to this many holders.
+    pub fn new(claim: HomeClaim, holders: usize) -> Self {
+        Self { claim, missing: holders.min(HOLDERS_NEEDED), rival: None }
+    }
+
+    /// Adds a holder's outcome. The caller has verified a rival's copy.
+    pub fn add(&mut self, outcome: &CopyOutcome) {
+        let is_settled = match outcome {
+            // Repeating the copy would not make space for it.
+            CopyOutcome::Stored | CopyOutcome::Full => true,
+            CopyOutcome::Rival(other) => {
+                self.add_rival(&other.payload.claim);
+                other.payload.claim <= self.claim
+            }
+            CopyOutcome::Rejected(_) | CopyOutcome::Unavailable => false,
+        };
+        self.missing = self.missing.saturating_sub(is_settled.into());
+    }
+
+    /// Notes that a verified copy of the object was published under `other`.
+    pub fn add_rival(&mut self, other: &HomeClaim) {
+        if is_rival(other, &self.claim) && self.rival.as_ref() < Some(other) {
+            self.rival = Some(other.clone());
         }
-        Self { is_done: held >= write_quorum(holders), rival: rival.cloned() }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.missing == 0
     }
 }
 
@@ -96,5 +110,50 @@ impl DrainTask {
 
     pub fn is_done(self) -> bool {
         !self.needs_transfer && !self.has_receipts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        home::{
+            HomeEpoch,
+            holder_message::{
+                Signed,
+                tests::{test_credentials, test_record},
+            },
+        },
+        model::object::Version,
+    };
+
+    fn outcome(holders: usize, outcomes: &[CopyOutcome]) -> PublishOutcome {
+        let mut tally = PublishOutcome::new(claim(5, "m"), holders);
+        outcomes.iter().for_each(|outcome| tally.add(outcome));
+        tally
+    }
+
+    fn claim(time: u64, group: &str) -> HomeClaim {
+        HomeClaim { epoch: HomeEpoch(Version { time, node: 1 }), group: group.into() }
+    }
+
+    #[test]
+    fn two_holders_settle_a_publication_even_if_full() {
+        use CopyOutcome::{Full, Stored, Unavailable};
+        assert!(!outcome(3, &[Stored, Unavailable]).is_done());
+        assert!(outcome(3, &[Stored, Stored]).is_done() && outcome(3, &[Full, Full]).is_done());
+        assert!(outcome(1, &[Stored]).is_done() && !outcome(1, &[]).is_done());
+    }
+
+    #[test]
+    fn copy_of_a_higher_home_is_a_rival_and_does_not_settle() {
+        let rival = |claim| {
+            let record = PublishedObject { claim, ..test_record(&test_credentials(1), "a", "v") };
+            let tally = outcome(1, &[CopyOutcome::Rival(Box::new(Signed::unsigned(record)))]);
+            (tally.is_done(), tally.rival)
+        };
+        assert_eq!(rival(claim(6, "a")), (false, Some(claim(6, "a"))));
+        assert_eq!(rival(claim(5, "a")), (true, Some(claim(5, "a"))));
+        assert_eq!(rival(claim(4, "z")), (true, None));
     }
 }

@@ -1,69 +1,103 @@
 //! Publisher tests. The harness completes effects immediately and follows the publisher's timer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::{
-    home::holder_message::HOLDERS,
-    model::{hlc, object::Version, time::UnixMs},
-    register::Ballot,
-};
+use crate::model::node_id::NodeId;
 
 const SECOND: u64 = 1_000_000;
-/// The wall clock, which is frozen.
-const WALL: UnixMs = UnixMs(1_000_000_000);
+const HOUR: u64 = 3_600 * SECOND;
+/// The wall clock at monotonic time zero.
+const WALL_MS: u64 = 1_000_000_000;
 const BANDWIDTH: u64 = 10_000;
-/// Size of each publication.
+/// Size of each publication of a small and of a large value.
 const BYTES: u64 = 1_000;
+const LARGE_BYTES: u64 = 100_000;
 
 struct Harness {
     publisher: Publisher,
     now: MonotonicUs,
-    /// The objects that the node publishes.
+    /// The objects for which the node is the primary.
     own: Vec<ObjectId>,
-    /// The accepted state of its replicas.
-    replicas: BTreeMap<ObjectId, (Version, Ballot)>,
-    /// Objects whose publication does not reach a quorum.
+    /// The time and authors of the last change of its replicas.
+    replicas: BTreeMap<ObjectId, (UnixMs, [u64; 2])>,
+    /// Objects whose publication fails.
     stuck: BTreeSet<ObjectId>,
+    large: BTreeSet<ObjectId>,
+    has_holders: bool,
     published: BTreeMap<ObjectId, u32>,
+    batches: u32,
+    checkpoints: Vec<PublishCheckpoint>,
     complete: Vec<u64>,
     lags: u32,
-    scans: u32,
-    handoffs: Vec<HandoffRecord>,
 }
 
 fn id(n: usize) -> ObjectId {
     ObjectId::parse(&format!("{n:05}")).unwrap()
 }
 
+fn node(n: u8) -> NodeId {
+    NodeId::from_key([n; 32])
+}
+
+fn group(epoch: u64, is_published: bool, is_draining: bool) -> PublisherEvent {
+    PublisherEvent::Group(Some(FederatedGroup {
+        name: "g".into(),
+        epoch,
+        is_published,
+        is_draining,
+    }))
+}
+
+fn outsiders(nodes: impl IntoIterator<Item = u8>) -> Arc<KnownPeers> {
+    let known_peers = KnownPeers::new(node(1), nodes.into_iter().map(node));
+    Arc::new(known_peers.outside(|other| *other == node(1)))
+}
+
 impl Harness {
     fn new(mode: OverlayMode, count: usize) -> Self {
         Self {
-            publisher: Publisher::new(mode, BANDWIDTH),
+            publisher: Publisher::new(mode, BANDWIDTH, node(1).tag(), None),
             now: MonotonicUs(5 * SECOND),
             own: (0..count).map(id).collect(),
-            replicas: BTreeMap::new(),
+            replicas: (0..count).map(|n| (id(n), (UnixMs(0), [node(1).tag(); 2]))).collect(),
             stuck: BTreeSet::new(),
+            large: BTreeSet::new(),
+            has_holders: true,
             published: BTreeMap::new(),
+            batches: 0,
+            checkpoints: Vec::new(),
             complete: Vec::new(),
             lags: 0,
-            scans: 0,
-            handoffs: Vec::new(),
         }
     }
 
+    fn wall(&self) -> UnixMs {
+        UnixMs(WALL_MS + self.now.0 / 1_000)
+    }
+
     fn federate(&mut self, epoch: u64, is_published: bool) {
-        self.step(PublisherEvent::Group(Some(FederatedGroup {
-            epoch,
-            is_published,
-            is_draining: false,
-        })));
+        self.step(group(epoch, is_published, false));
+    }
+
+    fn change(&mut self, n: usize) {
+        let version = Version { time: hlc::from_wall(self.wall()), node: node(1).tag() };
+        self.replicas.insert(id(n), (self.wall(), [version.node; 2]));
+        self.step(PublisherEvent::Changed { id: id(n), committed: Some(version) });
+    }
+
+    /// Replaces the publisher by one that has only the last checkpoint.
+    fn restart(&mut self, mode: OverlayMode) {
+        let checkpoint = self.checkpoints.last().cloned();
+        self.publisher = Publisher::new(mode, BANDWIDTH, node(1).tag(), checkpoint);
+        self.published.clear();
     }
 
     fn step(&mut self, event: PublisherEvent) {
         let mut events = vec![event];
         while let Some(event) = events.pop() {
-            for effect in self.publisher.step(Now { wall: WALL, ..Now::at(self.now) }, event, &()) {
+            let now = Now { wall: self.wall(), ..Now::at(self.now) };
+            for effect in self.publisher.step(now, event, &()) {
                 events.extend(self.execute(effect));
             }
         }
@@ -71,44 +105,53 @@ impl Harness {
 
     fn execute(&mut self, effect: PublisherEffect) -> Option<PublisherEvent> {
         match effect {
-            PublisherEffect::Publish(id) => {
-                let is_done = !self.stuck.contains(&id);
-                *self.published.entry(id.clone()).or_default() += u32::from(is_done);
-                return Some(PublisherEvent::Published { id, bytes: BYTES, is_done });
-            }
+            PublisherEffect::Publish(batch) => return Some(self.publish(batch)),
             PublisherEffect::List { sweep, after } => {
                 let rest = self.own.iter().filter(|id| Some(*id) > after.as_ref());
                 let ids: Vec<_> = rest.take(100).cloned().collect();
                 let next = ids.last().filter(|last| Some(*last) < self.own.last()).cloned();
                 return Some(PublisherEvent::Listed { sweep, ids, next });
             }
-            PublisherEffect::Search { backlog, after } => {
+            PublisherEffect::Search { search, backlog, after } => {
                 // One object per page.
                 let read = self.replicas.iter().find(|(id, _)| Some(*id) > after.as_ref());
-                let found =
-                    read.filter(|(_, (version, ballot))| backlog.contains(*version, *ballot));
-                let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
-                return Some(PublisherEvent::Searched { ids: Vec::from_iter(found), next });
-            }
-            PublisherEffect::HolderScan { before, now, .. } => {
-                self.scans += 1;
-                let me = node(1);
-                let handoffs =
-                    self.own.iter().filter_map(|id| HandoffRecord::compute(id, me, &before, &now));
-                return Some(PublisherEvent::HolderScanned {
-                    handoffs: handoffs.collect(),
-                    next: None,
+                let found = read.filter(|(id, (at, authors))| {
+                    backlog.contains(id, *at, *authors, || self.own.contains(id))
                 });
+                let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
+                return Some(PublisherEvent::Searched { search, ids: Vec::from_iter(found), next });
             }
-            PublisherEffect::Handoff(handoff) => {
-                self.handoffs.push(handoff.clone());
-                let handoff = HandoffRecord { to: Vec::new(), ..handoff };
-                return Some(PublisherEvent::HandoffDone { handoff, bytes: BYTES });
-            }
+            PublisherEffect::Cleanup { .. } => return Some(PublisherEvent::Cleaned { next: None }),
+            PublisherEffect::Checkpoint(checkpoint) => self.checkpoints.push(checkpoint),
             PublisherEffect::AllPublished { epoch } => self.complete.push(epoch),
             PublisherEffect::Lagging { .. } => self.lags += 1,
         }
         None
+    }
+
+    fn publish(
+        &mut self,
+        PublishBatch { tasks, bytes_max, is_large }: PublishBatch,
+    ) -> PublisherEvent {
+        self.batches += 1;
+        let (mut results, mut bytes) = (Vec::new(), 0);
+        for PublishTask { id, .. } in tasks {
+            let result = if !self.has_holders {
+                PublishResult::NoHolders
+            } else if bytes >= bytes_max as u64 {
+                PublishResult::Deferred
+            } else if self.stuck.contains(&id) {
+                PublishResult::Failed
+            } else if self.large.contains(&id) && !is_large {
+                PublishResult::Large
+            } else {
+                bytes += if is_large { LARGE_BYTES } else { BYTES };
+                *self.published.entry(id.clone()).or_default() += 1;
+                PublishResult::Done
+            };
+            results.push((id, result));
+        }
+        PublisherEvent::Published { results, bytes, is_large }
     }
 
     /// Advances time by `us`.
@@ -130,25 +173,15 @@ impl Harness {
     }
 }
 
-fn node(n: u8) -> NodeId {
-    NodeId::from_key([n; 32])
-}
-
-fn known_peers(nodes: impl IntoIterator<Item = u8>) -> Arc<KnownPeers> {
-    Arc::new(KnownPeers::new(node(1), nodes.into_iter().map(node)))
-}
-
 #[test]
 fn standalone_group_or_mode_off_publishes_nothing() {
-    let mut standalone = Harness::new(OverlayMode::Full, 10);
-    standalone.step(PublisherEvent::Changed(id(1)));
-    let mut off = Harness::new(OverlayMode::Off, 10);
+    let (standalone, mut off) =
+        (Harness::new(OverlayMode::Full, 10), Harness::new(OverlayMode::Off, 10));
     off.federate(1, false);
-    off.step(PublisherEvent::Changed(id(1)));
-    for harness in [&mut standalone, &mut off] {
-        assert_eq!(harness.publisher.next_due(), None);
-        harness.run(100 * SECOND);
-        assert_eq!((harness.count(), harness.complete.len()), (0, 0));
+    for mut harness in [standalone, off] {
+        harness.change(1);
+        harness.run(HOUR);
+        assert_eq!((harness.count(), harness.complete.len(), harness.checkpoints.len()), (0, 0, 0));
     }
 }
 
@@ -158,9 +191,7 @@ fn publishes_all_then_changes_then_sweeps_periodically() {
     harness.federate(3, false);
     harness.run(30 * SECOND);
     assert_eq!((harness.count(), &harness.complete[..]), (250, &[3][..]));
-    for _ in 0..5 {
-        harness.step(PublisherEvent::Changed(id(7)));
-    }
+    (0..5).for_each(|_| harness.change(7));
     harness.run(2 * SECOND);
     assert_eq!((harness.count(), harness.published[&id(7)]), (251, 2));
     harness.federate(4, true);
@@ -170,34 +201,49 @@ fn publishes_all_then_changes_then_sweeps_periodically() {
     assert_eq!((harness.count(), &harness.complete[..]), (501, &[3, 4][..]));
 }
 
+#[test]
+fn changes_within_a_second_share_a_batch() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.federate(1, true);
+    for n in 0..4 {
+        harness.change(n);
+        harness.run(SECOND / 4);
+    }
+    assert_eq!((harness.count(), harness.batches), (4, 1));
+}
+
 /// Work begun before the drain has transferred nothing. If it counted, a group could end with
 /// objects that exist nowhere else.
 #[test]
 fn sweep_ignores_work_begun_before_it() {
-    let mut publisher = Publisher::new(OverlayMode::Full, BANDWIDTH);
+    let mut publisher = Publisher::new(OverlayMode::Full, BANDWIDTH, 1, None);
     let now = MonotonicUs(5 * SECOND);
     let mut step = |event| publisher.step(Now::at(now), event, &());
-    let group = |epoch, is_draining| {
-        PublisherEvent::Group(Some(FederatedGroup { epoch, is_published: true, is_draining }))
-    };
     let listed = |sweep, n: Option<usize>| PublisherEvent::Listed {
         sweep,
         ids: n.map(id).into_iter().collect(),
         next: None,
     };
     let list = |sweep| PublisherEffect::List { sweep, after: None };
-    let published = || PublisherEvent::Published { id: id(1), bytes: 0, is_done: true };
+    let publish = || {
+        let tasks = vec![PublishTask { id: id(1), cause: PublishCause::Unknown }];
+        PublisherEffect::Publish(PublishBatch { tasks, bytes_max: 5_000, is_large: false })
+    };
+    let published = || {
+        let results = vec![(id(1), PublishResult::Done)];
+        PublisherEvent::Published { results, bytes: 0, is_large: false }
+    };
 
-    assert_eq!(step(group(1, false)), [list(1)]);
-    assert_eq!(step(listed(1, Some(1))), [PublisherEffect::Publish(id(1))]);
-    assert_eq!(step(group(2, true)), [list(2)]);
-    assert_eq!(step(group(3, true)), [list(3)]);
+    assert_eq!(step(group(1, true, false)), [list(1)]);
+    assert_eq!(step(listed(1, Some(1))), [publish()]);
+    assert_eq!(step(group(2, true, true)), [list(2)]);
+    assert_eq!(step(group(3, true, true)), [list(3)]);
     assert_eq!(step(listed(2, None)), [], "the page belongs to an earlier sweep");
     assert_eq!(step(PublisherEvent::ListFailed { sweep: 1 }), []);
     assert_eq!(step(listed(3, Some(1))), [], "the publication is still in flight");
     assert_eq!(step(published()), [], "that publication predates the drain");
     let later = Now::at(now.plus_us(2 * SECOND));
-    assert_eq!(publisher.step(later, PublisherEvent::Tick, &()), [PublisherEffect::Publish(id(1))]);
+    assert_eq!(publisher.step(later, PublisherEvent::Tick, &()), [publish()]);
     assert_eq!(
         publisher.step(later, published(), &()),
         [PublisherEffect::AllPublished { epoch: 3 }]
@@ -221,36 +267,98 @@ fn sweep_completes_only_after_last_object() {
 fn respects_bandwidth_and_reports_lag_once() {
     let mut harness = Harness::new(OverlayMode::Full, 0);
     harness.federate(1, true);
-    (0..2_000).for_each(|n| harness.step(PublisherEvent::Changed(id(n))));
+    (0..2_000).for_each(|n| harness.change(n));
     for seconds in 1..=100 {
         harness.run(SECOND);
-        let max = (seconds + 2) * BANDWIDTH + IN_FLIGHT_MAX as u64 * BYTES;
-        assert!(harness.publisher.stats().bytes <= max, "{seconds}");
+        assert!(harness.publisher.stats().bytes <= (seconds + 2) * BANDWIDTH, "{seconds}");
     }
     assert!(harness.count() > 900 && harness.lags == 1, "{} {}", harness.count(), harness.lags);
 }
 
 #[test]
-fn records_are_handed_off_to_replacement_holder() {
-    let mut harness = Harness::new(OverlayMode::Full, 40);
-    harness.step(PublisherEvent::Nodes(known_peers(1..=9)));
-    harness.run(20 * SECOND);
-    assert_eq!((harness.scans, harness.handoffs.len()), (1, 0), "the first scan only notes peers");
-    harness.step(PublisherEvent::Nodes(known_peers((1..=9).filter(|n| *n != 5))));
-    harness.run(20 * SECOND);
-    let (before, now) = (known_peers(1..=9), known_peers((1..=9).filter(|n| *n != 5)));
-    let mut expected = 0;
-    for id in &harness.own {
-        let (was, is) = (before.holders(id), now.holders(id));
-        if !was.contains(&node(1)) || !was.contains(&node(5)) {
-            continue;
-        }
-        expected += 1;
-        let handoff = harness.handoffs.iter().find(|handoff| handoff.id == *id).unwrap();
-        assert_eq!(handoff.to, [is[HOLDERS - 1]]);
-        assert_eq!(handoff.with_record, *was.iter().find(|n| **n != node(5)).unwrap() == node(1));
+fn large_values_use_spare_bandwidth_and_delay_no_change() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.federate(1, true);
+    harness.large.extend((0..4).map(id));
+    (0..4).for_each(|n| harness.change(n));
+    for seconds in 1..=40 {
+        let small = 100 + seconds as usize;
+        harness.change(small);
+        harness.run(SECOND);
+        assert!(harness.published.contains_key(&id(small)), "{seconds}");
+        assert!(harness.publisher.stats().bytes <= LARGE_BYTES + (seconds + 1) * BANDWIDTH);
     }
-    assert!(expected > 0 && harness.handoffs.len() == expected);
+    assert_eq!(harness.count(), 44);
+}
+
+#[test]
+fn objects_with_a_new_holder_are_handed_off() {
+    let mut harness = Harness::new(OverlayMode::Full, 40);
+    let (before, now) = (outsiders(2..=9), outsiders((2..=9).filter(|n| *n != 5)));
+    harness.step(PublisherEvent::Outsiders(Arc::clone(&before)));
+    harness.federate(1, true);
+    harness.run(60 * SECOND);
+    harness.published.clear();
+    harness.step(PublisherEvent::Outsiders(now));
+    harness.run(60 * SECOND);
+    let moved = harness.own.iter().filter(|id| before.holders(id).contains(&node(5)));
+    assert_eq!(harness.published, moved.map(|id| (id.clone(), 1)).collect());
+    assert!(harness.count() > 0 && harness.publisher.stats().handoffs == harness.count() as u64);
+}
+
+#[test]
+fn group_without_holders_is_not_blocked_and_hands_off_later() {
+    let mut harness = Harness::new(OverlayMode::Full, 5);
+    harness.has_holders = false;
+    harness.step(PublisherEvent::Outsiders(outsiders([])));
+    harness.federate(1, false);
+    harness.run(WARMUP_US + 2 * SECOND);
+    assert_eq!((&harness.complete[..], harness.publisher.stats().waiting), (&[1][..], 0));
+    harness.has_holders = true;
+    harness.step(PublisherEvent::Outsiders(outsiders([2])));
+    harness.run(5 * SECOND);
+    assert_eq!(harness.count(), 5);
+}
+
+#[test]
+fn restart_resumes_from_watermark_and_retains_sweep_schedule() {
+    let mut harness = Harness::new(OverlayMode::Full, 20);
+    harness.federate(1, true);
+    harness.change(1);
+    harness.run(HOUR);
+    let written = harness.checkpoints.len();
+    harness.run(HOUR);
+    assert_eq!(harness.checkpoints.len(), written, "an idle node writes no checkpoint");
+    // One change is stuck for long, and one comes just before the crash.
+    harness.stuck.insert(id(2));
+    harness.change(2);
+    harness.run(HOUR);
+    harness.change(3);
+    harness.stuck.clear();
+    harness.restart(OverlayMode::Full);
+    harness.federate(2, true);
+    harness.run(SWEEP_US - 3 * HOUR - SECOND);
+    assert_eq!(harness.published, [2, 3].map(|n| (id(n), 1)).into());
+    harness.run(10 * SECOND);
+    assert_eq!(harness.count(), 22);
+}
+
+#[test]
+fn restart_resumes_interrupted_sweep_unless_mode_has_changed() {
+    let mut harness = Harness::new(OverlayMode::Full, 500);
+    harness.federate(1, false);
+    harness.run(35 * SECOND);
+    let mut published = harness.published.clone();
+    harness.restart(OverlayMode::Full);
+    harness.federate(1, false);
+    harness.run(60 * SECOND);
+    assert!(harness.count() <= 300, "{}", harness.count());
+    published.append(&mut harness.published);
+    assert_eq!((published.len(), &harness.complete[..]), (500, &[1][..]));
+    harness.restart(OverlayMode::Pointer);
+    harness.federate(1, true);
+    harness.run(60 * SECOND);
+    assert_eq!(harness.count(), 500);
 }
 
 #[test]
@@ -260,9 +368,8 @@ fn survivors_publish_departed_members_recent_changes() {
     // group.
     let changes = [(1, 3, 3), (1, 3, 2), (1, 9, 3), (1, 2, 2), (600, 3, 3)];
     for (n, (ago, author, proposer)) in changes.into_iter().enumerate() {
-        let time = hlc::from_wall(UnixMs(WALL.0 - ago * 1_000));
-        let ballot = Ballot { node: node(proposer).tag(), ..Ballot::NONE };
-        harness.replicas.insert(id(n), (Version { time, node: node(author).tag() }, ballot));
+        let authors = [author, proposer].map(|n| node(n).tag());
+        harness.replicas.insert(id(n), (UnixMs(WALL_MS - ago * 1_000), authors));
     }
     let members = |last| PublisherEvent::Members((1..=last).map(node).collect());
     harness.federate(1, true);

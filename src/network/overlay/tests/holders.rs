@@ -13,14 +13,17 @@ use nomad_core::{
     group::credentials::certificate_payload,
     home::{
         HomeEpoch,
+        chunks::CHUNK_BYTES,
         holder_message::{
-            HOLDERS, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed, StatementError,
+            CopyOutcome, HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue,
+            StatementError,
         },
+        signed_batch::SignedBatch,
     },
     model::{
         hlc::HybridClock,
-        object::ObjectId,
-        time::{MonotonicUs, UnixMs},
+        object::{Object, ObjectId},
+        time::{MonotonicUs, UnixMs, UnixSecs},
     },
 };
 use nomad_ports::Holders as _;
@@ -73,19 +76,6 @@ impl Network {
             assert!(found, "{} of {count} are known", known_peers.count());
         }
     }
-
-    fn of(&self, node: NodeId) -> &Running {
-        self.nodes.iter().find(|running| running.node() == node).unwrap()
-    }
-
-    /// Sends a claim from one node to all holders. Returns the number of grants.
-    async fn claim(&self, from: usize, request: &HolderRequest) -> usize {
-        let overlay = &self.nodes[from].overlay;
-        let holders = overlay.closest(request.id().unwrap()).await;
-        let asks = holders.iter().map(|node| overlay.ask(*node, request.clone(), TIMEOUT));
-        let responses = futures::future::join_all(asks).await;
-        responses.into_iter().filter(|response| *response == Ok(HolderResponse::Granted)).count()
-    }
 }
 
 fn credentials(secret: u8) -> GroupCredentials {
@@ -102,42 +92,64 @@ fn credentials(secret: u8) -> GroupCredentials {
     }
 }
 
-fn claim(clock: &OffsetClock, id: &ObjectId, credentials: &GroupCredentials) -> HolderRequest {
-    let version = HybridClock::new(credentials.founder.tag(), None).tick(clock.wall());
-    let home_claim = HomeClaim { epoch: HomeEpoch(version), group: credentials.group().into() };
-    let home_claim =
-        Signed::new(ObjectClaim { id: id.clone(), claim: home_claim }, credentials).unwrap();
-    HolderRequest::Claim { claim: home_claim, base: None, resolved: Vec::new() }
+/// Returns a batch with one copy, published now.
+fn batch(clock: &OffsetClock, id: &ObjectId, value_bytes: usize) -> Box<SignedBatch> {
+    let (credentials, at) = (credentials(1), clock.wall());
+    let version = HybridClock::new(credentials.founder.tag(), None).tick(at);
+    let object = Object {
+        id: id.clone(),
+        value: (0..value_bytes).map(|at| (at % 251) as u8).collect(),
+        creation_time: UnixSecs(1),
+        expires_at: None,
+        last_modified: UnixSecs(1),
+        version,
+        content_type: None,
+        checksum: None,
+        position: None,
+    };
+    let claim = HomeClaim { epoch: HomeEpoch(version), group: credentials.group().into() };
+    let copy = PublishedValue::Whole(object.with_checksum());
+    let record = PublishedObject { id: id.clone(), claim, version, copy, at };
+    Box::new(SignedBatch::new(vec![record], &credentials).unwrap())
 }
 
 #[tokio::test]
-async fn nodes_agree_on_holders_and_replace_dead_one() {
+async fn nodes_agree_on_closest_and_skip_dead_one() {
     let mut network = Network::start(8).await;
-    let (ours, theirs) = (credentials(1), credentials(3));
-    let ids = ["item:1", "item:2", "item:3"].map(|id| ObjectId::parse(id).unwrap());
-    let mut of_first = Vec::new();
-    for id in &ids {
-        of_first = network.nodes[0].overlay.closest(id).await;
-        assert_eq!(of_first.len(), HOLDERS);
-        for node in &network.nodes {
-            assert_eq!(node.overlay.closest(id).await, of_first);
-        }
-        assert_eq!(network.claim(1, &claim(&network.clock, id, &ours)).await, HOLDERS);
-        assert_eq!(network.claim(2, &claim(&network.clock, id, &theirs)).await, 0);
+    let id = ObjectId::parse("item:1").unwrap();
+    let closest = network.nodes[0].overlay.closest(&id).await;
+    assert_eq!(closest.len(), 8);
+    for node in &network.nodes {
+        assert_eq!(node.overlay.closest(&id).await, closest);
     }
-    let dead = network.nodes.iter().position(|node| node.node() == of_first[0]).unwrap();
-    network.nodes.remove(dead);
+    network.nodes.retain(|node| node.node() != closest[0]);
     // Each remaining node sees the disconnect and starts the grace period.
     for node in &network.nodes {
-        node.until("lost", |overlay| !overlay.state().connected.contains(&of_first[0])).await;
+        node.until("lost", |overlay| !overlay.state().connected.contains(&closest[0])).await;
+        assert_eq!(node.overlay.closest(&id).await, closest[1..]);
     }
     network.clock.ahead_us.fetch_add(15_000_000, SeqCst);
     network.until_known(7).await;
-    let now = network.nodes[0].overlay.closest(&ids[2]).await;
-    assert!(now.len() == HOLDERS && now[..HOLDERS - 1] == of_first[1..]);
-    // The new holder knows nothing yet; the others suffice to reject another group.
-    assert_eq!(network.claim(0, &claim(&network.clock, &ids[2], &theirs)).await, 1);
-    assert!(network.of(now[HOLDERS - 1]).overlay.traffic().served > 0);
+}
+
+#[tokio::test]
+async fn copy_longer_than_a_packet_is_stored_and_read_back() {
+    let network = Network::start(2).await;
+    let (client, holder) = (&network.nodes[0].overlay, network.nodes[1].node());
+    for value_bytes in [CHUNK_BYTES, 2 * PACKET_BYTES_MAX] {
+        let id = ObjectId::parse(&format!("of-{value_bytes}")).unwrap();
+        let batch = batch(&network.clock, &id, value_bytes);
+        let stored = client.ask(holder, HolderRequest::Publish(batch.clone()), TIMEOUT).await;
+        assert_eq!(stored, Ok(HolderResponse::Stored(vec![CopyOutcome::Stored])));
+        let lookup = HolderRequest::Lookup { id: id.clone(), with_value: true };
+        let Ok(HolderResponse::Known { record: Some(record), .. }) =
+            client.ask(holder, lookup, TIMEOUT).await
+        else {
+            panic!("no copy of {id}");
+        };
+        assert_eq!(record.check(&id, network.clock.wall()), Ok(()));
+        assert!(record.payload == batch.records[0], "{id}");
+    }
 }
 
 #[tokio::test]
@@ -155,21 +167,17 @@ async fn two_of_five_nodes_can_leave_together() {
 }
 
 #[tokio::test]
-async fn unsigned_claim_is_refused_and_counted() {
+async fn unsigned_batch_is_refused_and_counted() {
     let network = Network::start(2).await;
     let (client, holder) = (&network.nodes[0].overlay, &network.nodes[1]);
     let id = ObjectId::parse("a").unwrap();
-    let mut forged = claim(&network.clock, &id, &credentials(1));
-    if let HolderRequest::Claim { claim: home_claim, .. } = &mut forged {
-        home_claim.payload.claim.epoch.0.time += 1;
-    }
-    let response = client.ask(holder.node(), forged, TIMEOUT).await;
+    let mut forged = batch(&network.clock, &id, 1);
+    forged.records[0].claim.epoch.0.time += 1;
+    let response = client.ask(holder.node(), HolderRequest::Publish(forged), TIMEOUT).await;
     assert!(matches!(response, Ok(HolderResponse::Refused { .. })), "{response:?}");
     let lookup = HolderRequest::Lookup { id, with_value: true };
     let known = client.ask(holder.node(), lookup.clone(), TIMEOUT).await.unwrap();
-    assert!(
-        matches!(known, HolderResponse::Known { claims, record: None, .. } if claims.is_empty())
-    );
+    assert!(matches!(known, HolderResponse::Known { record: None, withheld: None, .. }));
     let traffic = holder.overlay.traffic();
     assert_eq!((traffic.served, traffic.refused), (2, 1));
     assert_eq!(traffic.invalid_requests, [0, 0, 1, 0, 0]);
@@ -198,16 +206,17 @@ async fn invalid_messages_are_counted_by_error() {
         let ahead_us = AtomicU64::new(ahead_us);
         OffsetClock { real: SystemClock::new(), ahead_us }
     };
-    let early = claim(&clock(3_600_000_000), &id, &credentials(1));
+    let early = HolderRequest::Publish(batch(&clock(3_600_000_000), &id, 1));
     let packets = [
         (vec![0xff; 9], StatementError::Malformed),
         (vec![0; PACKET_BYTES_MAX + 1], StatementError::Oversized),
-        (postcard::to_allocvec(&early).unwrap(), StatementError::Early),
     ];
     for (packet, fault) in packets {
         let response = send(client, holder.node(), packet).await;
         assert_eq!(response, HolderResponse::refused(fault));
     }
+    let rejected = HolderResponse::Stored(vec![CopyOutcome::Rejected(StatementError::Early)]);
+    assert_eq!(client.overlay.ask(holder.node(), early, TIMEOUT).await, Ok(rejected));
     // The requester detects an invalid response.
     client.overlay.report_invalid(holder.node(), StatementError::Unsigned);
     assert_eq!(holder.overlay.traffic().invalid_requests, [1, 1, 0, 1, 0]);

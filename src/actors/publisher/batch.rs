@@ -1,0 +1,190 @@
+//! Executes a batch: reads its objects for publication or, in a draining group, transfers them.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tokio::task::spawn_blocking;
+
+use super::{PublisherArgs, requests::Publication};
+use nomad_core::{
+    home::{
+        GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
+        holder::is_retained,
+        holder_message::HomeClaim,
+        publisher::{
+            DrainTask, PublishBatch, PublishCause, PublishResult, PublishTask, build_record,
+        },
+    },
+    model::{hlc, object::ObjectId, trace::TraceContext},
+    register::{Register, RegisterOp, RegisterOutcome},
+};
+use nomad_ports::{Clock, LocationStore};
+
+/// Objects read at once.
+const READS_MAX: usize = 16;
+/// Timeout of the quorum read of an object.
+const READ_TIMEOUT_US: u64 = 2_000_000;
+/// Timeout of a transfer to another group.
+const TRANSFER_TIMEOUT_US: u64 = 30_000_000;
+
+pub(super) type Results = Vec<(ObjectId, PublishResult)>;
+
+/// What this node's store has of an object.
+#[derive(Default)]
+struct LocalState {
+    /// The replica, if it is known to be decided.
+    committed: Option<OwnershipState>,
+    /// The home of the copy that this node stores as a holder.
+    other_home: Option<HomeClaim>,
+}
+
+impl PublisherArgs {
+    /// Publishes a batch. Returns a result for each task, and the bytes sent.
+    pub(super) async fn publish(&self, clock: &dyn Clock, batch: PublishBatch) -> (Results, u64) {
+        let all = |result| (batch.tasks.iter().map(|task| (task.id.clone(), result)).collect(), 0);
+        let successor = self.own.view.load().group().and_then(|table| table.draining_into.clone());
+        if let Some(successor) = successor.map(GroupName::from) {
+            let transfers = batch.tasks.iter().map(async |PublishTask { id, .. }| {
+                let is_done = self.transfer_out(clock, id, &successor).await;
+                (id.clone(), if is_done { PublishResult::Done } else { PublishResult::Failed })
+            });
+            return (join_all(transfers).await, 0);
+        }
+        if self.outsiders().count() == 0 {
+            return all(PublishResult::NoHolders);
+        }
+        let credentials = self.own.log.borrow().credentials.clone();
+        let Some(credentials) = credentials else { return all(PublishResult::Failed) };
+        let (publications, mut results) = self.read(clock, credentials.group().into(), batch).await;
+        let (sent, bytes) = self.send(clock, &credentials, publications).await;
+        results.extend(sent);
+        (results, bytes)
+    }
+
+    /// Publishes one object now. Returns the bytes sent, and whether its tombstone may be purged.
+    pub(super) async fn confirm(&self, clock: &dyn Clock, id: ObjectId) -> (u64, bool) {
+        let tasks = vec![PublishTask { id: id.clone(), cause: PublishCause::Unknown }];
+        let batch = PublishBatch { tasks, bytes_max: usize::MAX, is_large: false };
+        let (results, bytes) = self.publish(clock, batch).await;
+        // A large value is no tombstone, and a group that is alone has no holders to wait for.
+        if !matches!(results[..], [(_, PublishResult::Failed | PublishResult::Deferred)]) {
+            return (bytes, true);
+        }
+        let store = Arc::clone(&self.store);
+        let version = spawn_blocking(move || store.register(&id).ok()??.value.version()).await;
+        let have_copies_expired = |version| !is_retained(clock.wall(), hlc::to_wall(version));
+        (bytes, version.ok().flatten().is_some_and(have_copies_expired))
+    }
+
+    /// Reads objects until the batch is full. Returns those to send, and the results of the others.
+    async fn read(
+        &self,
+        clock: &dyn Clock,
+        group: GroupName,
+        PublishBatch { tasks, bytes_max, is_large }: PublishBatch,
+    ) -> (Vec<Publication>, Results) {
+        let value_bytes_max = if is_large { u64::MAX } else { self.inline_bytes };
+        let (mut publications, mut results, mut bytes) = (Vec::new(), Results::new(), 0);
+        let mut has_failed = false;
+        for step in tasks.chunks(READS_MAX) {
+            // Without a quorum, every further step would wait for its timeout.
+            if bytes >= bytes_max || has_failed {
+                results.extend(step.iter().map(|task| (task.id.clone(), PublishResult::Deferred)));
+                continue;
+            }
+            let (store, local) = (Arc::clone(&self.store), step.to_vec());
+            let read_step = move || local.iter().map(|task| read_local(&*store, task)).collect();
+            let mut local: Vec<_> = spawn_blocking(read_step).await.unwrap_or_default();
+            local.resize_with(step.len(), LocalState::default);
+            let reads = step
+                .iter()
+                .zip(local)
+                .map(|(task, local)| self.prepare(clock, &group, task, local));
+            let reads = join_all(reads).await;
+            has_failed = reads.iter().all(|read| matches!(read, Err(PublishResult::Failed)));
+            for (task, read) in step.iter().zip(reads) {
+                match read {
+                    Ok(read) if read.record.value_bytes() as u64 > value_bytes_max => {
+                        results.push((task.id.clone(), PublishResult::Large));
+                    }
+                    Ok(read) => {
+                        bytes += read.record.size_bytes();
+                        publications.push(read);
+                    }
+                    Err(result) => results.push((task.id.clone(), result)),
+                }
+            }
+        }
+        (publications, results)
+    }
+
+    /// Builds an object's publication, or returns the result if there is nothing to send.
+    async fn prepare(
+        &self,
+        clock: &dyn Clock,
+        group: &GroupName,
+        PublishTask { id, cause }: &PublishTask,
+        LocalState { committed, other_home }: LocalState,
+    ) -> Result<Publication, PublishResult> {
+        let state = match committed {
+            Some(state) => state,
+            None => self.read_quorum(clock, id).await.ok_or(PublishResult::Failed)?,
+        };
+        if matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) {
+            // No group publishes an object during its transfer, and it may stay here after all.
+            return Err(PublishResult::Failed);
+        }
+        let record = build_record(id, Arc::clone(group), state, clock.wall(), self.mode);
+        let up_to_date = match cause {
+            PublishCause::Handoff(before) => before.holders(id),
+            PublishCause::Committed(_) | PublishCause::Unknown => Vec::new(),
+        };
+        Ok(Publication { record: record.ok_or(PublishResult::Done)?, up_to_date, other_home })
+    }
+
+    async fn read_quorum(&self, clock: &dyn Clock, id: &ObjectId) -> Option<OwnershipState> {
+        // A no-op ownership change: it returns the true state, even of an object that clients
+        // cannot read here.
+        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+        let deadline = clock.monotonic().plus_us(READ_TIMEOUT_US);
+        match self.registers.run(id.clone(), query, TraceContext::default(), deadline).await {
+            RegisterOutcome::Ownership(state) => Some(*state),
+            _ => None,
+        }
+    }
+
+    /// Transfers an object out of a draining group (home rule 19). Returns whether it needs no
+    /// further work.
+    async fn transfer_out(&self, clock: &dyn Clock, id: &ObjectId, successor: &GroupName) -> bool {
+        let Some(state) = self.read_quorum(clock, id).await else { return false };
+        let task = DrainTask::from_state(&state);
+        if task.needs_transfer {
+            let deadline = clock.monotonic().plus_us(TRANSFER_TIMEOUT_US);
+            let (to, trace) = (Arc::clone(successor), TraceContext::default());
+            if !self.registers.transfer(id.clone(), to, trace, deadline).await {
+                return false;
+            }
+        }
+        if task.has_receipts {
+            self.registers.release_receipts(vec![id.clone()]);
+        }
+        !task.has_receipts
+    }
+}
+
+/// Reads the local store. What is unreadable here is left to the quorum read.
+fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask) -> LocalState {
+    let committed = || {
+        let PublishCause::Committed(version) = cause else { return None };
+        let Register { value, history, .. } = store.register(id).ok()??;
+        let ownership = history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));
+        let is_decided = value.is_readable() && value.version() == Some(*version);
+        (is_decided && ownership.is_home(&value)).then(|| OwnershipState {
+            value,
+            ownership,
+            idempotency_records: Vec::new(),
+        })
+    };
+    let other_home = || Some(store.location_record(id).ok()??.record?.payload.claim);
+    LocalState { committed: committed(), other_home: other_home() }
+}
