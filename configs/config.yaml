@@ -72,7 +72,7 @@ spatial:                        # node migration and rebalancing of objects by p
 
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
-  inlineBytes: 64KiB            # largest value that is published as a copy
+  inlineBytes: 64KiB            # largest value that is published within a batch
   maxBytes: 256MiB              # stored on this node for other groups
   bandwidth: 1MiB               # sent per second for publication and handoff
 

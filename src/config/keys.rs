@@ -201,7 +201,7 @@ const KEYS: &[ConfigKey] = &[
     key("spatial.settleAfter", up_to(DAY), "rebalancing delay: how long an object must be in another group's cell before it is transferred there"),
     key("spatial.settleRate", count(1, 10_000), "rebalancing rate: maximum objects per second that this node transfers to other groups"),
     key("overlay.mode", ValueType::Choice(&["full", "pointer", "off"]), "what this group publishes of its objects once there are other groups: copies, only their locations, or nothing, so that other nodes query this group for every object"),
-    key("overlay.inlineBytes", size(0, MIB), "largest value that is published as a copy; for larger ones only the location is published"),
+    key("overlay.inlineBytes", size(0, MIB), "largest value that is published within a batch; a larger one follows by itself, in chunks, with the bandwidth that the batches leave"),
     key("overlay.maxBytes", size(MIB, 1024 * GIB), "maximum bytes that this node stores for other groups"),
     key("overlay.bandwidth", size(KIB, GIB), "maximum bytes per second that this node sends for publication and handoff"),
     key("clock.maxSkew", ValueType::Duration { min: Duration::from_millis(100), max: Duration::from_secs(HOUR) }, "maximum skew between this node's clock and its group's; above it the node is not ready, accepts no writes with a ttl, and expires no objects"),

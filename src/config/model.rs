@@ -196,7 +196,7 @@ impl Default for SpatialConfig {
 pub struct OverlayConfig {
     /// What this node publishes of its group's objects.
     pub mode: OverlayMode,
-    /// Largest value that is published as a copy, up to 1 MiB.
+    /// Largest value that is published within a batch, up to 1 MiB. Larger ones follow in chunks.
     #[serde(with = "unit::size")]
     pub inline_bytes: u64,
     /// Maximum bytes that this node stores for other groups, 1 MiB to 1 TiB.

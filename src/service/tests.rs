@@ -52,9 +52,9 @@ fn reads(member: &TestMember) -> ReadPath {
 async fn remote_read_without_group_fails_as_not_ready() {
     let group = TestGroup::start(3, 3).await;
     let member = group.member(1);
-    let (cx, now) = (member.context(1_000), member.system.clock.wall());
+    let cx = member.context(1_000);
     // The node is not in a federated group, as after its group has ended.
-    let result = homes(member).read_published(&group.from, cx, &object("a"), now, |_| true).await;
+    let result = homes(member).read_from_home(&group.from, cx, &object("a")).await;
     assert!(matches!(result, Err(ServiceError::Home(HomeError::NotReady))));
     group.stop().await;
 }

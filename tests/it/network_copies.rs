@@ -7,6 +7,7 @@ use futures::future::join_all;
 
 use crate::{
     network::{MEMBERS, RETRY_TIMEOUT, clients, get, network, object_path, put, put_with_retry},
+    network_fixture::Network,
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         eventually,
@@ -68,7 +69,7 @@ async fn long_values_of_any_size_outlive_their_group() {
 
     here.call("POST", &format!("/nomad/v1/groups/{lost}/adopt")).send().await.expect(200);
     for (id, value) in &objects {
-        let read = eventually(&format!("{id} is adopted"), RETRY_TIMEOUT, async || {
+        let read = eventually("the object is adopted", RETRY_TIMEOUT, async || {
             Some(get(here, id, "safe").await).filter(|read| ![503, 504].contains(&read.status))
         });
         let read = read.await.expect(200);
@@ -141,4 +142,27 @@ async fn long_restart_publishes_only_the_last_changes() {
     wait_until_published(&cluster, 0).await;
     let published = total(&cluster, "nomad_overlay_published_total").await;
     assert!(published <= MEMBERS as u64, "{published} of {OBJECTS} objects were published again");
+}
+
+/// Goal: an adopted object that was published only as a pointer is an error to read, and can be
+/// overwritten in either mode.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn object_adopted_without_its_value_can_be_overwritten() {
+    let cluster = Cluster::new().env("OVERLAY_MODE", "pointer");
+    let mut network = Network::start_in(cluster, &[1, 1], 1).await;
+    let [root, victim] = network.root_first().await;
+    let ids = network.create(victim, "pointer", 2).await;
+    network.wait_until_published(victim, ids.len()).await;
+    network.kill(victim);
+    let (http, path) =
+        (network.http(root), format!("/nomad/v1/groups/{}/adopt", network.name(victim)));
+    http.call("POST", &path).send().await.expect(200);
+    for (id, mode) in ids.iter().zip(["safe", "fast"]) {
+        let read = eventually("the object is adopted", CONVERGE_TIMEOUT, async || {
+            Some(get(&http, id, "safe").await).filter(|read| ![503, 504].contains(&read.status))
+        });
+        read.await.expect(500);
+        put(&http, id, "new", mode, &[]).await.expect(204);
+        assert_eq!(get(&http, id, "safe").await.expect(200).text(), "new");
+    }
 }

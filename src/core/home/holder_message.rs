@@ -71,15 +71,6 @@ impl<T: Statement> Signed<T> {
         Some(Self { payload, certificate, signature })
     }
 
-    /// Builds an unsigned statement, for tests of the code that runs after signature verification.
-    #[cfg(test)]
-    pub(crate) fn unsigned(payload: T) -> Self {
-        let founder = crate::model::node_id::NodeId::from_key([0; 32]);
-        let certificate =
-            GroupCertificate { founder, incarnation: 0, key: [0; 32], signature: Vec::new() };
-        Self { payload, certificate, signature: Vec::new() }
-    }
-
     /// Verifies the certificate and the signature.
     pub fn verify(&self) -> bool {
         let Self { payload, certificate, signature } = self;
@@ -354,6 +345,16 @@ pub(super) mod tests {
         },
         world::Position,
     };
+
+    impl<T> Signed<T> {
+        /// Builds an unsigned statement, for tests of the code that runs after signature verification.
+        pub(crate) fn unsigned(payload: T) -> Self {
+            let founder = NodeId::from_key([0; 32]);
+            let certificate =
+                GroupCertificate { founder, incarnation: 0, key: [0; 32], signature: Vec::new() };
+            Self { payload, certificate, signature: Vec::new() }
+        }
+    }
 
     /// Credentials of a group founded by a test node.
     pub fn test_credentials(secret: u8) -> GroupCredentials {

@@ -13,7 +13,9 @@
 //! | `operation` | one such operation |
 //! | `group_message`, `request_handler` | requests between groups and their handling |
 //! | `settler` | transfers objects to the group of their cell |
-//! | `overlay_read` | fast reads from the holders' published copies |
+//! | `publisher` | schedules what a node sends to holders |
+//! | `holder_message`, `signed_batch`, `chunks` | messages to holders, their signatures and their transport |
+//! | `overlay_read` | finds an object's published copies |
 //!
 #![doc = include_str!("homes.md")]
 
