@@ -14,6 +14,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach a majority of its group's voters"
+      - alert: NomadGroupUnreachable
+        expr: nomad_groups_unreachable > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} other groups do not answer {{ $labels.instance }}; `nomad groups` names them"
       - alert: NomadToleratesNoLoss
         expr: nomad_group_tolerates == 0 and nomad_group_members > 2
         for: 15m

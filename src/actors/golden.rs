@@ -10,12 +10,14 @@ use crate::{
 use nomad_core::{
     home::{
         group_message::{GroupRequest, GroupResponse},
-        remote_groups::{MemberPosition, NeighbourRequest, NeighbourResponse, ReplicaLocation},
+        remote_groups::{MemberPosition, NeighbourRequest, NeighbourResponse},
     },
     ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
     membership::{MembershipRequest, MembershipResponse},
-    model::object::ObjectId,
-    read::listing::{ListingRequest, ListingResponse},
+    read::{
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::{ListingRequest, ListingResponse},
+    },
     register::{RegisterMessage, shard_of},
     repair::{RepairRequest, RepairResponse},
     spatial::{GroupSpatialRequest, GroupSpatialResponse},
@@ -72,7 +74,7 @@ fn messages_between_groups_match() {
     check::<NeighbourResponse<GroupResponse>>("group-home-response", version);
     check::<NeighbourRequest<GroupSpatialRequest>>("group-spatial-request", version);
     check::<NeighbourResponse<GroupSpatialResponse>>("group-spatial-response", version);
-    check::<NeighbourRequest<ObjectId>>("group-location-request", version);
-    check::<NeighbourResponse<Vec<ReplicaLocation>>>("group-location-response", version);
+    check::<NeighbourRequest<GroupReadRequest>>("group-location-request", version);
+    check::<NeighbourResponse<GroupReadResponse>>("group-location-response", version);
     check::<NeighbourResponse<Vec<MemberPosition>>>("group-members-response", version);
 }

@@ -175,10 +175,16 @@ const HOME: HeaderName = HeaderName::from_static("nomad-home");
 const SOURCE: HeaderName = HeaderName::from_static("nomad-source");
 /// Names the lost group from which this request adopted the object, and the version of the copy.
 const ADOPTED: HeaderName = HeaderName::from_static("nomad-adopted");
+/// The number of replicas of a written object.
+const REPLICAS: HeaderName = HeaderName::from_static("nomad-replicas");
 
-/// Sets the provenance headers: the object's home group and the source of the copy.
-pub fn set_provenance_headers(headers: &mut HeaderMap, provenance: Option<&Provenance>) {
-    let Some(Provenance { home, source, adopted }) = provenance else { return };
+/// Sets the headers that say where an object is: the number of its replicas, its home group and the
+/// source of the copy.
+pub fn set_placement_headers(headers: &mut HeaderMap, call: &ServiceCall) {
+    if let Some(replicas) = call.replicas() {
+        headers.insert(REPLICAS, replicas.into());
+    }
+    let Some(Provenance { home, source, adopted }) = call.provenance() else { return };
     headers.insert(SOURCE, HeaderValue::from_static(source.as_str()));
     let taken = adopted.as_ref().map(|adopted| match adopted.epoch {
         // No copy existed.

@@ -10,7 +10,9 @@
 pub mod backend;
 mod batch;
 pub mod error;
+pub mod groups;
 pub mod grpc;
+mod listing;
 pub mod metrics;
 pub mod request_id;
 pub mod rest;

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::{
     backend::{Backend, NodePhase},
+    groups::NetworkGroup,
     metrics::storage::{LedgerStatus, OutboxStatus, RepairStatusShown},
 };
 use nomad_core::{
@@ -57,6 +58,7 @@ impl Backend {
         let reason = reason.or_else(|| reportable.map(|trouble| trouble.to_string()));
         let network = (self.network.state)();
         let ledger_status = self.storage_stats.ledger.read();
+        let groups = NetworkGroup::all(&view, &self.service.map.network());
         NodeStatus {
             node_id: view.this.node.to_string(),
             name: self.config.node.name.clone(),
@@ -104,6 +106,8 @@ impl Backend {
             overlay: network.overlay.listens.clone(),
             silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
             known_groups: self.network.other_groups(&view),
+            warnings: warnings(&view, &groups),
+            groups,
             version: env!("CARGO_PKG_VERSION"),
             at: self.service.system.clock.wall().0,
             clock_ahead_ms: ahead_ms,
@@ -147,6 +151,25 @@ impl Backend {
         });
         shown.collect()
     }
+}
+
+/// Describes the conditions that an operator should correct.
+fn warnings(view: &View, groups: &[NetworkGroup]) -> Vec<String> {
+    let factor = view.settings().replication_factor;
+    let small = view.group().map(|own| own.count()).filter(|count| *count < factor).map(|count| {
+        format!(
+            "the group has fewer members ({count}) than replicationFactor ({factor}), so its \
+             objects have too few replicas; add nodes"
+        )
+    });
+    let unreachable = groups.iter().filter(|group| group.unreachable_since.is_some());
+    let unreachable = unreachable.map(|NetworkGroup { name, .. }| {
+        format!(
+            "the group {name} does not answer; bring it back, or, if it is gone for good, run \
+             `nomad adopt {name}`"
+        )
+    });
+    small.into_iter().chain(unreachable).collect()
 }
 
 /// The readiness reason of a stopping node.
@@ -225,6 +248,11 @@ pub struct NodeStatus {
     pub silent_bootstrap: Vec<SilentAddressStatus>,
     /// Number of other groups advertised recently.
     pub known_groups: u64,
+    /// Its own group, then the network's others by name, except those that have ended.
+    pub groups: Vec<NetworkGroup>,
+    /// Conditions that an operator should correct: a group with fewer members than replicas, and
+    /// groups that do not respond.
+    pub warnings: Vec<String>,
     /// The program's version.
     pub version: &'static str,
     /// The node's time, in Unix milliseconds; the group's time if the node's clock is wrong.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    metrics::{Metrics, StoreStatsFn},
+    metrics::{Metrics, StoreStatsFn, network::NetworkCollector},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
 use nomad_actors::{
@@ -34,12 +34,17 @@ use nomad_core::{
         table::{GroupTable, MemberEntry, TableCommand},
         view::{Founder, Liveness, LivenessObservation, View},
     },
+    home::HomeEpoch,
     membership::AdminCommand,
     model::{node_id::NodeId, time::UnixMs},
+    network::{
+        status::NetworkStatus,
+        table::{EntryState, GroupInfo},
+    },
     outbox::OutboxLimits,
     world::World,
 };
-use nomad_doubles::{ManualClock, MemoryNetwork};
+use nomad_doubles::{ManualClock, MemoryNetwork, group_info, network_table};
 use nomad_ports::{ObjectStore, OsEntropy, PeerProbe};
 use nomad_runtime::{
     ActorContext, ActorSystem, Outcome, TraceRecorder, Worker, stats::ActorRegistry,
@@ -63,6 +68,8 @@ pub struct TestNode {
     pub membership: Arc<MembershipScript>,
     /// The advertisements that the node has received.
     pub known_groups: Arc<Mutex<Vec<GroupAdvert>>>,
+    /// The network, which counts once the group is federated.
+    pub network: Arc<Mutex<NetworkStatus>>,
     root: RootSupervisor,
 }
 
@@ -235,17 +242,20 @@ impl TestNode {
         let store_stats: StoreStatsFn = Arc::new(move || (port.health(), port.stats()));
         let actor_registry = system.registry.clone();
         let operations = Arc::<OperationLatencies>::default();
+        let network_status = Arc::new(Mutex::new(NetworkStatus::default()));
+        let status = Arc::clone(&network_status);
+        let map = Arc::new(WorldMap::new(
+            view.clone(),
+            Arc::new(move || Arc::new(status.lock().unwrap().clone())),
+            Arc::new(received_adverts),
+            system.clock.clone(),
+        ));
         let service = Arc::new(NodeService {
             system: system.clone(),
             store: storage.writer,
             reads: storage.reads,
             writes: storage.writes,
-            map: Arc::new(WorldMap::new(
-                view.clone(),
-                Arc::new(received_adverts),
-                system.clock.clone(),
-                0,
-            )),
+            map: Arc::clone(&map),
             view: view.clone(),
             membership,
             ledger: storage.ledger,
@@ -261,7 +271,8 @@ impl TestNode {
                 admission.clone(),
                 (view, network.clone()),
                 operations,
-            ),
+            )
+            .with_collector(Box::new(NetworkCollector(map))),
             service,
             storage_stats: storage.stats,
             network,
@@ -276,7 +287,16 @@ impl TestNode {
         let mut children = vec![membership_spec];
         children.extend(storage.children);
         let root = RootSupervisor::start(&system, "node", children).await.unwrap();
-        Self { backend, store, clock, phase, membership: script, known_groups, root }
+        Self {
+            backend,
+            store,
+            clock,
+            phase,
+            membership: script,
+            known_groups,
+            network: network_status,
+            root,
+        }
     }
 
     /// Modifies the view and publishes it.
@@ -303,6 +323,19 @@ impl TestNode {
             };
             view.observations.insert(node, seen);
         });
+    }
+
+    /// Federates the group, as the root of a network with these other groups. They never respond.
+    pub fn join_network(&self, others: &[(&str, EntryState, GroupInfo)]) {
+        self.update_view(|view| {
+            let table = Arc::make_mut(view.table.as_mut().unwrap());
+            table.apply(&TableCommand::Federate { floor: HomeEpoch::FIRST });
+            let epoch = table.epoch();
+            table.apply(&TableCommand::Acknowledge { node: table.super_peer, epoch });
+        });
+        let own = [("group-TestNode", EntryState::Active, group_info(1.0))];
+        let table = network_table(7, &[&own, others].concat());
+        self.network.lock().unwrap().table = Some(Arc::new(table));
     }
 
     /// Stops the actors.

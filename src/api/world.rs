@@ -5,17 +5,13 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{backend::Call, status::PositionStatus};
+use crate::{backend::Call, groups::NetworkGroup, status::PositionStatus};
 use nomad_core::{
-    group::{advert::GroupAdvert, view::View},
-    home::{GroupName, remote_groups::MemberPosition},
+    home::remote_groups::MemberPosition,
     model::node_id::NodeId,
-    world::{Cell, Cells, Site},
+    world::{Cells, Position},
 };
-use nomad_service::{KnownGroup, KnownWorld};
-
-/// Maximum number of other groups, nearest first, that are queried for their members' positions.
-const QUERIED_GROUPS_MAX: usize = 64;
+use nomad_service::GroupReports;
 
 /// The world as this node knows it.
 #[derive(Debug, Serialize, ToSchema)]
@@ -28,14 +24,15 @@ pub struct WorldStatus {
     pub node_id: String,
     /// The group of this node; null while it has none.
     pub group: Option<String>,
-    /// The cells, sorted by group name.
+    /// The live groups and their cells, sorted by name.
     pub cells: Vec<CellStatus>,
-    /// Groups that had objects and are no longer advertised. Each is listed for
-    /// `group.removeAfter`.
+    /// The groups that do not respond, until they are back or are declared lost.
     pub lost: Vec<LostGroupStatus>,
+    /// The node's own group, then the network's others by name, except those that have ended.
+    pub groups: Vec<NetworkGroup>,
 }
 
-/// A group that is no longer advertised.
+/// A group that does not respond.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostGroupStatus {
@@ -43,7 +40,7 @@ pub struct LostGroupStatus {
     pub group: String,
     /// Its last known site.
     pub site: PositionStatus,
-    /// Time since its last advertisement, in milliseconds.
+    /// Time since it first failed to respond, in milliseconds.
     pub silent_ms: u64,
 }
 
@@ -63,20 +60,20 @@ pub struct WorldSides {
 pub struct CellStatus {
     /// The group's name.
     pub group: String,
-    /// The id of its super-peer; null during an election.
+    /// The id of its super-peer; null during an election, or if it is unknown.
     pub super_peer: Option<String>,
     /// Number of members.
     pub members: u32,
-    /// Maximum number of members.
+    /// Maximum number of members; 0 if unknown.
     pub capacity: u32,
     /// The group's site.
     pub site: PositionStatus,
-    /// The vertices of the cell, anticlockwise; empty if another group has the same site and sorts
-    /// first by name.
+    /// The vertices of the cell, anticlockwise; empty if the group receives no new objects, or if
+    /// another has the same site and sorts first by name.
     pub corners: Vec<PositionStatus>,
     /// The groups whose cells share an edge with this one.
     pub neighbours: Vec<String>,
-    /// Its members; null if none of them responds. Only the 64 nearest groups are queried.
+    /// Its members; null if none of them responds. Only the 128 nearest groups are queried.
     pub nodes: Option<Vec<PlacedNode>>,
 }
 
@@ -98,76 +95,58 @@ pub struct PlacedNode {
     pub cell: Option<String>,
 }
 
-/// A group's super-peer and size.
-#[derive(Default)]
-struct GroupInfo {
-    super_peer: Option<NodeId>,
-    members: u32,
-    capacity: u32,
-}
-
-impl GroupInfo {
-    fn all(view: &View, known: &KnownWorld) -> BTreeMap<String, Self> {
-        let advertised = known.groups.values().map(|known| {
-            let GroupAdvert { group, super_peer, members, capacity, .. } = &known.advert;
-            let (members, capacity) = (*members, *capacity);
-            (group.clone(), Self { super_peer: Some(*super_peer), members, capacity })
-        });
-        let own = view.group().map(|table| {
-            let (super_peer, members) = (view.super_peer, table.count());
-            (table.name.clone(), Self { super_peer, members, capacity: table.capacity })
-        });
-        advertised.chain(own).collect()
-    }
-}
-
 /// Builds the world map, querying the nearest groups for their members.
 pub async fn world_status(call: &mut Call) -> WorldStatus {
+    let GroupReports { network, reports } = call.group_reports().await;
     let backend = call.backend();
-    let view = backend.service.view.load_full();
-    let world = backend.service.map.known();
-    let cells = &*world.cells;
-    let mut infos = GroupInfo::all(&view, &world);
+    let (view, world) = (backend.service.view.load_full(), backend.service.map.known());
     let mut names = (backend.network.state)().names;
     names.extend(backend.config.node.name.clone().map(|name| (view.this.node, name)));
-    let own = view.group().map(|table| table.name.clone());
-    let sites = cells.all().iter().map(|cell| &cell.site);
-    let mut sites: Vec<_> = sites.filter(|site| Some(&site.group) != own.as_ref()).collect();
-    let distance_squared = |site: &Site| site.at.distance_squared(view.this.position);
-    sites.sort_by(|a, b| distance_squared(a).total_cmp(&distance_squared(b)));
-    let others = sites.into_iter().take(QUERIED_GROUPS_MAX).map(|site| site.group.as_str().into());
-    let others: Vec<GroupName> = others.collect();
-    let mut positions = call.member_positions(&others).await;
-    if let Some(own) = &own {
-        positions.insert(own.as_str().into(), view.member_positions());
-    }
-    let shown = |cell: &Cell| {
-        let group = cell.site.group.as_str();
-        let GroupInfo { super_peer, members, capacity } = infos.remove(group).unwrap_or_default();
-        let to_node = |member: &MemberPosition| PlacedNode::of(member, group, cells, &names);
-        CellStatus {
-            group: group.to_owned(),
-            super_peer: super_peer.map(|node| node.to_string()),
-            members,
-            capacity,
-            site: PositionStatus::of(cell.site.at),
-            corners: cell.corners.iter().copied().map(PositionStatus::of).collect(),
-            neighbours: cell.neighbours.clone(),
-            nodes: positions.get(group).map(|positions| positions.iter().map(to_node).collect()),
-        }
+    let groups = NetworkGroup::all(&view, &network);
+    let site = |group: &str| -> Option<Position> {
+        let info = network.table.as_ref().and_then(|table| table.entry(group)?.info.as_ref());
+        let own = view.group().filter(|own| own.name == group);
+        info.map(|info| info.site).or(own.map(|own| own.site))
     };
-    let now = backend.service.system.clock.monotonic();
-    let lost = |(group, known): (&GroupName, &KnownGroup)| LostGroupStatus {
-        group: group.as_ref().to_owned(),
-        site: PositionStatus::of(known.advert.site),
-        silent_ms: now.since(known.received_at) / 1_000,
+    let shown = |group: &NetworkGroup| {
+        let name = group.name.as_str();
+        let (cell, report) = (world.cells.get(name), reports.get(name));
+        let advert = world.groups.get(name).and_then(|known| Some(&known.advert.as_ref()?.advert));
+        let super_peer = report.map_or(advert.map(|it| it.super_peer), |it| it.super_peer());
+        let corners = cell.iter().flat_map(|cell| &cell.corners);
+        let nodes = report.map(|report| {
+            let members = report.members.iter();
+            members.map(|it| PlacedNode::of(&it.status, name, &world.cells, &names)).collect()
+        });
+        Some(CellStatus {
+            group: name.to_owned(),
+            super_peer: super_peer.map(|node| node.to_string()),
+            members: report.map_or(group.member_count, |report| report.member_count()),
+            capacity: report.map(|it| it.capacity).or(advert.map(|it| it.capacity)).unwrap_or(0),
+            site: PositionStatus::of(site(name)?),
+            corners: corners.copied().map(PositionStatus::of).collect(),
+            neighbours: cell.map(|cell| cell.neighbours.clone()).unwrap_or_default(),
+            nodes,
+        })
+    };
+    let live = groups.iter().filter(|group| group.reachable || group.unreachable_since.is_some());
+    let mut cells: Vec<_> = live.filter_map(shown).collect();
+    cells.sort_unstable_by(|a, b| a.group.cmp(&b.group));
+    let now = backend.service.system.clock.wall();
+    let silent = |group: &NetworkGroup| {
+        Some(LostGroupStatus {
+            silent_ms: now.0.saturating_sub(group.unreachable_since?),
+            group: group.name.clone(),
+            site: PositionStatus::of(site(&group.name)?),
+        })
     };
     WorldStatus {
         world: WorldSides { width: view.world.width, height: view.world.height },
         node_id: view.this.node.to_string(),
-        group: own,
-        cells: cells.all().iter().map(shown).collect(),
-        lost: world.groups.iter().filter(|(_, known)| !known.is_advertised).map(lost).collect(),
+        group: view.group().map(|own| own.name.clone()),
+        cells,
+        lost: groups.iter().filter_map(silent).collect(),
+        groups,
     }
 }
 

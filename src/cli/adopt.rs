@@ -1,4 +1,4 @@
-//! `nomad adopt`: declares a group permanently lost, after showing the inventory and asking for
+//! `nomad adopt`: declares groups permanently lost, after showing their inventories and asking for
 //! confirmation.
 
 use std::fmt::Write as _;
@@ -22,7 +22,6 @@ struct LossJson {
     objects: LostObjectsJson,
     counted_by: u64,
     nodes: u64,
-    untold: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -36,31 +35,41 @@ struct LostObjectsJson {
     at_least: bool,
 }
 
-/// Declares the group lost; with `--dry-run`, only prints the inventory.
+/// Declares the groups lost; with `--dry-run`, only prints their inventories.
 pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
-    let counted: LossJson = client.send(adopt_request(args, true)).await?.json()?;
-    if args.dry_run {
-        return Ok(counted.inventory_text().into_bytes());
+    let Some((first, others)) = args.groups.split_first() else { return Ok(Vec::new()) };
+    let (mut inventories, mut is_new) = (String::new(), false);
+    for group in &args.groups {
+        let request = adopt_request(group, group).query([("dryRun", Some("true".to_owned()))]);
+        let counted: LossJson = client.send(request).await?.json()?;
+        inventories.push_str(&counted.inventory_text());
+        is_new |= counted.lost_since.is_none();
     }
-    if !args.yes && counted.lost_since.is_none() {
-        print_status(counted.inventory_text().trim_end());
+    if args.dry_run {
+        return Ok(inventories.into_bytes());
+    }
+    let names = one_line(&args.groups.join(", "));
+    if !args.yes && is_new {
+        print_status(inventories.trim_end());
         let confirmation = format!(
-            "declare {} lost for good? Other groups take these objects over; this cannot be undone",
-            one_line(&counted.group)
+            "declare {names} lost for good? Other groups take these objects over; this cannot be undone"
         );
         if !is_confirmed(&confirmation)? {
             return Err(CliError::NotAdopted);
         }
     }
-    let done: LossJson = client.send(adopt_request(args, false)).await?.json()?;
-    Ok(done.result_text().into_bytes())
+    let with = (!others.is_empty()).then(|| others.join(","));
+    client.send(adopt_request(first, &names).query([("with", with)])).await?;
+    let done = args.groups.iter().map(|group| {
+        format!("{} is lost: any node can change its objects from now on\n", one_line(group))
+    });
+    Ok(done.collect::<String>().into_bytes())
 }
 
-fn adopt_request(args: &AdoptArgs, dry_run: bool) -> CliRequest {
-    let path = format!("/nomad/v1/groups/{}/adopt", encode(&args.group));
-    let what = format!("declare {:?} lost", one_line(&args.group));
-    let flag = dry_run.then(|| "true".to_owned());
-    CliRequest::new(Method::POST, path, what).query([("dryRun", flag)])
+/// `names` are the groups that an error message mentions.
+fn adopt_request(group: &str, names: &str) -> CliRequest {
+    let path = format!("/nomad/v1/groups/{}/adopt", encode(group));
+    CliRequest::new(Method::POST, path, format!("declare {:?} lost", one_line(names)))
 }
 
 impl LossJson {
@@ -103,21 +112,6 @@ impl LossJson {
         }
         text
     }
-
-    fn result_text(&self) -> String {
-        let mut text = format!(
-            "{} is lost: any node can change its objects from now on\n",
-            one_line(&self.group)
-        );
-        if self.untold > 0 {
-            let _ = writeln!(
-                text,
-                "{} nodes are unreachable; they will be notified when they are back",
-                self.untold
-            );
-        }
-        text
-    }
 }
 
 #[cfg(test)]
@@ -127,7 +121,7 @@ mod tests {
     #[test]
     fn inventory_lists_surviving_and_missing_objects() {
         let document = serde_json::json!({
-            "group": "group-a", "lostSince": null, "countedBy": 4, "nodes": 6, "untold": 2,
+            "group": "group-a", "lostSince": null, "countedBy": 4, "nodes": 6,
             "objects": { "copies": 7, "bytes": 2048, "withoutValue": 1, "unpublished": 0,
                          "deleted": 3, "atLeast": false },
         });
@@ -137,6 +131,5 @@ mod tests {
             assert!(inventory.contains(text), "{text}: {inventory}");
         }
         assert!(!inventory.contains("never published"));
-        assert!(loss.result_text().contains("2 nodes are unreachable"));
     }
 }

@@ -75,7 +75,7 @@ pub(super) enum Command {
     /// Transfer an object to another home group
     #[command(after_help = help::MOVE_HOME)]
     MoveHome(MoveHomeArgs),
-    /// Declare a group permanently lost, so that other groups take over its objects
+    /// Declare groups permanently lost, so that other groups take over their objects
     #[command(after_help = help::ADOPT)]
     Adopt(AdoptArgs),
     /// List, restore or drop values that lost a conflict
@@ -87,6 +87,9 @@ pub(super) enum Command {
     /// Remove a node from its group
     #[command(after_help = help::LEAVE)]
     Leave(LeaveArgs),
+    /// List the groups of the network: state, directory slots, members, and whether they answer
+    #[command(after_help = help::GROUPS)]
+    Groups(ShowArgs),
     /// Show each group's cell and the nodes in it
     #[command(after_help = help::WORLD)]
     World(ShowArgs),
@@ -112,9 +115,9 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: DebugCommand,
     },
-    /// Write all objects of a node's group to standard output
+    /// Write all objects of the network to standard output
     #[command(after_help = help::SNAPSHOT)]
-    Snapshot(ConnectionArgs),
+    Snapshot(SnapshotArgs),
     /// Restore objects from a snapshot on standard input
     #[command(after_help = help::RESTORE)]
     Restore(ConnectionArgs),
@@ -338,9 +341,12 @@ pub(super) struct SelectionArgs {
     /// The objects' ids
     #[arg(value_name = "ID", required_unless_present = "prefix", value_parser = NonEmptyStringValueParser::new())]
     pub ids: Vec<String>,
-    /// Select all objects with this id prefix instead of listing ids
+    /// Select all objects of the network with this id prefix instead of listing ids
     #[arg(long, conflicts_with = "ids", value_parser = NonEmptyStringValueParser::new())]
     pub prefix: Option<String>,
+    /// With --prefix: select only the objects of this group
+    #[arg(long, value_name = "NAME", conflicts_with = "ids", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
 }
 
 /// `nomad get`.
@@ -362,6 +368,12 @@ pub(super) struct GetArgs {
 /// `nomad list`.
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
+    /// List the objects of all groups, not only those of the node's group
+    #[arg(long)]
+    pub all: bool,
+    /// List the objects of this group [default: the node's group]
+    #[arg(long, value_name = "NAME", conflicts_with = "all", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
     /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
@@ -371,6 +383,16 @@ pub(super) struct ListArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// `nomad snapshot`.
+#[derive(Debug, Args)]
+pub(super) struct SnapshotArgs {
+    /// Save only the objects of this group
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -429,7 +451,7 @@ pub(super) struct MoveHomeArgs {
     /// The object's id
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// Name of the target group, as shown by nomad status
+    /// Name of the target group, as shown by nomad groups
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub group: String,
     #[command(flatten)]
@@ -439,10 +461,10 @@ pub(super) struct MoveHomeArgs {
 /// `nomad adopt`.
 #[derive(Debug, Args)]
 pub(super) struct AdoptArgs {
-    /// Name of the lost group, as shown by nomad locate for one of its objects
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub group: String,
-    /// Only count the group's surviving objects
+    /// Names of the lost groups, as shown by nomad groups
+    #[arg(value_name = "GROUP", required = true, value_parser = NonEmptyStringValueParser::new())]
+    pub groups: Vec<String>,
+    /// Only count the groups' surviving objects
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
     /// Do not ask for confirmation

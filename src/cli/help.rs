@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory as _};
 use super::args::Cli;
 
 /// The commands in the order and under the headings of `nomad --help`.
-const GROUPS: [(&str, &[&str]); 4] = [
+const SECTIONS: [(&str, &[&str]); 4] = [
     ("Run a node", &["start", "dev", "config"]),
     (
         "Work with objects",
@@ -27,6 +27,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         "Inspect and operate a node",
         &[
             "status",
+            "groups",
             "world",
             "position",
             "actors",
@@ -120,7 +121,10 @@ pub(super) const LIST: &str = "\
 Examples:
   nomad list
   nomad list --prefix item: --limit 20
-  nomad list --output json";
+  nomad list --all --output json
+
+With --all, each object appears once, even if it moves between groups meanwhile. The command then fails
+if a group does not answer.";
 
 pub(super) const DELETE: &str = "\
 Examples:
@@ -128,8 +132,10 @@ Examples:
   nomad delete item:99 --if-version \"$VERSION\"
   nomad delete item:1 item:2 item:3
   nomad delete --prefix item: --yes
+  nomad delete --prefix item: --group group-5kAXWHr5
 
-Asks for confirmation before deleting several objects, unless --yes is given.";
+Asks for confirmation before deleting several objects, unless --yes is given. --prefix covers all groups,
+and deletes nothing if one of them does not answer.";
 
 pub(super) const STATUS: &str = "\
 Examples:
@@ -142,7 +148,8 @@ Examples:
   nomad locate item:99
   nomad locate item:99 --output json
 
-Each object belongs to one group, its home. It can be read and written through any node.";
+Each object belongs to one group, its home. It can be read and written through any node. The exit code
+is 3 if there is no such object, and 4 if its home does not answer.";
 
 pub(super) const NEARBY: &str = "\
 Examples:
@@ -169,7 +176,7 @@ neither the value nor its version.";
 pub(super) const MOVE_HOME: &str = "\
 Examples:
   nomad move-home item:99 group-5kAXWHr5
-  curl http://127.0.0.1:8080/nomad/v1/groups       list the groups
+  nomad groups                          list the groups
 
 Returns when the transfer is complete. The object stays readable and writable meanwhile, but a write may
 be delayed briefly.";
@@ -178,11 +185,13 @@ pub(super) const ADOPT: &str = "\
 Examples:
   nomad adopt group-5kAXWHr5 --dry-run       count its surviving objects
   nomad adopt group-5kAXWHr5                 confirm, then declare it lost
+  nomad adopt group-5kAXWHr5 group-Jq2vR8xT  declare both lost at once
 
 Use this when a group's machines will not come back. Run it against any node of another group. The newest
 published copy of each object becomes its value, and any node can write it again. This cannot be undone.
 If members of the lost group do return, they join another group and their objects are compared with the
-current ones: see nomad lost list.";
+current ones: see nomad lost list. If the network's root group is lost, name every group that is gone in
+one command.";
 
 pub(super) const LOST: &str = "\
 Examples:
@@ -203,6 +212,14 @@ The node keeps running without a group, and joins none until it is restarted or 
 Stopping a node is not leaving: it comes back as the same member.
 If the node has not left in time, the exit code is 1, and nomad status shows the progress.";
 
+pub(super) const GROUPS: &str = "\
+Examples:
+  nomad groups
+  nomad groups --output json | jq '.groups[] | select(.unreachableSince) | .name'
+
+A group stays listed, whether it answers or not, until it has ended. While one does not answer, safe
+creates of the ids in its directory slots fail: bring it back, or see nomad adopt.";
+
 pub(super) const WORLD: &str = "\
 Examples:
   nomad world
@@ -221,10 +238,13 @@ pub(super) const SNAPSHOT: &str = "\
 Examples:
   nomad snapshot > objects.snapshot
   kubectl exec nomad-0 -- nomad snapshot | gzip > objects.snapshot.gz
+  nomad snapshot --group group-5kAXWHr5 > group.snapshot
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
 Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
-were acknowledged before. Only a very recent fast write accepted by another member may be missing.";
+were acknowledged before. Only a very recent fast write accepted by another node may be missing.
+If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
+goes to standard error.";
 
 pub(super) const RESTORE: &str = "\
 Examples:
@@ -232,7 +252,8 @@ Examples:
   zcat objects.snapshot.gz | nomad restore --url http://127.0.0.1:8080
 
 Existing objects are left unchanged, so an interrupted restore can be run again. Restored objects get new
-versions, and are on a majority of their replicas when the command returns.";
+versions, and are on a majority of their replicas when the command returns. The network may have other
+groups than the one that was saved. Progress goes to standard error.";
 
 pub(super) const REPAIR: &str = "\
 Examples:
@@ -301,7 +322,7 @@ fn template(command: &Command) -> String {
     let style = command.get_styles();
     let (header, literal) = (style.get_header(), style.get_literal());
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
+    for (heading, names) in SECTIONS {
         text.push_str(&format!("\n{header}{heading}:{header:#}\n"));
         for name in names {
             let about = command.find_subcommand(name).and_then(Command::get_about);
@@ -319,7 +340,7 @@ mod tests {
     #[test]
     fn every_command_is_in_one_help_group() {
         let mut grouped: Vec<_> =
-            GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+            SECTIONS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
         grouped.sort_unstable();
         let command = command();
         let mut names: Vec<_> = command.get_subcommands().map(Command::get_name).collect();

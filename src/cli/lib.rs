@@ -12,6 +12,7 @@ mod client;
 mod dev;
 mod error;
 mod format;
+mod groups;
 mod help;
 mod leave;
 mod list;
@@ -22,6 +23,7 @@ mod nearby;
 mod node_address;
 mod objects;
 mod output;
+mod progress;
 mod repair;
 mod selection;
 mod signals;
@@ -141,6 +143,9 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Leave(args) => {
             run_and_print(&args.connection, async |client| leave::run(&client, &args).await)?
         }
+        Command::Groups(args) => {
+            run_and_print(&args.connection, async |client| groups::run(&client, &args).await)?
+        }
         Command::World(args) => {
             run_and_print(&args.connection, async |client| world::run(&client, &args).await)?
         }
@@ -165,8 +170,8 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Debug { command: DebugCommand::Kill { actor, connection } } => {
             run_and_print(&connection, async |client| kill(&client, &actor).await)?;
         }
-        Command::Snapshot(connection) => {
-            with_client(&connection, async |client| snapshot::save(&client).await)?;
+        Command::Snapshot(args) => {
+            with_client(&args.connection, async |client| snapshot::save(&client, &args).await)?;
         }
         Command::Restore(connection) => {
             run_and_print(&connection, async |client| snapshot::restore(&client).await)?;

@@ -1,4 +1,4 @@
-//! `nomad list`: the objects of the node's group as a table, read page by page.
+//! `nomad list`: the objects of a group or of the network as a table, read page by page.
 
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -7,17 +7,56 @@ use super::{
     args::{ListArgs, Output},
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{bytes, columns, one_line, print_status, time},
+    format::{bytes, columns, one_line, pluralize, print_status, time},
     objects::pretty,
+    progress::Progress,
 };
 
 const HEADINGS: [&str; 6] = ["object", "size", "changed", "expires", "type", "version"];
 
 /// A page of the node's listing.
 #[derive(Debug, Deserialize)]
-struct ObjectsPage<T> {
-    items: Vec<T>,
-    next: Option<String>,
+#[serde(rename_all = "camelCase")]
+pub(super) struct ObjectsPage<T> {
+    pub items: Vec<T>,
+    pub next: Option<String>,
+    /// The number of groups that the listing leaves out.
+    #[serde(default)]
+    pub other_groups: u64,
+}
+
+/// The objects to list.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Scope<'a> {
+    OwnGroup,
+    Group(&'a str),
+    Network,
+}
+
+impl<'a> Scope<'a> {
+    /// Returns the whole network, unless a group is named.
+    pub(super) fn network_or(group: Option<&'a str>) -> Self {
+        group.map_or(Self::Network, Self::Group)
+    }
+
+    /// Builds the request for the page at `cursor`.
+    pub(super) fn request(self, prefix: &str, cursor: Option<String>) -> CliRequest {
+        let scope = match self {
+            Self::OwnGroup => ("scope", None),
+            Self::Group(group) => ("group", Some(group.to_owned())),
+            Self::Network => ("scope", Some("network".to_owned())),
+        };
+        let prefix = (!prefix.is_empty()).then(|| prefix.to_owned());
+        let request = CliRequest::get("/nomad/v1/objects", "list the objects");
+        request.query([("prefix", prefix), ("cursor", cursor), scope])
+    }
+}
+
+/// The first objects of a listing.
+pub(super) struct Found<T> {
+    pub items: Vec<T>,
+    pub has_more: bool,
+    other_groups: u64,
 }
 
 /// An object's metadata. Times are Unix seconds.
@@ -34,43 +73,55 @@ struct ListedObject {
 
 pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, CliError> {
     let (prefix, limit) = (args.prefix.as_deref().unwrap_or_default(), args.limit as usize);
+    let scope = match &args.group {
+        Some(group) => Scope::Group(group),
+        None if args.all => Scope::Network,
+        None => Scope::OwnGroup,
+    };
     match args.output {
         Output::Json => {
-            let (items, more) = find::<Value>(client, prefix, limit).await?;
-            Ok(pretty(&json!({ "items": items, "more": more })))
+            let Found { items, has_more, other_groups } =
+                find::<Value>(client, scope, prefix, limit).await?;
+            Ok(pretty(&match other_groups {
+                0 => json!({ "items": items, "more": has_more }),
+                _ => json!({ "items": items, "more": has_more, "otherGroups": other_groups }),
+            }))
         }
         Output::Text => {
-            let (objects, more) = find(client, prefix, limit).await?;
-            if more {
+            let found = find(client, scope, prefix, limit).await?;
+            if found.has_more {
                 print_status(&format!(
                     "there are more than these {limit} objects; --limit N shows more"
                 ));
             }
-            Ok(table(&objects).into_bytes())
+            if found.other_groups > 0 {
+                let others = pluralize(found.other_groups, "other group");
+                print_status(&format!("this leaves out the objects of {others}; --all lists them"));
+            }
+            Ok(table(&found.items).into_bytes())
         }
     }
 }
 
-/// Returns the first `limit` objects whose ids begin with `prefix`, and whether there are more.
+/// Returns the first `limit` objects whose ids begin with `prefix`.
 pub(super) async fn find<T: DeserializeOwned>(
     client: &ApiClient,
+    scope: Scope<'_>,
     prefix: &str,
     limit: usize,
-) -> Result<(Vec<T>, bool), CliError> {
-    let (mut found, mut cursor) = (Vec::new(), None);
+) -> Result<Found<T>, CliError> {
+    let (mut items, mut cursor, mut progress) = (Vec::new(), None, Progress::new("listed", None));
     loop {
-        let prefix = (!prefix.is_empty()).then(|| prefix.to_owned());
-        let request = CliRequest::get("/nomad/v1/objects", "list the objects");
-        let request = request.query([("prefix", prefix), ("cursor", cursor)]);
-        let page: ObjectsPage<T> = client.send(request).await?.json()?;
-        found.extend(page.items);
+        let page: ObjectsPage<T> = client.send(scope.request(prefix, cursor)).await?.json()?;
+        progress.add(page.items.len());
+        items.extend(page.items);
         cursor = page.next;
         // A page may be empty and still have a successor, so only an extra object proves that there
         // are more.
-        if cursor.is_none() || found.len() > limit {
-            let more = found.len() > limit;
-            found.truncate(limit);
-            return Ok((found, more));
+        if cursor.is_none() || items.len() > limit {
+            let has_more = items.len() > limit;
+            items.truncate(limit);
+            return Ok(Found { items, has_more, other_groups: page.other_groups });
         }
     }
 }

@@ -90,7 +90,7 @@ pub(super) async fn delete(
     if !args.yes {
         selection.confirm_deletion()?;
     }
-    selection.each(async |id| delete_one(client, args, id).await, write).await
+    selection.each("deleted", async |id| delete_one(client, args, id).await, write).await
 }
 
 async fn delete_one(client: &ApiClient, args: &DeleteArgs, id: &str) -> Result<Vec<u8>, CliError> {
@@ -109,7 +109,7 @@ pub(super) async fn get(
     write: impl Fn(&[u8]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let selection = Selection::of(client, &args.which).await?;
-    selection.each(async |id| get_one(client, args, id).await, write).await
+    selection.each("read", async |id| get_one(client, args, id).await, write).await
 }
 
 async fn get_one(client: &ApiClient, args: &GetArgs, id: &str) -> Result<Vec<u8>, CliError> {
@@ -260,12 +260,14 @@ fn with_hint(error: CliError, hint: &'static str) -> CliError {
 fn format_result(response: &CliResponse, id: &str, what: &str, output: Output) -> Vec<u8> {
     let version = response.version();
     let durability = response.header("nomad-durability");
+    let replicas = response.header("nomad-replicas").and_then(|count| count.parse::<u32>().ok());
     match output {
         Output::Json => pretty(&json!({
             "id": id,
             "result": what,
             "version": version,
             "durability": durability,
+            "replicas": replicas,
             "requestId": response.header("nomad-request-id"),
         })),
         Output::Text => {

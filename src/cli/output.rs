@@ -1,6 +1,11 @@
 //! Standard output. Its reader may go away at any time, which must be an error and never a panic.
 
-use std::io::{Write as _, stdout};
+use std::{
+    io::{Write as _, stdout},
+    os::fd::AsFd,
+};
+
+use rustix::fs::{FileType, SeekFrom, fstat, ftruncate, seek};
 
 use super::error::CliError;
 
@@ -9,4 +14,45 @@ pub(super) fn write(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = stdout().lock();
     stdout.write_all(bytes)?;
     Ok(stdout.flush()?)
+}
+
+/// The length of an output file before a command wrote to it.
+pub(super) struct FileMark<F> {
+    file: F,
+    size_bytes: u64,
+}
+
+impl<F: AsFd> FileMark<F> {
+    /// Returns `None` if the output is not a regular file, such as a pipe or a terminal.
+    pub(super) fn of(file: F) -> Option<Self> {
+        let stat = fstat(&file).ok()?;
+        let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+        is_file.then_some(Self { file, size_bytes: u64::try_from(stat.st_size).ok()? })
+    }
+
+    /// Removes what was written since.
+    pub(super) fn roll_back(self) -> Result<(), CliError> {
+        ftruncate(&self.file, self.size_bytes).map_err(std::io::Error::from)?;
+        seek(&self.file, SeekFrom::Start(self.size_bytes)).map_err(std::io::Error::from)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn roll_back_preserves_earlier_contents() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().write_all(b"earlier").unwrap();
+        let mark = FileMark::of(file.as_file()).unwrap();
+        file.as_file().write_all(b" half a snapshot").unwrap();
+        mark.roll_back().unwrap();
+        file.as_file().write_all(b", later").unwrap();
+        assert_eq!(fs::read_to_string(file.path()).unwrap(), "earlier, later");
+        assert!(FileMark::of(std::io::pipe().unwrap().1).is_none());
+    }
 }

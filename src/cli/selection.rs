@@ -6,7 +6,14 @@ use std::io::{BufRead as _, Read as _, Write as _, stderr, stdin};
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 
-use super::{args::SelectionArgs, client::ApiClient, error::CliError, format::print_status, list};
+use super::{
+    args::SelectionArgs,
+    client::ApiClient,
+    error::CliError,
+    format::print_status,
+    list::{self, Found, Scope},
+    progress::Progress,
+};
 
 /// Maximum number of objects that a prefix may match.
 const SELECTED_MAX: usize = 1_000_000;
@@ -43,10 +50,12 @@ impl Selection {
         let Some(prefix) = args.prefix.clone() else {
             return Ok(Self { ids: args.ids.clone(), prefix: None });
         };
-        let (found, more) = list::find::<ListedId>(client, &prefix, SELECTED_MAX).await?;
+        let scope = Scope::network_or(args.group.as_deref());
+        let Found { items: found, has_more, .. } =
+            list::find::<ListedId>(client, scope, &prefix, SELECTED_MAX).await?;
         match found.len() {
             0 => Err(CliError::NoneSelected { prefix }),
-            _ if more => Err(CliError::TooManySelected { prefix, max: SELECTED_MAX }),
+            _ if has_more => Err(CliError::TooManySelected { prefix, max: SELECTED_MAX }),
             _ => {
                 let ids = found.into_iter().map(|listed| listed.id).collect();
                 Ok(Self { ids, prefix: Some(prefix) })
@@ -68,15 +77,18 @@ impl Selection {
     }
 
     /// Runs `work` on each object and writes the results in order. One missing object among several
-    /// does not stop the others.
+    /// does not stop the others. `verb` names the work in progress lines.
     pub(super) async fn each(
         &self,
+        verb: &'static str,
         work: impl AsyncFn(&str) -> Result<Vec<u8>, CliError>,
         write: impl Fn(&[u8]) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let (mut missing, count) = (0, self.ids.len());
         let mut results = stream::iter(&self.ids).map(|id| work(id)).buffered(CONCURRENCY);
+        let mut progress = Progress::new(verb, Some(count));
         while let Some(result) = results.next().await {
+            progress.add(1);
             match result {
                 Ok(bytes) => write(&bytes)?,
                 // Deleted since it was listed.

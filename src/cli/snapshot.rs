@@ -1,35 +1,47 @@
-//! `nomad snapshot` and `nomad restore`: export a group's objects, and import them into any group.
+//! `nomad snapshot` and `nomad restore`: export a network's objects, and import them into any
+//! network.
 //!
 //! The format is JSON lines: a header, one line per object, and a trailer with the object count,
 //! which reveals truncation.
 
-use std::{pin::pin, time::Duration};
+use std::{io::stdout, pin::pin, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader, stdin};
+use tokio::{
+    io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader, stdin},
+    sync::Semaphore,
+};
 
 use super::{
+    args::SnapshotArgs,
+    bench::clock::now,
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
     format::print_status,
+    list::{ObjectsPage, Scope},
     objects::{MODE, POSITION, POSITION_DETAIL},
-    output,
+    output::{self, FileMark},
+    progress::Progress,
     status::{self, StatusPage},
 };
 use nomad_core::model::object::Version;
 
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;
-/// Number of objects in flight.
-const CONCURRENCY: usize = 16;
+/// Number of objects that are read concurrently.
+const READS_MAX: usize = 16;
+/// Number of objects that are restored concurrently. Each waits for disks and for other groups.
+const RESTORES_MAX: usize = 64;
+/// Total size of their values in base64, above which no more are started.
+const RESTORE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum line length: the largest object in base64, plus its metadata.
 const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
-/// Attempts and delay for a temporarily unavailable node: ten seconds in total.
-const ATTEMPTS_MAX: u32 = 40;
+/// The time for which a request to a temporarily unavailable node is repeated, and the delay.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
@@ -41,6 +53,7 @@ enum SnapshotLine {
     /// The header.
     Snapshot {
         format: u32,
+        /// The group that `--group` named, or else that of the node.
         group: Option<String>,
         at: u64,
     },
@@ -73,13 +86,6 @@ struct SavedObject {
     value: String,
 }
 
-/// A page of the listing.
-#[derive(Debug, Deserialize)]
-struct SnapshotPage {
-    items: Vec<ListedObject>,
-    next: Option<String>,
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedObject {
@@ -95,31 +101,45 @@ enum RestoreOutcome {
     Expired,
 }
 
-/// Writes all objects to standard output, each as of some moment during the call.
-pub(super) async fn save(client: &ApiClient) -> Result<(), CliError> {
+/// Writes all objects to standard output, each as of some moment during the call. After a failure,
+/// an output file is as it was before; other outputs lack the trailer.
+pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), CliError> {
+    let mark = FileMark::of(stdout());
+    let saved = write_all(client, args.group.as_deref()).await;
+    if saved.is_err()
+        && let Some(Err(error)) = mark.map(FileMark::roll_back)
+    {
+        print_status(&format!("the output is an incomplete snapshot: {error}"));
+    }
+    saved
+}
+
+async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
     let StatusPage { group, at, .. } = client.send(status::status_request()).await?.json()?;
-    write(&SnapshotLine::Snapshot { format: FORMAT, group, at })?;
-    let (mut objects, mut cursor) = (0, None);
+    let list = async |cursor: Option<String>| -> Result<ObjectsPage<ListedObject>, CliError> {
+        let request = || Scope::network_or(only).request("", cursor.clone());
+        send_with_retry(client, request).await?.json()
+    };
+    // Nothing is written if a group is missing from the start.
+    let mut page = list(None).await?;
+    write(&SnapshotLine::Snapshot { format: FORMAT, group: only.map(Into::into).or(group), at })?;
+    let (mut objects, mut progress) = (0, Progress::new("saved", None));
     loop {
-        let request = || {
-            let request = CliRequest::get("/nomad/v1/objects", "list the objects");
-            request.query([("cursor", cursor.clone())])
-        };
-        let page: SnapshotPage = send_with_retry(client, request).await?.json()?;
-        let mut read =
-            stream::iter(&page.items).map(|item| read(client, item)).buffered(CONCURRENCY);
+        let ObjectsPage { items, next, .. } = page;
+        let mut read = stream::iter(&items).map(|item| read(client, item)).buffered(READS_MAX);
         while let Some(object) = read.next().await {
             if let Some(object) = object? {
                 write(&SnapshotLine::Object(object))?;
                 objects += 1;
+                progress.add(1);
             }
         }
-        cursor = page.next;
-        if cursor.is_none() {
+        if next.is_none() {
             write(&SnapshotLine::End { objects })?;
             print_status(&format!("{objects} objects"));
             return Ok(());
         }
+        page = list(next).await?;
     }
 }
 
@@ -132,9 +152,10 @@ fn write(line: &SnapshotLine) -> Result<(), CliError> {
 /// Reads a listed object at the listed version or newer. `None` if it has been deleted since.
 ///
 /// Tries both modes: a safe read misses a fast write that only this node has, and a fast read may
-/// return a stale copy.
+/// return a stale copy. A published copy has the position as of its publication, so it never
+/// suffices.
 async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedObject>, CliError> {
-    let mut found: Option<SavedObject> = None;
+    let (mut found, mut newest) = (None, None);
     for mode in ["fast", "safe"] {
         let request = || {
             let path = format!("/nomad/v1/objects/{}", encode(&listed.id));
@@ -146,15 +167,13 @@ async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedO
             response => response?,
         };
         let object = SavedObject::of(listed, &response);
-        let is_newer =
-            |than: &SavedObject| parse_version(&object.version) > parse_version(&than.version);
-        if found.as_ref().is_none_or(is_newer) {
-            found = Some(object);
+        let version = parse_version(&object.version);
+        let moved = response.header("nomad-position-version").and_then(parse_version);
+        if Some((version, moved)) > newest {
+            (found, newest) = (Some(object), Some((version, moved)));
         }
-        if found
-            .as_ref()
-            .is_some_and(|found| parse_version(&found.version) >= parse_version(&listed.version))
-        {
+        let is_published = response.header("nomad-source") == Some("overlay");
+        if !is_published && version >= parse_version(&listed.version) {
             break;
         }
     }
@@ -187,14 +206,22 @@ impl SavedObject {
 /// Restores the objects on standard input. Existing objects are left unchanged.
 pub(super) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
     let lines = SnapshotReader::begin(BufReader::new(stdin())).await?;
-    let objects = stream::try_unfold(lines, async |mut lines| {
-        Ok::<_, CliError>(lines.next().await?.map(|object| (object, lines)))
+    let budget = &Semaphore::new(RESTORE_BYTES_MAX);
+    let objects = stream::try_unfold(lines, |mut lines| async move {
+        let Some(object) = lines.next().await? else { return Ok::<_, CliError>(None) };
+        let permit = budget.acquire_many(object.value.len().min(RESTORE_BYTES_MAX) as u32).await;
+        Ok(Some(((object, permit), lines)))
     });
-    let mut put = pin!(
-        objects.map_ok(|object| restore_object(client, object)).try_buffer_unordered(CONCURRENCY)
-    );
+    let restores = objects.map_ok(|(object, permit)| async move {
+        let outcome = restore_object(client, object).await;
+        drop(permit);
+        outcome
+    });
+    let mut put = pin!(restores.try_buffer_unordered(RESTORES_MAX));
+    let mut progress = Progress::new("restored", None);
     let (mut done, mut existing, mut expired) = (0_u64, 0_u64, 0_u64);
     while let Some(outcome) = put.try_next().await? {
+        progress.add(1);
         match outcome {
             RestoreOutcome::Restored => done += 1,
             RestoreOutcome::AlreadyExists => existing += 1,
@@ -263,18 +290,20 @@ async fn node_time_secs(client: &ApiClient) -> Result<u64, CliError> {
     Ok(at / 1000)
 }
 
-/// Retries transient errors, such as an election or overload, a bounded number of times.
+/// Retries transient errors, such as an election or overload, for a bounded time.
 async fn send_with_retry(
     client: &ApiClient,
     make_request: impl Fn() -> CliRequest,
 ) -> Result<CliResponse, CliError> {
-    for _ in 1..ATTEMPTS_MAX {
+    let until = now() + RETRY_TIMEOUT;
+    loop {
         match client.send(make_request()).await {
-            Err(error) if error.is_transient() => tokio::time::sleep(RETRY_DELAY).await,
+            Err(error) if error.is_transient() && now() < until => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
             response => return response,
         }
     }
-    client.send(make_request()).await
 }
 
 /// Reads a snapshot line by line, and checks that it is complete.

@@ -9,6 +9,7 @@ use super::{
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{bytes, columns, duration, one_line, pluralize},
+    groups::{self, GroupJson},
     lost::{self, LostPage},
     objects::pretty,
 };
@@ -46,6 +47,8 @@ pub(super) struct StatusPage {
     overlay: Vec<String>,
     silent_bootstrap: Vec<SilentAddress>,
     known_groups: u64,
+    groups: Vec<GroupJson>,
+    warnings: Vec<String>,
     version: String,
     pub at: u64,
     pid: u64,
@@ -320,9 +323,16 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     if let Some(count) = lost.count() {
         row("lost", format!("{count} values lost a conflict: nomad lost list"));
     }
+    for warning in &status.warnings {
+        row("warning", warning.clone());
+    }
     if !status.members.is_empty() {
         page.push('\n');
         page.push_str(&members(status));
+    }
+    if status.groups.len() > 1 {
+        page.push('\n');
+        page.push_str(&groups::table(&status.groups));
     }
     page
 }
@@ -470,6 +480,23 @@ peer        dead   no     (0, 0)    never      c [2J                            
         ] {
             assert!(page.lines().any(|shown| shown == line), "{line}: {page}");
         }
+    }
+
+    #[test]
+    fn page_shows_warnings_and_other_groups() {
+        let document = serde_json::json!({ "warnings": ["too few members"], "groups": [
+            { "name": "a", "state": "active", "slots": 16_384, "memberCount": 1, "reachable": true },
+            { "name": "b", "state": "lost" },
+        ] });
+        let page = page(&serde_json::from_value(document).unwrap(), &LostPage::default());
+        let end = "\
+warning    too few members
+
+group  state   slots  members  answers
+a      active  16384  1        yes
+b      lost    0      0        -
+";
+        assert!(page.ends_with(end), "{page}");
     }
 
     #[test]

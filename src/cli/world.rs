@@ -10,6 +10,7 @@ use super::{
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line},
+    groups::{self, GroupJson},
     objects::pretty,
     status::PositionJson,
 };
@@ -41,14 +42,7 @@ impl FromStr for PointArg {
 #[serde(default)]
 struct WorldPage {
     cells: Vec<CellJson>,
-    lost: Vec<LostGroupJson>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LostGroupJson {
-    group: String,
-    silent_ms: u64,
+    groups: Vec<GroupJson>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -58,7 +52,7 @@ struct CellJson {
     members: u64,
     capacity: u64,
     site: PositionJson,
-    /// Empty if another group has the same site.
+    /// Empty if the group has no cell.
     corners: Option<Vec<IgnoredAny>>,
     nodes: Option<Vec<NodeJson>>,
 }
@@ -102,7 +96,7 @@ fn page(world: &WorldPage) -> String {
         let note = if has_cell { "" } else { ", no cell" };
         let site = format!("{}{note}", site.rounded());
         let mut head = [one_line(group), site, format!("{members} of {capacity}")];
-        let silent = NodeJson { node_id: "does not answer".into(), ..NodeJson::default() };
+        let silent = NodeJson { node_id: "not reported".into(), ..NodeJson::default() };
         let listed_nodes = nodes.as_deref().unwrap_or(std::slice::from_ref(&silent));
         for node in listed_nodes {
             let at =
@@ -114,10 +108,9 @@ fn page(world: &WorldPage) -> String {
         }
     }
     let mut lines = columns(&rows, HEADINGS.len());
-    lines.extend(world.lost.iter().map(|LostGroupJson { group, silent_ms }| {
-        let (group, seconds) = (one_line(group), silent_ms / 1_000);
-        format!("{group} had objects, and has been silent for {seconds} s\n")
-    }));
+    if world.groups.len() > 1 {
+        lines.extend(["\n".to_owned(), groups::table(&world.groups)]);
+    }
     lines.concat()
 }
 
@@ -142,15 +135,21 @@ mod tests {
             ] },
             { "group": "group-b", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "nodes": null },
             { "group": "group-c", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "corners": [], "nodes": null },
-        ], "lost": [{ "group": "group-d", "site": { "x": 1.0, "y": 1.0 }, "silentMs": 80_500 }] });
+        ], "groups": [
+            { "name": "group-a", "state": "active", "slots": 9, "memberCount": 2, "reachable": true },
+            { "name": "group-b", "state": "active", "slots": 7, "memberCount": 1, "unreachableSince": 0 },
+        ] });
         let shown = page(&serde_json::from_value(document).unwrap());
         let expected = "\
-group    stands at        members  node             role        state  position  in the cell of
-group-a  (1, 2)           2 of 5   one              super-peer  alive  (1, 2)
-                                   n2               peer        dead   (9, 2.5)  group-b
-group-b  (8, 2)           1 of 5   does not answer
-group-c  (8, 2), no cell  1 of 5   does not answer
-group-d had objects, and has been silent for 80 s
+group    stands at        members  node          role        state  position  in the cell of
+group-a  (1, 2)           2 of 5   one           super-peer  alive  (1, 2)
+                                   n2            peer        dead   (9, 2.5)  group-b
+group-b  (8, 2)           1 of 5   not reported
+group-c  (8, 2), no cell  1 of 5   not reported
+
+group    state   slots  members  answers
+group-a  active  9      2        yes
+group-b  active  7      1        not since 1970-01-01T00:00:00.000Z
 ";
         assert_eq!(shown, expected);
     }

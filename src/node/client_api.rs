@@ -16,7 +16,7 @@ use nomad_core::{
 };
 use nomad_runtime::Outcome;
 use nomad_service::{
-    DurabilityGuarantee, ErrorKind, Frontend, ReadOptions, ServiceCall, ServiceError,
+    DurabilityGuarantee, ErrorKind, Frontend, ListingScope, ReadOptions, ServiceCall, ServiceError,
     SpatialResult, WriteOptions,
 };
 
@@ -29,6 +29,8 @@ pub struct WriteReceipt {
     pub created: bool,
     /// The durability of the write.
     pub assurance: DurabilityGuarantee,
+    /// The number of replicas that the object has in its home group, once the write is replicated.
+    pub replicas: u32,
 }
 
 impl Node {
@@ -131,8 +133,8 @@ impl Node {
         end(call, found)
     }
 
-    /// Lists the group's objects whose ids start with `prefix`, in id order: at most `limit`,
-    /// starting after the id `after`. The page's `next` is the cursor of the next page.
+    /// Lists the objects of the node's group whose ids start with `prefix`, in id order: at most
+    /// `limit`, starting after the id `after`. The page's `next` is the cursor of the next page.
     pub async fn list(
         &self,
         prefix: &str,
@@ -140,7 +142,23 @@ impl Node {
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
         let mut call = self.begin("list", None);
-        let page = call.list(Tier::Group, prefix, after, limit).await;
+        let page = call.list(&ListingScope::OwnGroup, prefix, after, limit).await;
+        end(call, page)
+    }
+
+    /// Like [`list`](Self::list), but for all groups of the network. Each object that exists from
+    /// the first page to the last appears exactly once, even if it moves between groups.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unavailable`] if a group does not respond. The error names it.
+    pub async fn list_network(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
+        let mut call = self.begin("list", None);
+        let page = call.list(&ListingScope::Network, prefix, after, limit).await;
         end(call, page)
     }
 
@@ -209,13 +227,13 @@ impl Node {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
         let written = call.write(Tier::Group, &id, change, options.mode).await;
-        let assurance = call.durability();
+        let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
         let written = match written {
             Ok(Ok(Written::Stored { version, created })) => {
-                Ok(WriteReceipt { version: Some(version), created, assurance })
+                Ok(WriteReceipt { version: Some(version), created, assurance, replicas })
             }
             Ok(Ok(Written::Removed)) => {
-                Ok(WriteReceipt { version: None, created: false, assurance })
+                Ok(WriteReceipt { version: None, created: false, assurance, replicas })
             }
             Ok(Err(refusal)) => Err(refusal.into()),
             Err(error) => Err(error),

@@ -32,7 +32,7 @@ pub enum Service {
     Home = 7,
     /// Spatial queries across groups. Open to all nodes of the network.
     Spatial = 8,
-    /// The replicas of an object within its group. Open to all nodes of the network.
+    /// A group's replicas, members and listings. Open to all nodes of the network.
     Location = 9,
     /// The network table, between groups. Open to all nodes of the network.
     Network = 10,

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed},
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -83,14 +83,17 @@ impl ServiceCall {
         for (index, (id, operation)) in operations.into_iter().enumerate() {
             queues.entry(id).or_default().push((index, operation));
         }
-        let mut done = Vec::new();
+        let (mut done, replicas) = (Vec::new(), AtomicU32::new(u32::MAX));
         {
             let (call, mut running) = (&*self, FuturesUnordered::new());
             let mut waiting = queues.into_iter();
             loop {
                 let free = CONCURRENCY - running.len();
                 running.extend(
-                    waiting.by_ref().take(free).map(|queue| call.run_queue(queue, mode, &budget)),
+                    waiting
+                        .by_ref()
+                        .take(free)
+                        .map(|queue| call.run_queue(queue, mode, &budget, &replicas)),
                 );
                 let Some(results) = running.next().await else { break };
                 done.extend(results);
@@ -100,16 +103,19 @@ impl ServiceCall {
         let is_quorum =
             !done.is_empty() && done.iter().all(|(_, _, scope)| *scope == DurabilityScope::Quorum);
         self.scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
+        self.replicas = Some(replicas.into_inner()).filter(|count| *count != u32::MAX);
         let with_guarantee = |(_, result, scope)| (result, self.service.durability(scope));
         Ok(done.into_iter().map(with_guarantee).collect())
     }
 
-    /// Executes the operations on one object, in order.
+    /// Executes the operations on one object, in order. Each write lowers `replicas` to its own
+    /// number of replicas.
     async fn run_queue(
         &self,
         (id, operations): (ObjectId, Vec<(usize, BatchOperation)>),
         mode: Option<StorageMode>,
         budget: &ResponseBudget,
+        replicas: &AtomicU32,
     ) -> Vec<(usize, Result<BatchOutput, ServiceError>, DurabilityScope)> {
         let mut done = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
@@ -124,7 +130,11 @@ impl ServiceCall {
                     let mut cx = self.cx;
                     cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
                     match self.change(cx, Tier::Group, &id, change, mode).await {
-                        Ok(((Ok(written), _), scope)) => (Ok(BatchOutput::Written(written)), scope),
+                        Ok(((Ok(written), provenance), scope)) => {
+                            let count = self.count_replicas(&id, provenance.as_ref());
+                            replicas.fetch_min(count, Relaxed);
+                            (Ok(BatchOutput::Written(written)), scope)
+                        }
                         Ok(((Err(refusal), _), scope)) => (Err(refusal.into()), scope),
                         Err(error) => (Err(error), DurabilityScope::Local),
                     }

@@ -31,9 +31,6 @@ use nomad_core::{
 };
 use nomad_runtime::{Outcome, RequestContext, trace_recorder::TraceRecord};
 
-/// Sorts after the ids of all hidden objects, and before all ids that clients can use.
-const HIDDEN_END: &str = "\u{1f}";
-
 /// The time to wait for an object's current position from its home, if a published copy is
 /// available.
 const HOME_TIMEOUT: Duration = Duration::from_secs(1);
@@ -84,6 +81,8 @@ pub struct ServiceCall {
     pub(super) scope: DurabilityScope,
     /// The provenance of the response, if there are several groups.
     pub(super) provenance: Option<Provenance>,
+    /// The number of replicas of the written object; for a batch, the lowest.
+    pub(super) replicas: Option<u32>,
     is_ended: bool,
     /// The exported root span of the request, which ends with the call.
     _span: tracing::Span,
@@ -126,6 +125,7 @@ impl ServiceCall {
             object: None,
             scope: DurabilityScope::Local,
             provenance: None,
+            replicas: None,
             is_ended: false,
             _span: nomad_telemetry::attach_to_trace(span, trace, own),
         }
@@ -156,6 +156,12 @@ impl ServiceCall {
     /// Returns the provenance of the response. `None` in a standalone group, or if it is unknown.
     pub fn provenance(&self) -> Option<&Provenance> {
         self.provenance.as_ref()
+    }
+
+    /// Returns how many replicas the written object has, or will have once a fast write is
+    /// replicated; for a batch, the lowest number. `None` if nothing was written.
+    pub fn replicas(&self) -> Option<u32> {
+        self.replicas
     }
 
     pub fn has_idempotency_key(&self) -> bool {
@@ -257,8 +263,26 @@ impl ServiceCall {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
         let ((written, provenance), scope) = self.change(self.cx, tier, id, change, mode).await?;
+        self.replicas = written.is_ok().then(|| self.count_replicas(id, provenance.as_ref()));
         (self.scope, self.provenance) = (scope, provenance);
         Ok(written)
+    }
+
+    /// Returns the number of replicas in an object's home. A fast write does not wait for its home,
+    /// so the last known one counts, or else the node's own group.
+    pub(super) fn count_replicas(&self, id: &ObjectId, provenance: Option<&Provenance>) -> u32 {
+        let view = self.service.view.load();
+        let cache = &self.service.writes.homes.location_cache;
+        let home = provenance.and_then(|known| known.home.clone().or_else(|| cache.home(id)));
+        let remote = home.filter(|home| view.group().is_none_or(|own| *own.name != **home));
+        let Some(remote) = remote else {
+            let members = view.group().map_or(1, |own| own.count());
+            return members.min(view.settings().replication_factor);
+        };
+        let network = self.service.map.network();
+        let info = network.table.as_ref().and_then(|table| table.entry(&remote)?.info.as_ref());
+        // A group that this node's table does not describe yet has at least one.
+        info.map_or(1, |info| info.member_count.min(info.replication_factor))
     }
 
     /// Validates and applies a change, and returns the outcome with its durability scope.
@@ -298,7 +322,8 @@ impl ServiceCall {
         let written = service.writes.write(self.from, cx, id, change, mode).await;
         service.latencies.on_write(mode, system.clock.monotonic().since(start));
         let is_quorum = mode == StorageMode::Safe;
-        Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
+        let written = written.map_err(ServiceError::of_change)?;
+        Ok((written, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }
 
     /// Registers a write's idempotency key, if it has one. Refuses a key that another request has
@@ -308,21 +333,7 @@ impl ServiceCall {
         self.service.writes.idempotency.register(key, self.service.system.clock.wall())
     }
 
-    /// Lists at most `limit` objects, capped at `limits.pageSize`. Fails if too few members
-    /// respond.
-    pub async fn list(
-        &mut self,
-        tier: Tier,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<ListingPage, ServiceError> {
-        // Skip the hidden objects, which sort first.
-        let after = after.unwrap_or_default().max(HIDDEN_END);
-        self.list_all(tier, prefix, Some(after), limit).await
-    }
-
-    /// Like [`list`](Self::list), but includes hidden objects.
+    /// Lists at most `limit` objects of the node's group, including hidden ones.
     pub(super) async fn list_all(
         &self,
         tier: Tier,
@@ -344,7 +355,8 @@ impl ServiceCall {
     /// Fails if the value is out of range or the group rejects it.
     pub async fn set(&mut self, change: SettingChange) -> Result<Settings, ServiceError> {
         let make = |reply| MembershipMsg::Set { change, reply };
-        self.service.membership.ask(self.from, self.cx, make).await??;
+        let asked = self.service.membership.ask(self.from, self.cx, make).await;
+        asked.map_err(ServiceError::of_change)??;
         let mut settings = self.service.view.load().settings();
         settings.set(change)?;
         Ok(settings)
@@ -357,7 +369,7 @@ impl ServiceCall {
         request: ControlRequest,
     ) -> Result<Result<bool, ControlError>, ServiceError> {
         let make = |reply| MembershipMsg::Control { request, reply };
-        Ok(self.service.membership.ask(self.from, self.cx, make).await?)
+        self.service.membership.ask(self.from, self.cx, make).await.map_err(ServiceError::of_change)
     }
 
     /// Returns a page of the ledger, starting after the id `after`. It lists at most `limit`

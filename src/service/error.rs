@@ -1,11 +1,11 @@
 //! The error type of all requests. It tells what failed, whether anything may have changed, and
 //! when to retry.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use thiserror::Error;
 
-use super::LossRefusal;
+use super::{ListingError, LossRefusal};
 use nomad_actors::outbox::OutboxError;
 use nomad_core::{
     group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
@@ -15,9 +15,9 @@ use nomad_core::{
         object::ObjectIdError,
         position::SpotError,
     },
+    network::status::NetworkError,
     outbox::OutboxRefusal,
     register::error::ReplicationError,
-    spatial::FAN_OUT_MAX,
     world::PositionError,
 };
 use nomad_ports::object_store::StoreError;
@@ -59,12 +59,15 @@ pub enum ServiceError {
          or accept a partial result (partial=allow)"
     )]
     SilentGroups(String),
-    /// A spatial query would exceed the limit on the number of groups queried.
-    #[error(
-        "more than {FAN_OUT_MAX} groups may have matching objects, which is the limit for one query; \
-         query a smaller area in mode fast, or accept a partial result (partial=allow)"
-    )]
+    /// Never returned: a spatial query can ask any number of groups.
+    #[error("too many groups may have matching objects")]
     ManyGroups,
+    /// The network table cannot be confirmed or changed.
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    /// A listing of other groups' objects would be incomplete.
+    #[error(transparent)]
+    Listing(#[from] ListingError),
     /// A group cannot be declared lost.
     #[error(transparent)]
     Loss(#[from] LossRefusal),
@@ -77,6 +80,15 @@ pub enum ServiceError {
     /// An actor of this node did not respond.
     #[error(transparent)]
     Ask(#[from] AskError),
+    /// An actor of this node stopped while it may have had a change in flight.
+    #[error(
+        "the actor {actor} stopped before it responded, so the outcome is unknown; retry with the \
+         same idempotency key, or read the current state"
+    )]
+    Interrupted {
+        /// The actor's name.
+        actor: Arc<str>,
+    },
     /// A control request to the group failed.
     #[error(transparent)]
     Control(#[from] ControlError),
@@ -173,7 +185,15 @@ impl ServiceError {
             Self::Loss(refusal) => match refusal {
                 LossRefusal::Unknown { .. } => Kind::Missing,
                 LossRefusal::OwnGroup { .. } | LossRefusal::Reachable { .. } => Kind::Unmet,
-                LossRefusal::Standalone | LossRefusal::NotDeclared { .. } => Kind::Unavailable,
+            },
+            Self::Network(error) => match error {
+                NetworkError::NotJoined | NetworkError::Unreachable { .. } | NetworkError::Busy => {
+                    Kind::Unavailable
+                }
+                NetworkError::NoSuchGroup { .. } => Kind::Missing,
+                NetworkError::Reachable { .. } | NetworkError::Full { .. } => Kind::Unmet,
+                NetworkError::OutcomeUnknown => Kind::OutcomeUnknown,
+                NetworkError::Malformed => Kind::Defect,
             },
             Self::Outbox(refused) => match refused {
                 OutboxRefusal::Condition(refusal) => Self::Refused(refusal.clone()).kind(),
@@ -196,9 +216,21 @@ impl ServiceError {
             Self::Ask(AskError::Gone { .. })
             | Self::Clock(_)
             | Self::SilentGroups(_)
+            | Self::Listing(_)
             | Self::ManyGroups => Kind::Unavailable,
-            Self::Ask(AskError::DeadlinePassed { .. }) | Self::Silent(_) => Kind::OutcomeUnknown,
+            Self::Ask(AskError::DeadlinePassed { .. })
+            | Self::Interrupted { .. }
+            | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
+        }
+    }
+
+    /// Converts the error of a request that changes something. An actor that is gone may have
+    /// taken the change first.
+    pub(crate) fn of_change(error: impl Into<Self>) -> Self {
+        match error.into() {
+            Self::Ask(AskError::Gone { actor }) => Self::Interrupted { actor },
+            error => error,
         }
     }
 
@@ -265,6 +297,14 @@ impl From<OutboxError> for ServiceError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stopped_actor_leaves_only_changes_unknown() {
+        let gone = AskError::Gone { actor: "homes".into() };
+        assert_eq!(ServiceError::from(gone.clone()).kind(), ErrorKind::Unavailable);
+        assert_eq!(ServiceError::of_change(gone).kind(), ErrorKind::OutcomeUnknown);
+        assert!(ServiceError::of_change(HomeError::NotJoined).is_outcome_known());
+    }
 
     #[test]
     fn error_reports_known_outcome_and_retry_delay() {

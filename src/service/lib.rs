@@ -20,6 +20,8 @@ mod homes;
 mod idempotency;
 pub mod latency;
 mod legacy_tier_migration;
+mod listing;
+mod network;
 #[deny(missing_docs, reason = "part of the library API")]
 mod options;
 mod provenance;
@@ -38,17 +40,17 @@ pub use self::{
     conflicts::{ConflictCounts, ConflictPage},
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
-    homes::{
-        GroupLoss, HolderReport, HolderStatus, HomePath, Location, LocationRpcHandler, LossRefusal,
-        RemoteGroups,
-    },
+    homes::{GroupLoss, HolderReport, HolderStatus, HomePath, Location, LossRefusal, RemoteGroups},
     legacy_tier_migration::LegacyMigration,
+    listing::{ListingError, ListingScope},
+    network::GroupReadRpcHandler,
     options::{ReadOptions, WriteOptions},
     provenance::{Provenance, Source},
     reads::ReadPath,
     spatial::{
+        group_reports::GroupReports,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
-        world_map::{AdvertSource, KnownGroup, KnownWorld, WorldMap},
+        world_map::{AdvertSource, KnownGroup, KnownWorld, NetworkSource, WorldMap},
     },
     wiring::{Storage, StorageArgs, StorageStats},
     writes::WritePath,

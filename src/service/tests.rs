@@ -9,10 +9,13 @@ use nomad_core::{
     home::group_message::HomeError,
     model::{
         change::Written,
-        object::{Object, Tier, Version},
+        object::{Object, ObjectId, Tier, Version},
         time::UnixSecs,
     },
-    read::listing::ListingQuery,
+    read::{
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::ListingQuery,
+    },
     register::{Ballot, Register, Tombstone, Value, error::ReplicationError},
 };
 use nomad_ports::{
@@ -142,6 +145,48 @@ async fn stale_replica_does_not_resurrect_deleted_object() {
     }
     for key in 1..=5 {
         assert_eq!(listed(&group, key, "", 2).await.unwrap(), ["a", "c"], "member {key}");
+    }
+    group.stop().await;
+}
+
+/// Returns a member's part of a network-wide listing: the ids found, those unresolved, and the cursor.
+async fn quorum_page(
+    group: &TestGroup,
+    until: Option<&str>,
+) -> Result<(Vec<String>, Vec<ObjectId>, Option<ObjectId>), ServiceError> {
+    let member = group.member(1);
+    let query = ListingQuery { prefix: String::new(), after: None, limit: 500 };
+    let request = GroupReadRequest::Objects { query, until: until.map(object) };
+    let response = reads(member).serve(&group.from, member.context(10_000), request).await?;
+    let GroupReadResponse::Quorum(page) = response else { panic!("{response:?}") };
+    Ok((page.found.iter().map(|meta| meta.id.to_string()).collect(), page.unresolved, page.next))
+}
+
+#[tokio::test(start_paused = true)]
+async fn quorum_page_needs_majority_and_leaves_disputes_unresolved() {
+    let group = TestGroup::start(3, 3).await;
+    group.write("agreed", None);
+    group.write_at(&[node(2), node(3)], "missed", None);
+    group.network.cut(node(1), node(2));
+    let expected = (vec!["agreed".to_owned()], vec![object("missed")], None);
+    assert_eq!(quorum_page(&group, None).await.unwrap(), expected);
+    group.network.cut(node(1), node(3));
+    let refused = quorum_page(&group, None).await;
+    assert!(matches!(refused, Err(ServiceError::NotDone(ReplicationError::TooFewMembers { .. }))));
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn quorum_page_ends_at_its_bound_or_limit() {
+    let group = TestGroup::start(3, 3).await;
+    let names: Vec<_> = (1_000..1_600).map(|n| n.to_string()).collect();
+    for name in &names {
+        group.write(name, None);
+    }
+    for (until, count) in [("1009", 10), ("1099", 100), ("1599", 500)] {
+        let (found, _, next) = quorum_page(&group, Some(until)).await.unwrap();
+        assert_eq!(found, names[..count]);
+        assert!(next >= Some(object(&names[count - 1])), "{next:?}");
     }
     group.stop().await;
 }

@@ -8,7 +8,9 @@ mod boot;
 mod clock;
 pub mod golden;
 mod network;
+mod table;
 
 pub use boot::StubBootRegistry;
 pub use clock::ManualClock;
 pub use network::{MemoryLinks, MemoryNetwork};
+pub use table::{group_info, network_table};

@@ -180,6 +180,9 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ),
         ("offers_refused", TestedBy("tests/it/adverts.rs", "forged_adverts_hide_no_group")),
         // There is only one group.
+        ("groups", Exactly(0.0)),
+        ("groups_unreachable", Exactly(0.0)),
+        ("network_table_version", Exactly(0.0)),
         ("homes_in_hand", Exactly(0.0)),
         ("homes_forwarded", Exactly(0.0)),
         ("homes_ended_here", Exactly(0.0)),

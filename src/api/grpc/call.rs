@@ -20,7 +20,7 @@ use tonic::{Code, Extensions, Request, Response, Status, metadata::MetadataMap};
 
 use super::{metadata, status};
 use crate::{
-    backend::{Call, durability_header, set_provenance_headers},
+    backend::{Call, durability_header, set_placement_headers},
     error::{ApiError, ErrorCode},
     server::connection::RetainedBytes,
 };
@@ -99,7 +99,7 @@ impl GrpcCall {
         let Self { call, value_bytes, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
         response_headers.insert(DURABILITY, durability_header(call.durability()));
-        set_provenance_headers(&mut response_headers, call.provenance());
+        set_placement_headers(&mut response_headers, &call);
         let (code, result) = match result {
             Ok(message) => {
                 let metadata = MetadataMap::from_headers(response_headers);

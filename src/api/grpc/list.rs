@@ -15,13 +15,10 @@ use super::{
 use crate::{
     backend::{Backend, Call, NodePhase},
     error::{ApiError, ErrorCode},
+    listing,
 };
 use nomad_core::{
-    model::{
-        object::{ObjectMeta, Tier},
-        time::UnixSecs,
-        trace::TraceContext,
-    },
+    model::{object::ObjectMeta, time::UnixSecs, trace::TraceContext},
     read::listing::ListingPage,
 };
 use nomad_proto::groupstorage::{ListObjectsRequest, ListObjectsResponse, ObjectItem};
@@ -80,14 +77,16 @@ async fn page(
     call: &mut Call,
     request: &ListObjectsRequest,
 ) -> Result<ListObjectsResponse, ApiError> {
-    let ListObjectsRequest { prefix, after, page_size } = request;
+    let ListObjectsRequest { prefix, after, page_size, scope, group } = request;
+    let scope = listing::scope(scope, group)?;
     let page_size_max = call.backend().config.limits.page_size;
     let limit = if *page_size == 0 { page_size_max } else { *page_size as usize };
     let after = (!after.is_empty()).then_some(after.as_str());
-    let ListingPage { items, next } = call.list(Tier::Group, prefix, after, limit).await?;
+    let ListingPage { items, next } = call.list(&scope, prefix, after, limit).await?;
     Ok(ListObjectsResponse {
         items: items.into_iter().map(item).collect(),
         next: next.map_or_else(String::new, |id| id.as_str().to_owned()),
+        other_groups: call.groups_outside(&scope),
     })
 }
 

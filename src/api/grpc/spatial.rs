@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     error::ApiError,
+    groups,
     spatial::{self, SpatialHit, SpatialParams},
     status::PositionStatus,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
@@ -21,9 +22,9 @@ use nomad_core::{
     world::{Bounds, Circle, Position, Shape},
 };
 use nomad_proto::spatial::{
-    Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest, Node,
-    QueryResponse, SetPositionRequest, SetPositionResponse, WithinRequest, World, area,
-    spatial_service_server::SpatialService,
+    Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
+    NetworkGroup, Node, QueryResponse, SetPositionRequest, SetPositionResponse, WithinRequest,
+    World, area, spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -126,7 +127,7 @@ async fn set_position(
 }
 
 async fn get_world(ctx: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiError> {
-    let WorldStatus { world, node_id, group, cells, lost } =
+    let WorldStatus { world, node_id, group, cells, lost, groups } =
         world::world_status(&mut ctx.call).await;
     let lost = lost.into_iter().map(|LostGroupStatus { group, site, silent_ms }| LostGroup {
         group,
@@ -140,7 +141,19 @@ async fn get_world(ctx: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiE
         group: group.unwrap_or_default(),
         cells: cells.into_iter().map(cell).collect(),
         lost: lost.collect(),
+        groups: groups.into_iter().map(network_group).collect(),
     })
+}
+
+fn network_group(group: groups::NetworkGroup) -> NetworkGroup {
+    NetworkGroup {
+        name: group.name,
+        state: group.state.to_owned(),
+        slots: group.slots,
+        member_count: group.member_count,
+        reachable: group.reachable,
+        unreachable_since: group.unreachable_since.unwrap_or(0),
+    }
 }
 
 fn corner(at: &PositionStatus) -> Corner {

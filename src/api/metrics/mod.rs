@@ -3,6 +3,7 @@
 
 pub mod group;
 pub mod homes;
+pub mod network;
 pub mod overlay;
 pub mod storage;
 

@@ -5,19 +5,18 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    json::shorten,
     openapi_parts::{BadInput, Missing, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
     route::{BodyKind, RestRoute},
 };
-use crate::{backend::Call, error::ApiError};
-use nomad_core::{group::advert::is_group_name, home::inventory::HomeInventory};
+use crate::{backend::Call, listing::group_name};
+use nomad_core::home::inventory::HomeInventory;
 use nomad_service::GroupLoss;
 
 pub static ADOPT: RestRoute =
     RestRoute::post(&["POST /nomad/v1/groups/{group}/adopt"], BodyKind::Nothing)
-        .with_query(&["dryRun"]);
+        .with_query(&["dryRun", "with"]);
 
 /// What survives of a lost group, or would in a dry run.
 #[derive(Debug, Serialize, ToSchema)]
@@ -33,7 +32,7 @@ pub struct LostGroup {
     counted_by: usize,
     /// Nodes that were queried. Those that did not report may belong to the lost group.
     nodes: usize,
-    /// Nodes not yet notified of the loss. They are notified as soon as they are reachable.
+    /// Always 0: the loss is in the network table, from which every node learns it.
     untold: usize,
 }
 
@@ -58,7 +57,7 @@ pub struct LostObjects {
 
 impl LostGroup {
     fn of(group: String, loss: &GroupLoss) -> Self {
-        let GroupLoss { since, inventory, counted: (counted_by, nodes), not_notified } = *loss;
+        let GroupLoss { since, inventory, counted: (counted_by, nodes) } = *loss;
         let HomeInventory { copies, bytes, pointers, unpublished, deleted, is_partial } = inventory;
         let objects = LostObjects {
             copies,
@@ -68,14 +67,7 @@ impl LostGroup {
             deleted,
             at_least: is_partial,
         };
-        Self {
-            group,
-            lost_since: since.map(|at| at.0),
-            objects,
-            counted_by,
-            nodes,
-            untold: not_notified,
-        }
+        Self { group, lost_since: since.map(|at| at.0), objects, counted_by, nodes, untold: 0 }
     }
 }
 
@@ -86,11 +78,16 @@ impl LostGroup {
 /// that return join other groups as new members; their objects go to the current homes, or to the
 /// lost-and-found if they have changed there since. With `dryRun=true` the call only counts what
 /// other nodes have.
+///
+/// If the network's root group is lost, every group that does not respond must be declared lost in
+/// the same call: name the others in `with`. Either all are declared lost or none.
 #[utoipa::path(
     post, path = "/nomad/v1/groups/{group}/adopt", operation_id = "adoptGroup", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
         ("dryRun" = Option<bool>, Query, description = "Only count the surviving objects"),
+        ("with" = Option<String>, Query, description = "Other groups to declare lost at the same time, separated by commas. Their objects are not counted",
+         pattern = "^[0-9A-Za-z._-]{1,64}(,[0-9A-Za-z._-]{1,64})*$"),
     ),
     responses(
         (status = 200, description = "What survives of the group", body = LostGroup),
@@ -102,15 +99,13 @@ pub async fn adopt(request: RestRequest) -> Response {
 }
 
 async fn declare_lost(call: &mut Call, request: &RestRequest) -> RestResult {
-    let group = request.name()?.into_owned();
-    if !is_group_name(&group) {
-        let detail = format!(
-            "group is {:?}, which is not a valid group name; `nomad locate ID` shows an object's home group",
-            shorten(&group)
-        );
-        return Err(ApiError::invalid("group", detail));
-    }
-    let dry_run = request.query_flag("dryRun")?.unwrap_or(false);
-    let loss = call.adopt_group(&group.as_str().into(), dry_run).await?;
-    Ok(response::ok(&LostGroup::of(group, &loss)))
+    let group = group_name("group", &request.name()?)?;
+    let others = request.query("with")?;
+    let others = others.iter().flat_map(|names| names.split(','));
+    let others: Vec<_> = others.map(|name| group_name("with", name)).collect::<Result<_, _>>()?;
+    let loss = match request.query_flag("dryRun")?.unwrap_or(false) {
+        true => call.count_loss(&group).await?,
+        false => call.adopt_groups(&group, &others).await?,
+    };
+    Ok(response::ok(&LostGroup::of(group.as_ref().to_owned(), &loss)))
 }

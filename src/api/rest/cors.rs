@@ -14,7 +14,7 @@ const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, DEL
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Durability, Nomad-Expires, \
      Nomad-Home, Nomad-Next-Cursor, Nomad-Position, Nomad-Position-Detail, \
-     Nomad-Position-Version, Nomad-Request-Id, Nomad-Source, Retry-After",
+     Nomad-Position-Version, Nomad-Replicas, Nomad-Request-Id, Nomad-Source, Retry-After",
 );
 /// Lifetime of a cached preflight, in seconds.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");

@@ -1,4 +1,4 @@
-//! Paginated listings: the group's objects, and its ledger by peer and by object.
+//! Paginated listings: the objects of a group or of the network, and the group's ledger by peer and by object.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use warp::reply::Response;
 use super::{
     json::shorten,
     object_json::AsText,
-    openapi_parts::BadInput,
+    openapi_parts::{BadInput, Missing, Unready},
     request::{RestRequest, RestResult},
     response,
     route::RestRoute,
 };
-use crate::{backend::Call, error::ApiError};
+use crate::{backend::Call, error::ApiError, listing};
 use nomad_core::{
     ledger::ObjectReplicas,
-    model::object::{ObjectId, ObjectMeta, Tier, Version},
+    model::object::{ObjectId, ObjectMeta, Version},
 };
 
-pub static OBJECTS: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/objects"]).with_query(&["prefix", "limit", "cursor"]);
+pub static OBJECTS: RestRoute = RestRoute::get(&["GET /nomad/v1/objects"])
+    .with_query(&["prefix", "limit", "cursor", "scope", "group"]);
 pub static PEER_LEDGER: RestRoute =
     RestRoute::get(&["GET /nomad/storage/get/peer-ledger"]).with_query(&["limit", "cursor"]);
 pub static OBJECT_LEDGER: RestRoute =
@@ -40,11 +40,15 @@ const NEXT_CURSOR: HeaderName = HeaderName::from_static("nomad-next-cursor");
 
 /// A page of object metadata.
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ObjectPage {
     /// The objects, sorted by id.
     items: Vec<ObjectItem>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
+    /// The number of groups whose objects the listing leaves out; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    other_groups: Option<u32>,
 }
 
 /// The metadata of an object.
@@ -93,10 +97,11 @@ pub struct LedgerEntry {
     ttl: u64,
 }
 
-/// Lists the objects of this group, across all members.
+/// Lists the objects of a group, or of the whole network.
 ///
-/// Each object appears once. A page may be shorter than its limit even if more objects follow: only
-/// `next` marks the end. Returns 503 if too few members respond for a complete list.
+/// Each object appears once; with `scope=network` also if it moves between groups meanwhile. A page
+/// may be shorter than its limit even if more objects follow: only `next` marks the end. Returns 503
+/// if too few members respond for a complete list, or if a group that is needed does not.
 #[utoipa::path(
     get, path = "/nomad/v1/objects", operation_id = "listObjects", tag = "objects",
     params(
@@ -104,8 +109,11 @@ pub struct LedgerEntry {
         ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize",
          minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
+        ("scope" = Option<String>, Query, description = "`group` (the default) or `network`", pattern = "^(group|network)$"),
+        ("group" = Option<String>, Query, description = "The group to list; default this node's. Not with `scope=network`",
+         max_length = 64, pattern = "^[0-9A-Za-z._-]*$"),
     ),
-    responses((status = 200, description = "A page", body = ObjectPage), BadInput)
+    responses((status = 200, description = "A page", body = ObjectPage), BadInput, Missing, Unready)
 )]
 pub async fn objects(request: RestRequest) -> Response {
     request.respond(page).await
@@ -117,11 +125,14 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     let limit = request.query_number("limit", 1..=page_size_max as u64)?;
     let limit = limit.map_or(PAGE_DEFAULT.min(page_size_max), |limit| limit as usize);
     let after = cursor(request)?;
-    let page = call.list(Tier::Group, &prefix, after.as_deref(), limit).await?;
+    let (scope, group) = (request.query("scope")?, request.query("group")?);
+    let scope = listing::scope(&scope.unwrap_or_default(), &group.unwrap_or_default())?;
+    let page = call.list(&scope, &prefix, after.as_deref(), limit).await?;
     let items = page.items.into_iter().map(ObjectItem::from).collect();
     Ok(response::ok(&ObjectPage {
         items,
         next: page.next.as_ref().map(|id| encode_cursor(id.as_str())),
+        other_groups: Some(call.groups_outside(&scope)).filter(|count| *count > 0),
     }))
 }
 

@@ -44,9 +44,9 @@ pub struct ObjectLocation {
     version: Option<AsText<Version>>,
     /// Expiry time, in Unix seconds; null if it never expires or the time is unknown here.
     expires_at: Option<u64>,
-    /// The replicas, if the home is the group of the queried node.
+    /// The replicas, as the home reports them.
     replicas: Vec<ReplicaItem>,
-    /// The DHT holders, which record the object's home; empty in a standalone group.
+    /// The DHT holders, which store its published copy; empty in a standalone group.
     holders: Vec<HolderItem>,
 }
 
@@ -173,6 +173,9 @@ impl From<Location> for ObjectLocation {
 }
 
 /// Locates an object.
+///
+/// Without `home` and `onItsWay`, the object does not exist. If its home, or the group that keeps its
+/// directory entry, does not respond, the response is 503 and names that group.
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}/location", operation_id = "locateObject", tag = "objects",
     params(IdPath),

@@ -18,6 +18,7 @@ mod compat;
 mod conflicts;
 mod cors;
 mod etag;
+mod groups;
 mod header_check;
 mod json;
 mod leave;
@@ -266,9 +267,9 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &conflicts::LOST, conflicts::lost),
         route(shared, &conflicts::LOST_ONE, conflicts::lost_one),
         route(shared, &status::STATUS, status::status),
-        route(shared, &status::GROUPS, status::groups),
+        route(shared, &groups::GROUPS, groups::groups),
         route(shared, &adopt::ADOPT, adopt::adopt),
-        route(shared, &status::GROUP, status::group),
+        route(shared, &groups::GROUP, groups::group),
         route(shared, &leave::LEAVE, leave::leave),
         route(shared, &log_level::LOG_LEVEL, log_level::level),
         route(shared, &repair::REPAIR, repair::repair),

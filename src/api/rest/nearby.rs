@@ -50,8 +50,8 @@ pub struct PlacePage<'a> {
     complete: bool,
     /// The groups that were queried because they may have objects in the area.
     groups: Vec<AskedGroup<'a>>,
-    /// Age in milliseconds of the oldest group advertisement used to choose the groups; 0 if there
-    /// is no other group. Usually below 20,000.
+    /// Age in milliseconds of the oldest group advertisement, whose extent a fast query uses to
+    /// skip groups; 0 if there is none.
     directory_age_ms: u64,
 }
 
@@ -86,8 +86,7 @@ pub struct PlaceItem<'a> {
 pub struct AskedGroup<'a> {
     /// The group's name.
     name: &'a str,
-    /// `answered`, `partial` (too few of its members responded), `timeout`, `unreachable`, or
-    /// `lost` (it has also disappeared from the network).
+    /// `answered`, `partial` (too few of its members responded), `timeout` or `unreachable`.
     state: &'static str,
 }
 

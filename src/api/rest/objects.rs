@@ -323,8 +323,10 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
     ),
     request_body(content = inline(RawBytes), description = "The value; its Content-Type is stored", content_type = "application/octet-stream"),
     responses(
-        (status = 201, description = "The object was created", headers(("ETag" = String), ("Location" = String))),
-        (status = 204, description = "The object was replaced", headers(("ETag" = String))),
+        (status = 201, description = "The object was created", headers(("ETag" = String), ("Location" = String),
+         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
+        (status = 204, description = "The object was replaced", headers(("ETag" = String),
+         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
         BadInput, PreconditionFailed, TooLarge, RequestIdReused
     )
 )]

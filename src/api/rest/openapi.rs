@@ -21,7 +21,7 @@ use utoipa_swagger_ui::Config;
 use warp::reply::Response;
 
 use super::{
-    actors, adopt, batch, compat, conflicts,
+    actors, adopt, batch, compat, conflicts, groups,
     json::shorten,
     leave, listing, location, log_level, nearby, objects, positions, repair,
     request::{RestRequest, RestResult},
@@ -45,6 +45,7 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
         title = "nomad",
         description = "The objects of a virtual world, stored on the machines that take part in it.\n\n\
             Every response has a request id in `Nomad-Request-Id` and states its durability in `Nomad-Durability`. \
+            A write also states the object's number of replicas in `Nomad-Replicas`. \
             On a write, a client's own `Nomad-Request-Id` is an idempotency key. Every error is a problem document \
             (RFC 9457)."
     ),
@@ -59,7 +60,7 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
         compat::fast_put, compat::safe_put, compat::fast_get, compat::parallel_get, compat::safe_get,
         compat::overlay_put, compat::overlay_get,
         settings::storage, settings::retrieval, settings::migration, settings::replication_factor,
-        status::status, status::groups, status::group, leave::leave, log_level::get, log_level::set, repair::repair,
+        status::status, groups::groups, groups::group, leave::leave, log_level::get, log_level::set, repair::repair,
         world::world, world::density, world::get_position, world::set_position, status::healthz, status::readyz, status::metrics,
         actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
         document,

@@ -16,7 +16,7 @@ use super::{
     route::{BodyKind, MatchedPath, RequestHead},
 };
 use crate::{
-    backend::{Backend, Call, set_provenance_headers},
+    backend::{Backend, Call, set_placement_headers},
     error::{ApiError, ErrorCode},
     request_id,
 };
@@ -243,7 +243,7 @@ impl RestRequest {
         }
         let result = work(&mut call, &self).await;
         let mut response = finish(call.durability(), call.request_id(), result);
-        set_provenance_headers(response.headers_mut(), call.provenance());
+        set_placement_headers(response.headers_mut(), &call);
         call.finish(response.status().as_u16());
         response
     }

@@ -1,32 +1,20 @@
-//! Endpoints for status, known groups, liveness, readiness and metrics.
+//! Endpoints for status, liveness, readiness and metrics.
 
 use http::{HeaderValue, header};
 use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
-use super::{
-    openapi_parts::{BadInput, Missing, Unready},
-    request::{RestRequest, RestResult},
-    response,
-    route::RestRoute,
-};
+use super::{openapi_parts::Unready, request::RestRequest, response, route::RestRoute};
 use crate::{
-    backend::Backend,
     error::{ApiError, ErrorCode},
-    status::{NodeStatus, PositionStatus},
+    status::NodeStatus,
 };
-use nomad_core::{
-    group::{advert::GroupAdvert, table::GroupTable, view::View},
-    model::node_id::NodeId,
-};
+use nomad_core::model::node_id::NodeId;
 
 pub static STORAGE_HEALTH: RestRoute =
     RestRoute::get(&["GET /nomad/storage/get/health"]).with_any_query();
 pub static STATUS: RestRoute = RestRoute::get(&["GET /nomad/v1/status"]);
-pub static GROUPS: RestRoute = RestRoute::get(&["GET /nomad/v1/groups"]);
-pub static GROUP: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt"]);
 pub static HEALTHZ: RestRoute = RestRoute::get(&["GET /healthz"]).with_any_query();
 pub static READYZ: RestRoute = RestRoute::get(&["GET /readyz"]).with_any_query();
 pub static METRICS: RestRoute = RestRoute::get(&["GET /metrics"]).with_any_query();
@@ -46,68 +34,6 @@ pub struct Health {
 pub struct Ready {
     /// Always true; a node that is not ready returns 503.
     ready: bool,
-}
-
-/// A list of groups.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Groups {
-    /// The groups that this node knows.
-    groups: Vec<GroupSummary>,
-}
-
-/// A group.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct GroupSummary {
-    /// The group's name.
-    name: String,
-    /// The id of its super-peer; null during an election.
-    super_peer: Option<String>,
-    /// Number of members.
-    members: u32,
-    /// Maximum number of members.
-    capacity: u32,
-    /// The epoch of its configuration.
-    epoch: u64,
-    /// Its site: the position of its super-peer.
-    site: PositionStatus,
-}
-
-impl GroupSummary {
-    fn own(view: &View, table: &GroupTable) -> Self {
-        Self {
-            name: table.name.clone(),
-            super_peer: view.super_peer.map(|node| node.to_string()),
-            members: table.count(),
-            capacity: table.capacity,
-            epoch: table.epoch(),
-            site: PositionStatus::of(table.site),
-        }
-    }
-
-    fn from_advert(advert: GroupAdvert) -> Self {
-        Self {
-            name: advert.group,
-            super_peer: Some(advert.super_peer.to_string()),
-            members: advert.members,
-            capacity: advert.capacity,
-            epoch: advert.epoch,
-            site: PositionStatus::of(advert.site),
-        }
-    }
-}
-
-impl Groups {
-    /// Lists this node's group from the local view, then the advertised groups, nearest first.
-    fn known(backend: &Backend) -> Self {
-        let view = backend.service.view.load();
-        let own = view.group();
-        let others = (backend.network.known_groups)(view.this.position);
-        let others =
-            others.into_iter().filter(|advert| own.is_none_or(|own| own.name != advert.group));
-        let groups = own.map(|table| GroupSummary::own(&view, table)).into_iter();
-        Self { groups: groups.chain(others.map(GroupSummary::from_advert)).collect() }
-    }
 }
 
 /// Liveness probe for older clients.
@@ -162,38 +88,6 @@ pub async fn readyz(request: RestRequest) -> Response {
 )]
 pub async fn status(request: RestRequest) -> Response {
     request.respond(async |_, request| Ok(response::ok(&request.backend().status()))).await
-}
-
-/// Lists the groups that this node knows: its own first, then those advertised recently.
-#[utoipa::path(
-    get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
-    responses((status = 200, description = "The groups", body = Groups))
-)]
-pub async fn groups(request: RestRequest) -> Response {
-    request.respond(async |_, request| Ok(response::ok(&Groups::known(request.backend())))).await
-}
-
-/// Returns one group, as a list with one element.
-#[utoipa::path(
-    get, path = "/nomad/v1/groups/{name}", operation_id = "getGroup", tag = "node",
-    params(("name" = String, Path, description = "The group's name", min_length = 1)),
-    responses((status = 200, description = "The group", body = Groups), BadInput, Missing)
-)]
-pub async fn group(request: RestRequest) -> Response {
-    request.respond(async |_, request| find_group(request)).await
-}
-
-fn find_group(request: &RestRequest) -> RestResult {
-    let name = request.name()?;
-    let mut known = Groups::known(request.backend());
-    known.groups.retain(|group| group.name == *name);
-    if known.groups.is_empty() {
-        let name = super::json::shorten(&name);
-        let detail =
-            format!("this node knows no group {name:?}; GET /nomad/v1/groups lists the known ones");
-        return Err(ApiError::new(ErrorCode::NotFound, detail));
-    }
-    Ok(response::ok(&known))
 }
 
 /// Returns the node's metrics for Prometheus.

@@ -80,8 +80,8 @@ pub struct GroupDensity {
 
 /// Returns the world as this node knows it: each group's cell and the positions of its members.
 ///
-/// Cells are computed from the groups' advertisements, at most once a second. Other nodes may
-/// briefly see different cells.
+/// Cells are computed from this node's copy of the network table. Other nodes may briefly see
+/// different cells.
 #[utoipa::path(
     get, path = "/nomad/v1/world", operation_id = "world", tag = "node",
     responses((status = 200, description = "The world", body = WorldStatus))

@@ -63,7 +63,7 @@ fn trace_parses_filters_and_capture_subcommand() {
 
 #[test]
 fn invalid_command_line_is_rejected_with_value() {
-    let cases: [(&[&str], &str); 22] = [
+    let cases: [(&[&str], &str); 25] = [
         (&["start", "--type", "hyper-peer"], "hyper-peer"),
         (&["start", "--bootstrap"], "--bootstrap"),
         (&["dev", "--peers", "101"], "101"),
@@ -81,6 +81,9 @@ fn invalid_command_line_is_rejected_with_value() {
         (&["get", "a", "--prefix", "b"], "--prefix"),
         (&["delete"], "<ID>"),
         (&["delete", "--prefix", ""], "--prefix"),
+        (&["delete", "a", "--group", "g"], "--group"),
+        (&["list", "--all", "--group", "g"], "--group"),
+        (&["adopt"], "<GROUP>"),
         (&["list", "--limit", "0"], "0 is not"),
         (&["get", "a", "--url", "ftp://h"], "ftp://h"),
         (&["get", "a", "--url", "http://h:1", "--data-dir", "d"], "--data-dir"),

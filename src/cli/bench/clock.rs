@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// Current monotonic time.
 #[expect(clippy::disallowed_methods, reason = "a load generator measures real time")]
-pub(super) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 

@@ -11,7 +11,7 @@
 
 mod args;
 mod client;
-mod clock;
+pub(crate) mod clock;
 mod command;
 pub(crate) mod entry;
 mod error;

@@ -157,7 +157,7 @@ async fn multiple_objects_are_read_and_deleted_in_order() {
     assert_eq!(requests.len(), 2);
     let (printed, requests) = node.run(&["delete", "--prefix", "&", "--yes"]).await;
     assert_eq!(printed.unwrap(), "deleted a\ndeleted b\n");
-    assert_eq!(requests[0].0, "GET /nomad/v1/objects?prefix=%26");
+    assert_eq!(requests[0].0, "GET /nomad/v1/objects?prefix=%26&scope=network");
     let mut deleted: Vec<_> = requests[1..].iter().map(|(line, ..)| line.as_str()).collect();
     deleted.sort_unstable();
     assert_eq!(deleted, ["DELETE /nomad/v1/objects/a", "DELETE /nomad/v1/objects/b"]);
@@ -166,6 +166,16 @@ async fn multiple_objects_are_read_and_deleted_in_order() {
         matches!(refused, Err(CliError::VersionWithMultipleIds)) && requests.is_empty(),
         "{refused:?}"
     );
+}
+
+#[tokio::test]
+async fn delete_by_prefix_deletes_nothing_if_listing_fails() {
+    let node = MockNode::responding(503, &[], r#"{"detail":"group-b does not answer"}"#).await;
+    let (refused, requests) = node.run(&["delete", "--prefix", "p", "--group", "g", "--yes"]).await;
+    let error = refused.unwrap_err();
+    assert!(error.to_string().contains("group-b") && error.exit_code() == 4.into(), "{error}");
+    let lines: Vec<_> = requests.iter().map(|(line, ..)| line.as_str()).collect();
+    assert_eq!(lines, ["GET /nomad/v1/objects?prefix=p&group=g"]);
 }
 
 #[tokio::test]

@@ -148,7 +148,7 @@ impl ListingQuery {
     }
 
     /// Returns whether `page` is a valid response to this query.
-    fn is_valid_page(&self, page: &ListingPage) -> bool {
+    pub fn is_valid_page(&self, page: &ListingPage) -> bool {
         let ids = || page.items.iter().map(|item| &item.id);
         page.items.len() <= self.limit
             && ids().zip(ids().skip(1)).all(|(id, next)| id < next)

@@ -1,4 +1,6 @@
 //! Results that are assembled from several replicas or groups: listings and conflicts.
 
 pub mod conflict;
+pub mod group_read;
 pub mod listing;
+pub mod network_listing;

@@ -14,8 +14,6 @@ use crate::{
     world::{Extent, World},
 };
 
-/// Maximum number of groups per query. If more are relevant, the result is marked incomplete.
-pub const FAN_OUT_MAX: usize = 64;
 /// Number of groups queried next if those covering the query point do not have enough objects. It
 /// doubles with each batch.
 const FIRST_BATCH: usize = 4;
@@ -33,8 +31,6 @@ pub enum GroupState {
     Timeout,
     /// No member of the group is reachable.
     Unreachable,
-    /// The group is unreachable and no longer advertises itself.
-    Lost,
 }
 
 impl GroupState {
@@ -53,11 +49,9 @@ pub struct SpatialFanOut {
     waiting: VecDeque<(f64, GroupName)>,
     /// Size of the next batch. Groups whose extent covers the query point are queried regardless.
     batch: usize,
-    /// Whether more than [`FAN_OUT_MAX`] groups are relevant.
-    exceeds_fan_out: bool,
     /// The rank up to which the responses are complete; `None` means to the end.
     until: Option<Rank>,
-    /// Sorted by rank, without duplicates.
+    /// Sorted by rank, without duplicates; at most two pages, however many groups respond.
     found: Vec<(GroupName, PlacedObject)>,
     groups: Vec<(GroupName, GroupState)>,
 }
@@ -100,7 +94,7 @@ impl SpatialFanOut {
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
         let (found, groups) = Default::default();
         let waiting = waiting.into();
-        Self { query, waiting, batch: 0, exceeds_fan_out: false, until: None, found, groups }
+        Self { query, waiting, batch: 0, until: None, found, groups }
     }
 
     /// Returns the next batch of groups to query concurrently: first those needed in any case, then
@@ -113,11 +107,6 @@ impl SpatialFanOut {
             // A group at exactly the known distance is still queried, since it may have a lower id.
             if square > known || next.len() >= self.batch && square > 0.0 {
                 self.waiting.push_front((square, group));
-                break;
-            }
-            if self.groups.len() + next.len() >= FAN_OUT_MAX {
-                self.exceeds_fan_out = true;
-                self.waiting.clear();
                 break;
             }
             next.push(group);
@@ -155,7 +144,12 @@ impl SpatialFanOut {
             found.dedup_by(|(_, a), (_, b)| a.id == b.id);
         }
         found.sort_unstable_by(|(_, a), (_, b)| query.order(a).cmp(&query.order(b)));
-        self.until = [self.until.take(), page.next].into_iter().flatten().min();
+        // Twice the limit leaves a full page even if later responses move some objects off it.
+        let cut = (found.len() > query.limit.saturating_mul(2)).then(|| {
+            found.truncate(query.limit * 2);
+            found.last().map(|(_, last)| query.rank(last))
+        });
+        self.until = [self.until.take(), page.next, cut.flatten()].into_iter().flatten().min();
         let state = if is_complete { GroupState::Responded } else { GroupState::Partial };
         self.groups.push((group, state));
     }
@@ -168,11 +162,6 @@ impl SpatialFanOut {
             && page.next.as_ref().is_none_or(is_behind)
     }
 
-    /// Returns whether more than [`FAN_OUT_MAX`] groups are relevant.
-    pub fn exceeds_fan_out(&self) -> bool {
-        self.exceeds_fan_out
-    }
-
     /// Returns the queried groups that did not respond completely.
     pub fn incomplete_groups(&self) -> impl Iterator<Item = &GroupName> {
         let incomplete_groups =
@@ -182,7 +171,7 @@ impl SpatialFanOut {
 
     /// Returns the merged page.
     pub fn finish(self) -> FanOutResult {
-        let is_complete = !self.exceeds_fan_out && self.incomplete_groups().next().is_none();
+        let is_complete = self.incomplete_groups().next().is_none();
         let Self { query, waiting, until: mut next, found: mut items, groups, .. } = self;
         if let Some(until) = &next {
             items.retain(|(_, item)| !query.is_after(item, until));
@@ -206,6 +195,7 @@ mod tests {
             object::{ObjectId, Version},
             time::UnixMs,
         },
+        network::table::GROUPS_MAX,
         spatial::{PositionIndex, SpatialPage},
         world::{Area, Bounds, Cells, Circle, Position, Shape, Site},
     };
@@ -323,7 +313,7 @@ mod tests {
         for seed in 0..seeds {
             let mut rng = SmallRng::seed_from_u64(seed);
             // Runs with many groups are slow, so they are rare.
-            let count = rng.random_range(1..=if seed % 20 == 0 { 64 } else { 6 });
+            let count = rng.random_range(1..=if seed % 20 == 0 { 72 } else { 6 });
             let site = |n| Site { group: format!("g{n}"), at: random_position(&mut rng) };
             let cells = Cells::new(WORLD, (0..count).map(site));
             let objects: Vec<_> = (0..rng.random_range(0..200))
@@ -363,7 +353,7 @@ mod tests {
         (wrong, skipped)
     }
 
-    /// Goal: at rest, a complete result is exact despite pruning. Method: random cells of 1 to 64
+    /// Goal: at rest, a complete result is exact despite pruning. Method: random cells of 1 to 72
     /// groups, some with misplaced objects, compared with a sorted list.
     #[test]
     fn fan_out_query_matches_brute_force() {
@@ -378,6 +368,23 @@ mod tests {
         {
             assert!(run(300, bug).0 > 0, "{bug:?}");
         }
+    }
+
+    #[test]
+    fn safe_query_over_largest_network_is_complete() {
+        let names = (0..GROUPS_MAX).map(|n| (GroupName::from(format!("g{n}")), Extent::default()));
+        let query = SpatialQuery::near(Position::default(), 3);
+        let mut search = SpatialFanOut::new(query, WORLD, names, true);
+        for (n, name) in search.next_groups().into_iter().enumerate().rev() {
+            let items = vec![test_item(n, Position { x: n as f64 / 100.0, y: 0.0 })];
+            let page = SpatialPage { items, next: None };
+            search.on_response(name, Ok(PartialSpatialPage { page, is_complete: true }));
+        }
+        assert!(search.next_groups().is_empty());
+        let found = search.finish();
+        let ids: Vec<_> = found.items.iter().map(|(_, item)| item.id.as_str()).collect();
+        assert_eq!((ids, found.groups.len()), (vec!["a0", "b1", "b2"], GROUPS_MAX));
+        assert!(found.is_complete && found.next.is_some());
     }
 
     #[test]
@@ -401,7 +408,7 @@ mod tests {
         let [a, b, c] = names;
         search.on_response(a, Ok(page(1)));
         assert_eq!(search.incomplete_groups().count(), 0);
-        search.on_response(b, Err(GroupState::Lost));
+        search.on_response(b, Err(GroupState::Timeout));
         search.on_response(c, Ok(page(3)));
         assert_eq!(
             search.incomplete_groups().map(|group| &**group).collect::<Vec<_>>(),
@@ -409,7 +416,7 @@ mod tests {
         );
         let found = search.finish();
         let states: Vec<_> = found.groups.iter().map(|(_, state)| state.as_str()).collect();
-        assert_eq!((states, found.items.len()), (vec!["answered", "lost", "unreachable"], 1));
+        assert_eq!((states, found.items.len()), (vec!["answered", "timeout", "unreachable"], 1));
         assert!(!found.is_complete);
     }
 }

@@ -11,7 +11,7 @@ mod merge;
 mod query;
 
 pub use density::Density;
-pub use fan_out::{FAN_OUT_MAX, FanOutResult, GroupState, SpatialFanOut};
+pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
 pub use index::PositionIndex;
 pub use merge::{SpatialMerge, covers_all_writes};
 pub use query::{

@@ -13,6 +13,7 @@ use nomad_api::{
         Metrics, NodeInfo, StoreStatsFn,
         group::BootCollector,
         homes::{HomesCollector, SettlingCollector},
+        network::NetworkCollector,
         overlay::OverlayCollector,
         storage::StorageCollector,
     },
@@ -119,6 +120,7 @@ fn with_collectors(
         }))
         .with_collector(Box::new(BootCollector(Arc::clone(&node.boots))))
         .with_collector(Box::new(HomesCollector(Arc::clone(&network.homes_status))))
+        .with_collector(Box::new(NetworkCollector(Arc::clone(&network.map))))
         .with_collector(Box::new(SettlingCollector(Arc::clone(&network.settler_status))))
         .with_collector(Box::new(ConnectionCollector(Arc::clone(
             &node.limits.clients.connection_slots,

@@ -22,7 +22,7 @@ use nomad_config::SpatialConfig;
 use nomad_core::home::settler::SettlerOptions;
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
-use nomad_service::{LocationRpcHandler, RemoteGroups, SpatialRpcHandler, Storage, WorldMap};
+use nomad_service::{GroupReadRpcHandler, RemoteGroups, SpatialRpcHandler, Storage, WorldMap};
 
 /// The children, and the state that they share with other parts of the node.
 pub struct NetworkActors {
@@ -42,14 +42,14 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
         .with_network(node.tables.watch());
     let network_table = Address::new(system, "network_table", NETWORK);
     let network = NetworkHandle::new(Arc::clone(&node.tables), network_table.clone());
-    let adverts = overlay.clone();
+    let (adverts, tables) = (overlay.clone(), Arc::clone(&node.tables));
     let mut actors = NetworkActors {
         children: Vec::new(),
         map: Arc::new(WorldMap::new(
             Arc::clone(&node.view),
+            Arc::new(move || tables.status()),
             Arc::new(move || adverts.adverts()),
             Arc::clone(&system.clock),
-            node.config.group.remove_after.as_micros() as u64,
         )),
         publisher_status: Arc::default(),
         homes_status: Arc::default(),
@@ -71,7 +71,7 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
 
     let handler = SpatialRpcHandler::new(storage.reads.clone());
     node.links.serve(Service::Spatial, Arc::new(GroupRpcHandler::new(own.clone(), handler)));
-    let handler = LocationRpcHandler::new(storage.reads.clone());
+    let handler = GroupReadRpcHandler::new(storage.reads.clone());
     node.links.serve(Service::Location, Arc::new(GroupRpcHandler::new(own, handler)));
     // Nothing else sets it.
     let _ = storage.remote.set(RemoteGroups {

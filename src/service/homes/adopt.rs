@@ -1,4 +1,4 @@
-//! Declares a group permanently lost, so that other groups adopt its objects (home rules 11 to 13).
+//! Declares a group permanently lost, so that other groups adopt its objects (network rule 8).
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +15,11 @@ use nomad_core::{
         inventory::HomeInventory,
     },
     model::time::UnixMs,
+    network::status::NetworkError,
 };
-use nomad_runtime::RequestContext;
 
 /// The time after which the group counts as unreachable.
-const PROBE_TIMEOUT_US: u64 = 4_000_000;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout of a ping to a node.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of a node's inventory.
@@ -34,8 +34,6 @@ pub struct GroupLoss {
     pub inventory: HomeInventory,
     /// The number of nodes that reported an inventory, and the number asked.
     pub counted: (usize, usize),
-    /// The number of nodes not yet notified of the loss. Each is notified as soon as it responds.
-    pub not_notified: usize,
 }
 
 /// A refusal to declare a group lost.
@@ -53,60 +51,69 @@ pub enum LossRefusal {
          To give it up, first remove its members with `nomad leave`"
     )]
     Reachable { group: GroupName },
-    /// No node knows the group.
+    /// The network has no such group, or it has ended.
     #[error(
-        "no node knows a group {group} or any object of it; `nomad locate ID` shows an object's \
-         group, and the error of a failed request names the unreachable group"
+        "the network has no group {group} that could be lost; `nomad groups` lists those that \
+         there are"
     )]
     Unknown { group: GroupName },
-    /// There is no other group.
-    #[error("this node knows no other group, and no object that lives in one")]
-    Standalone,
-    /// The declaration could not be persisted.
-    #[error("the group is not declared lost: {reason}")]
-    NotDeclared { reason: String },
 }
 
 impl ServiceCall {
-    /// Declares a group lost; with `dry_run`, only counts what remains of it. After the
-    /// declaration, each of its objects is adopted by the first group that is asked for it.
+    /// Declares `group` lost, together with `others`, and reports what remains of `group`. After
+    /// the declaration, each of their objects is adopted by the first group that is asked for it.
     /// Idempotent.
     ///
     /// # Errors
-    /// See [`LossRefusal`].
-    pub async fn adopt_group(
+    /// See [`LossRefusal`] and [`NetworkError`]. Either all the groups are declared lost or none.
+    pub async fn adopt_groups(
         &mut self,
         group: &GroupName,
-        dry_run: bool,
+        others: &[GroupName],
     ) -> Result<GroupLoss, ServiceError> {
-        let homes = self.service.writes.homes.clone();
-        let own = homes.view.load().group().map(|table| table.name.clone());
-        if own.as_deref() == Some(&**group) {
-            return Err(LossRefusal::OwnGroup { group: Arc::clone(group) }.into());
-        }
-        let Some(remote) = homes.remote.get() else { return Err(LossRefusal::Standalone.into()) };
+        let groups: Vec<_> = [group].into_iter().chain(others).cloned().collect();
+        let remote = self.check_adoptable(group)?;
+        others.iter().try_for_each(|other| self.check_adoptable(other).map(drop))?;
+        // Count first: adoption starts with the declaration, and changes the copies' home.
+        let (inventory, counted) = collect_inventory(remote, group).await;
+        let table = match remote.network.declare_lost(self.cx, groups).await {
+            Err(NetworkError::Reachable { group }) => Err(LossRefusal::Reachable { group })?,
+            declared => declared?,
+        };
+        Ok(GroupLoss { since: table.lost_at(group), inventory, counted })
+    }
+
+    /// Reports what would remain of a group that is declared lost, and changes nothing.
+    ///
+    /// # Errors
+    /// See [`LossRefusal`].
+    pub async fn count_loss(&mut self, group: &GroupName) -> Result<GroupLoss, ServiceError> {
+        let remote = self.check_adoptable(group)?;
         let since = remote.network.status().table.as_ref().and_then(|table| table.lost_at(group));
-        let deadline = self.service.system.clock.monotonic().plus_us(PROBE_TIMEOUT_US);
-        let deadline = self.cx.deadline.map_or(deadline, |own| own.min(deadline));
-        let cx = RequestContext { deadline: Some(deadline), ..self.cx };
-        let (is_reachable, (inventory, counted)) = tokio::join!(
-            is_group_reachable(&remote.groups, cx, group),
-            collect_inventory(remote, group)
-        );
-        if since.is_none() && is_reachable {
+        let cx = self.context_within(PROBE_TIMEOUT);
+        let probe =
+            async { since.is_none() && is_group_reachable(&remote.groups, cx, group).await };
+        let (is_reachable, (inventory, counted)) =
+            tokio::join!(probe, collect_inventory(remote, group));
+        if is_reachable {
             return Err(LossRefusal::Reachable { group: Arc::clone(group) }.into());
         }
-        if since.is_none() && inventory.is_empty() && !remote.groups.has_contacts(group) {
-            return Err(LossRefusal::Unknown { group: Arc::clone(group) }.into());
+        Ok(GroupLoss { since, inventory, counted })
+    }
+
+    /// Refuses a group that this node knows cannot be declared lost.
+    fn check_adoptable(&self, group: &GroupName) -> Result<&RemoteGroups, LossRefusal> {
+        let view = self.service.view.load();
+        if view.group().is_some_and(|own| *own.name == **group) {
+            return Err(LossRefusal::OwnGroup { group: Arc::clone(group) });
         }
-        if dry_run {
-            return Ok(GroupLoss { since, inventory, counted, not_notified: 0 });
-        }
-        let declared = remote.network.declare_lost(self.cx, vec![Arc::clone(group)]).await;
-        let table =
-            declared.map_err(|error| LossRefusal::NotDeclared { reason: error.to_string() })?;
-        let (since, not_notified) = (table.lost_at(group), 0);
-        Ok(GroupLoss { since, inventory, counted, not_notified })
+        let is_known = match &self.service.map.network().table {
+            Some(table) => table.is_live(group) || table.lost_at(group).is_some(),
+            // The first table may be waiting for that very group.
+            None => view.is_federated(),
+        };
+        let remote = self.service.writes.homes.remote().filter(|_| is_known);
+        remote.ok_or_else(|| LossRefusal::Unknown { group: Arc::clone(group) })
     }
 }
 

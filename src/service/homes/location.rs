@@ -2,18 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, join_all},
-};
+use futures::future::join_all;
 
 use super::{HomePath, RemoteGroups};
-use crate::{ReadPath, ServiceCall, ServiceError};
-use nomad_actors::rpc::group_client::GroupService;
+use crate::{ServiceCall, ServiceError};
 use nomad_core::{
     group::Settings,
     home::{
-        GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
+        GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder_message::{HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject},
         overlay_read::WAVE_NODES,
@@ -23,8 +19,8 @@ use nomad_core::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{Expiry, UnixMs},
-        trace::TraceContext,
     },
+    read::group_read::{GroupReadRequest, GroupReadResponse},
     register::{
         RegisterOp, RegisterOutcome, Value,
         error::{self, ReplicationError},
@@ -34,8 +30,8 @@ use nomad_runtime::RequestContext;
 
 /// The timeout of a request to a holder.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of groups that are asked whether they are the home.
-const GROUPS_MAX: usize = 8;
+/// The maximum number of transfers that are followed while looking for the home.
+const HOPS_MAX: usize = 8;
 
 /// The home, replicas and holders of an object.
 #[derive(Debug, Default)]
@@ -71,8 +67,8 @@ pub struct HolderReport {
 }
 
 impl ServiceCall {
-    /// Looks up an object's home, replicas and holders. Fails if this node's group does not
-    /// respond.
+    /// Looks up an object's home, replicas and holders. Fails if a group that is needed does not
+    /// respond, so a location without a home or a transfer means that the object does not exist.
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
         self.set_object(id);
         let view = self.service.view.load_full();
@@ -85,7 +81,7 @@ impl ServiceCall {
         };
         location.replicas = match view.group().is_some_and(|table| *table.name == **home) {
             true => self.service.reads.replicas(cx, id).await,
-            false => self.service.writes.homes.replicas(cx, home, id).await,
+            false => self.remote_replicas(home, id).await,
         };
         Ok(location)
     }
@@ -100,63 +96,27 @@ impl ServiceCall {
         let homes = &self.service.writes.homes;
         homes.check_target(self.cx, id, &to).await?;
         let operation = ObjectOp::Transfer { to };
-        let (ended, provenance) = homes.run(self.from, self.cx, id, operation).await?;
+        let ended = homes.run(self.from, self.cx, id, operation).await;
+        let (ended, provenance) = ended.map_err(ServiceError::of_change)?;
         self.provenance = provenance;
         match ended {
             RegisterOutcome::Refused(refusal) => Err(refusal.into()),
             ended => Ok(ended.done()?),
         }
     }
-}
 
-/// RPC handler for other groups' requests for the replicas of an object.
-pub struct LocationRpcHandler {
-    reads: ReadPath,
-}
-
-impl LocationRpcHandler {
-    pub fn new(reads: ReadPath) -> Self {
-        Self { reads }
-    }
-}
-
-impl GroupService for LocationRpcHandler {
-    type Request = ObjectId;
-    type Response = Vec<ReplicaLocation>;
-
-    fn serve(
-        &self,
-        _: GroupName,
-        trace: TraceContext,
-        id: ObjectId,
-    ) -> BoxFuture<'static, Result<Vec<ReplicaLocation>, String>> {
-        let reads = self.reads.clone();
-        async move {
-            if id.is_hidden() {
-                return Err("the object is internal to its group".to_owned());
-            }
-            Ok(reads.replicas(RequestContext { trace, deadline: None }, &id).await)
-        }
-        .boxed()
-    }
-}
-
-impl HomePath {
     /// Asks an object's home for its replicas. Empty if the home does not respond.
-    async fn replicas(
-        &self,
-        cx: RequestContext,
-        home: &GroupName,
-        id: &ObjectId,
-    ) -> Vec<ReplicaLocation> {
-        let Some(remote) = self.remote.get() else { return Vec::new() };
-        let response = remote.locations.ask::<_, Vec<ReplicaLocation>>(cx, home, id).await;
-        let mut replicas = response.unwrap_or_default();
+    async fn remote_replicas(&self, home: &GroupName, id: &ObjectId) -> Vec<ReplicaLocation> {
+        let response =
+            self.read_group(self.cx, home, &GroupReadRequest::Replicas(id.clone())).await;
+        let Some(GroupReadResponse::Replicas(mut replicas)) = response else { return Vec::new() };
         // The response is untrusted: cap it at the largest possible replica set.
         replicas.truncate(Settings::REPLICATION_FACTOR_MAX as usize);
         replicas
     }
+}
 
+impl HomePath {
     /// Checks that the target group is reachable, so that no transfer to a missing group starts.
     async fn check_target(
         &self,
@@ -172,7 +132,8 @@ impl HomePath {
         }
         let request = GroupRequest::QueryOwnership { id: id.clone(), refuse: HomeEpoch::NONE };
         let response = remote.groups.ask::<_, GroupResponse>(cx, to, &request).await;
-        response.map(|_| ()).map_err(|_| match remote.groups.has_contacts(to) {
+        let is_listed = || remote.network.status().table.as_ref().is_some_and(|it| it.is_live(to));
+        response.map(|_| ()).map_err(|_| match is_listed() {
             true => HomeError::GroupUnreachable { group: Arc::clone(to) },
             false => HomeError::NoSuchGroup { group: Arc::clone(to) },
         })
@@ -185,12 +146,7 @@ impl HomePath {
         id: &ObjectId,
         now: UnixMs,
     ) -> Result<Location, ServiceError> {
-        // A no-op change, which returns the register's ownership state.
-        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
-        let state = match self.router.run(from, cx, id, query).await? {
-            RegisterOutcome::Ownership(state) => state,
-            other => return Err(other.done().err().unwrap_or(ReplicationError::Unknown).into()),
-        };
+        let state = self.local_ownership(from, cx, id).await?;
         let mut location = Location {
             version: state.value.version(),
             expires_at: state.value.object().and_then(|object| object.expires_at),
@@ -198,7 +154,8 @@ impl HomePath {
         };
         let own: GroupName =
             self.view.load().group().map_or("", |table| table.name.as_str()).into();
-        if let (Some(_), Some(remote)) = (self.federated_group(id), self.remote.get()) {
+        let remote = self.remote.get().filter(|_| self.federated_group(id).is_some());
+        if let Some(remote) = remote {
             location.holders = holders(remote, id, now).await;
         }
         if state.ownership.is_home(&state.value) {
@@ -207,58 +164,64 @@ impl HomePath {
             }
             return Ok(location);
         }
-        self.probe_candidates(cx, id, (&own, &state.ownership), &mut location).await;
-        Ok(location)
-    }
-
-    /// Queries the groups that may be the home, highest epoch first.
-    async fn probe_candidates(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        (own, ownership): (&GroupName, &Ownership),
-        location: &mut Location,
-    ) {
-        let Some(remote) = self.remote.get() else { return };
-        let reports = location.holders.iter().filter_map(|holder| holder.known.as_ref());
-        let entries = reports.flat_map(|report| {
-            report.entries.iter().chain(report.record.as_ref().map(|record| &record.claim))
-        });
-        let mut candidates: Vec<HomeClaim> = entries.cloned().collect();
-        candidates.extend(next_home(ownership));
-        record_transfer(own, ownership, location);
-        candidates.sort_unstable_by(|a, b| b.cmp(a));
-        candidates.dedup_by(|a, b| a.group == b.group);
-        let others = candidates.into_iter().filter(|entry| entry.group != *own);
-        for HomeClaim { group, .. } in others.take(GROUPS_MAX) {
-            let request = GroupRequest::QueryOwnership { id: id.clone(), refuse: HomeEpoch::NONE };
-            let response = remote.groups.ask::<_, GroupResponse>(cx, &group, &request).await;
-            let Ok(GroupResponse::Ownership(state)) = response else { continue };
-            record_transfer(&group, &state.ownership, location);
-            if state.is_home {
-                location.home = Some(HomeClaim { epoch: state.ownership.epoch, group });
-                break;
+        let Some(remote) = remote else { return Ok(location) };
+        // A read would wait for the transfer.
+        if let OwnershipPhase::Sealed { to, .. } = state.ownership.phase {
+            location.in_transfer = Some((own, to));
+            return Ok(location);
+        }
+        let (ended, provenance) = self.run(from, cx, id, ObjectOp::Read).await?;
+        let Some(object) = ended.read()? else { return Ok(location) };
+        (location.version, location.expires_at) = (Some(object.version), object.expires_at);
+        let mut group = provenance.and_then(|known| known.home).ok_or(HomeError::TimedOut)?;
+        // The read does not return the home's epoch, and the object may have left since.
+        for _ in 0..HOPS_MAX {
+            let ownership = match group == own {
+                true => self.local_ownership(from, cx, id).await?.ownership,
+                false => remote_ownership(remote, cx, &group, id).await?,
+            };
+            match ownership.phase {
+                OwnershipPhase::Open => {
+                    location.home = Some(HomeClaim { epoch: ownership.epoch, group });
+                    return Ok(location);
+                }
+                OwnershipPhase::Sealed { to, .. } => {
+                    location.in_transfer = Some((group, to));
+                    return Ok(location);
+                }
+                OwnershipPhase::Transferred { to, .. } => group = to,
             }
         }
-        let reports = location.holders.iter().filter_map(|holder| holder.known.as_ref());
-        let records = reports.filter_map(|report| report.record.as_ref());
-        location.version = records.map(|record| record.version).max().or(location.version);
+        Err(HomeError::TimedOut.into())
     }
-}
 
-/// Returns the target of a completed or ongoing transfer.
-fn next_home(ownership: &Ownership) -> Option<HomeClaim> {
-    match &ownership.phase {
-        OwnershipPhase::Open => None,
-        OwnershipPhase::Sealed { to, next, .. } | OwnershipPhase::Transferred { to, next } => {
-            Some(HomeClaim { epoch: *next, group: Arc::clone(to) })
+    /// Returns the state of the object's register in this group.
+    async fn local_ownership(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> Result<Box<OwnershipState>, ServiceError> {
+        // A no-op change.
+        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+        match self.router.run(from, cx, id, query).await? {
+            RegisterOutcome::Ownership(state) => Ok(state),
+            other => Err(other.done().err().unwrap_or(ReplicationError::Unknown).into()),
         }
     }
 }
 
-fn record_transfer(group: &GroupName, ownership: &Ownership, location: &mut Location) {
-    if let OwnershipPhase::Sealed { to, .. } = &ownership.phase {
-        location.in_transfer = Some((Arc::clone(group), Arc::clone(to)));
+/// Returns the ownership in the object's register in another group.
+async fn remote_ownership(
+    remote: &RemoteGroups,
+    cx: RequestContext,
+    group: &GroupName,
+    id: &ObjectId,
+) -> Result<Ownership, HomeError> {
+    let request = GroupRequest::QueryOwnership { id: id.clone(), refuse: HomeEpoch::NONE };
+    match remote.groups.ask(cx, group, &request).await {
+        Ok(GroupResponse::Ownership(status)) => Ok(status.ownership),
+        _ => Err(HomeError::GroupUnreachable { group: Arc::clone(group) }),
     }
 }
 

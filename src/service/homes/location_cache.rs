@@ -52,6 +52,11 @@ impl LocationCache {
         self.known.lock().peek(id).is_some_and(|known| known.home != *group)
     }
 
+    /// Returns the object's cached home.
+    pub fn home(&self, id: &ObjectId) -> Option<GroupName> {
+        self.known.lock().peek(id).map(|known| Arc::clone(&known.home))
+    }
+
     /// Records an object's home.
     pub fn set_home(&self, id: &ObjectId, home: GroupName) {
         let mut known = self.known.lock();

@@ -17,7 +17,7 @@ use futures::FutureExt as _;
 
 pub use self::{
     adopt::{GroupLoss, LossRefusal},
-    location::{HolderReport, HolderStatus, Location, LocationRpcHandler},
+    location::{HolderReport, HolderStatus, Location},
 };
 
 use self::location_cache::LocationCache;
@@ -53,7 +53,7 @@ pub struct RemoteGroups {
     pub groups: GroupClient,
     /// The client for spatial queries.
     pub spatial: GroupClient,
-    /// The client for replica locations.
+    /// The client for other groups' replicas, members and listings.
     pub locations: GroupClient,
     /// The network table.
     pub network: NetworkHandle,
@@ -79,14 +79,9 @@ impl HomePath {
         Self { router, view, remote, location_cache }
     }
 
-    /// Returns the client for other groups, once the network actors are wired.
-    pub(crate) fn group_client(&self) -> Option<&GroupClient> {
-        self.remote.get().map(|remote| &remote.groups)
-    }
-
-    /// Returns the client for spatial queries, once the network actors are wired.
-    pub(crate) fn spatial_client(&self) -> Option<&GroupClient> {
-        self.remote.get().map(|remote| &remote.spatial)
+    /// Returns the handles to other groups, once the network actors are wired.
+    pub(crate) fn remote(&self) -> Option<&RemoteGroups> {
+        self.remote.get()
     }
 
     /// Returns the callback with which the settler transfers an object to another group.
@@ -228,12 +223,6 @@ impl HomePath {
     pub(super) fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
         let own = self.federated_group(id)?;
         self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
-    }
-
-    /// Returns whether a group has ended (home rule 19).
-    pub(super) fn has_ended(&self, group: &str) -> bool {
-        let Some(remote) = self.remote.get() else { return false };
-        remote.network.status().table.as_ref().is_some_and(|table| table.has_ended(group))
     }
 
     /// Returns whether a group was declared lost.

@@ -8,7 +8,10 @@ use super::ReadPath;
 use crate::ServiceError;
 use nomad_actors::{replica_reader::ReplicaReaderMsg, replica_writer::QUORUM_TIMEOUT, rpc::codec};
 use nomad_core::{
-    group::view::{Liveness, View},
+    group::{
+        table::GroupTable,
+        view::{Liveness, View},
+    },
     model::{
         node_id::NodeId,
         object::{ObjectId, Tier},
@@ -80,28 +83,7 @@ impl ReadPath {
     ) -> Result<ListingPage, ServiceError> {
         let view = self.view.load_full();
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
-        let make = |reply| ReplicaReaderMsg::List {
-            tier: Tier::Group,
-            listing_query: query.clone(),
-            with_queued: true,
-            reply,
-        };
-        let (queued, own) = self.actor.ask(from, cx, make).await??;
-        let mut merge = ListingMerge::new(query.clone(), queued);
-        merge.add_page(view.this.node, own);
-        let request = ListingRequest::Page { group: table.name.clone(), wanted: query };
-        let others = table.entries.keys().filter(|node| **node != view.this.node);
-        let mut asks: FuturesUnordered<_> =
-            others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
-        while let Some((node, response)) = asks.next().await {
-            let is_taken = match response {
-                Some(ListingResponse::Page(page)) => merge.add_page(node, page),
-                _ => false,
-            };
-            if !is_taken {
-                tracing::debug!(%node, "a member returned no valid listing page");
-            }
-        }
+        let mut merge = self.collect_pages(from, cx, (&view, table), query, true).await?;
         if !covers(table.configuration(), merge.responded()) {
             let (responded, members) = (merge.responded().len(), table.entries.len());
             return Err(ReplicationError::TooFewMembers { responded, members }.into());
@@ -118,6 +100,40 @@ impl ReadPath {
             }
         }
         Ok(merge.page(self.system.clock.wall()))
+    }
+
+    /// Requests a page from every member. `with_queued` adds the fast writes in this node's outbox.
+    pub(crate) async fn collect_pages(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        (view, table): (&View, &GroupTable),
+        query: ListingQuery,
+        with_queued: bool,
+    ) -> Result<ListingMerge, ServiceError> {
+        let make = |reply| ReplicaReaderMsg::List {
+            tier: Tier::Group,
+            listing_query: query.clone(),
+            with_queued,
+            reply,
+        };
+        let (queued, own) = self.actor.ask(from, cx, make).await??;
+        let mut merge = ListingMerge::new(query.clone(), queued);
+        merge.add_page(view.this.node, own);
+        let request = ListingRequest::Page { group: table.name.clone(), wanted: query };
+        let others = table.entries.keys().filter(|node| **node != view.this.node);
+        let mut asks: FuturesUnordered<_> =
+            others.map(|node| self.ask_member(cx, view, *node, &request)).collect();
+        while let Some((node, response)) = asks.next().await {
+            let is_taken = match response {
+                Some(ListingResponse::Page(page)) => merge.add_page(node, page),
+                _ => false,
+            };
+            if !is_taken {
+                tracing::debug!(%node, "a member returned no valid listing page");
+            }
+        }
+        Ok(merge)
     }
 
     /// Looks up the entries of objects at a member, which may be this node.

@@ -3,32 +3,28 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, join_all},
-};
+use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture, stream};
 
-use crate::{DurabilityScope, ReadPath, ServiceCall, ServiceError};
+use crate::{DurabilityScope, ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::rpc::group_client::{GroupCallError, GroupService};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
-    model::{time::MonotonicUs, trace::TraceContext},
+    model::trace::TraceContext,
+    network::status::NetworkError,
     register::error,
     spatial::{
         Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
         PartialSpatialPage, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialQuery,
     },
+    world::Extent,
 };
 use nomad_runtime::RequestContext;
 
 /// The timeout of a request to another group.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout in mode `fast` for a group that recently failed to respond or is no longer
-/// advertised.
+/// The timeout in mode `fast` for a group that recently failed to respond.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
-/// The maximum number of other groups in a density count.
-const COUNTED_GROUPS_MAX: usize = 64;
 
 /// One page of the result of a spatial query.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,13 +37,16 @@ pub struct SpatialResult {
     pub is_complete: bool,
     /// The groups that were queried, each with its outcome.
     pub groups: Vec<(Arc<str>, &'static str)>,
-    /// The age of the oldest group advertisement known to this node. The groups to query are chosen
-    /// by their advertisements.
+    /// The age of the oldest advertisement that this node has of another group. A fast query skips
+    /// groups by the extents in their advertisements.
     pub directory_age_ms: u64,
 }
 
 /// Object counts by position, for each group.
 pub type Densities = BTreeMap<GroupName, Density>;
+
+/// A group, and its response or the way in which it failed.
+type GroupOutcome = (GroupName, Result<GroupSpatialResponse, GroupState>);
 
 /// RPC handler for other groups' spatial queries.
 pub struct SpatialRpcHandler {
@@ -118,111 +117,145 @@ impl ServiceCall {
             (mode, home, view.is_federated(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
-        let known = if is_federated { service.map.known() } else { Arc::default() };
-        let others: Vec<_> =
-            known.groups.iter().filter(|(group, _)| !self.has_ended(group)).collect();
-        let extents = others.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        let (extents, unconfirmed) = match is_federated {
+            true => self.other_groups(&home, is_safe).await,
+            false => Default::default(),
+        };
         let mut search = SpatialFanOut::new(query.clone(), world, extents, is_safe);
         let request = GroupSpatialRequest::Find { query: query.clone(), is_safe };
-        let now = service.system.clock.monotonic();
-        let until = now.plus_us(RESPONSE_TIMEOUT.as_micros() as u64);
-        let until = self.cx.deadline.map_or(until, |deadline| deadline.min(until));
-        let ask = async |groups: Vec<GroupName>| {
-            let asked = groups.into_iter().map(async |group| {
-                let is_lost = known.groups.get(&group).is_some_and(|known| !known.is_advertised);
-                let is_gone = !is_safe && (is_lost || service.map.was_silent(&group));
-                let soon = service.reads.deadline_after_us(UNREACHABLE_TIMEOUT.as_micros() as u64);
-                let until = if is_gone { until.min(soon) } else { until };
-                let results = match self.ask_group(&group, &request, until).await {
-                    Ok(GroupSpatialResponse::Found(page)) => Ok(page),
-                    Ok(GroupSpatialResponse::Counted(_)) => Err(GroupState::Unreachable),
-                    Err(_) if is_lost => Err(GroupState::Lost),
-                    Err(state) => Err(state),
-                };
-                service.map.record_silence(&group, results.is_err());
-                (group, results)
-            });
-            join_all(asked).await
-        };
-        let first = search.next_groups();
-        let local = service.reads.query_spatial(self.from, self.cx, query, mode);
-        let (local, mut results) = futures::join!(local, ask(first));
-        let local = local?;
-        let mut missing = local.missing;
-        let page = PartialSpatialPage { page: local.page, is_complete: missing.is_none() };
-        search.on_response(home, Ok(page));
-        loop {
-            results.into_iter().for_each(|(group, page)| search.on_response(group, page));
-            let next = search.next_groups();
-            if next.is_empty() {
-                break;
+        let mut missing = {
+            let mut responses = Box::pin(self.ask_groups(search.next_groups(), &request, is_safe));
+            let local = service.reads.query_spatial(self.from, self.cx, query, mode);
+            // The own group's page must be merged first, so this many responses may wait for it.
+            let early = responses.by_ref().take(GROUPS_IN_FLIGHT_MAX).collect::<Vec<_>>();
+            let (local, early) = futures::join!(local, early);
+            let local = local?;
+            let page =
+                PartialSpatialPage { page: local.page, is_complete: local.missing.is_none() };
+            search.on_response(home, Ok(page));
+            early.into_iter().for_each(|response| merge(&mut search, response));
+            loop {
+                while let Some(response) = responses.next().await {
+                    merge(&mut search, response);
+                }
+                let next = search.next_groups();
+                if next.is_empty() {
+                    break local.missing;
+                }
+                responses = Box::pin(self.ask_groups(next, &request, is_safe));
             }
-            results = ask(next).await;
-        }
-        let silent =
-            search.incomplete_groups().map(|group| &**group).collect::<Vec<_>>().join(", ");
+        };
+        let mut silent: Vec<_> = search.incomplete_groups().map(|group| &**group).collect();
+        silent.sort_unstable();
         if !silent.is_empty() {
-            missing.get_or_insert(ServiceError::SilentGroups(silent));
-        } else if search.exceeds_fan_out() {
-            missing.get_or_insert(ServiceError::ManyGroups);
+            missing.get_or_insert(ServiceError::SilentGroups(silent.join(", ")));
         }
+        let missing = missing.or(unconfirmed.map(ServiceError::from));
+        let is_complete = missing.is_none();
         if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
             return Err(missing);
         }
-        let FanOutResult { items, next, is_complete, groups } = search.finish();
+        let FanOutResult { items, next, groups, .. } = search.finish();
         self.scope =
             if is_safe && is_complete { DurabilityScope::Quorum } else { DurabilityScope::Local };
         let groups = groups.into_iter().map(|(group, state)| (group, state.as_str())).collect();
-        let ages = others.iter().map(|(_, known)| now.since(known.received_at));
-        let directory_age_ms = ages.max().unwrap_or(0) / 1_000;
+        let directory_age_ms = if is_federated { service.map.oldest_advert_age_ms() } else { 0 };
         Ok(SpatialResult { items, next, is_complete, groups, directory_age_ms })
+    }
+
+    /// Returns the other live groups with their extents, and the reason if there may be more
+    /// (network rule 7).
+    async fn other_groups(
+        &self,
+        own: &GroupName,
+        is_safe: bool,
+    ) -> (Vec<(GroupName, Extent)>, Option<NetworkError>) {
+        let mut unconfirmed = None;
+        if is_safe {
+            match self.confirm_table(own).await {
+                Ok(table) => {
+                    let others = table.live_groups().filter(|(group, _)| *group != own);
+                    let others = others.map(|(group, _)| (Arc::clone(group), Extent::EVERYWHERE));
+                    return (others.collect(), None);
+                }
+                // The node's own table still gives a partial result, and names the silent groups.
+                Err(error) => unconfirmed = Some(error),
+            }
+        }
+        let known = self.service.map.known();
+        if !known.table.as_ref().is_some_and(|table| table.is_live(own)) {
+            unconfirmed.get_or_insert(NetworkError::NotJoined);
+        }
+        let others = known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        (others.collect(), unconfirmed)
     }
 
     /// Counts each group's objects by position, omitting groups that do not respond. The counts are
     /// approximate while objects move. Fails only if this node itself cannot count.
     pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
         let service = Arc::clone(&self.service);
-        let (home, is_federated): (GroupName, _) = {
+        let home: GroupName = {
             let view = service.view.load();
             error::ensure_serving(&view)?;
-            (view.group().map_or("", |table| &*table.name).into(), view.is_federated())
+            view.group().map_or("", |table| &*table.name).into()
         };
         if let Some(counted) = service.map.cached_densities() {
             return Ok(counted);
         }
-        let known = if is_federated { service.map.known() } else { Arc::default() };
-        let until = service.reads.deadline_after_us(RESPONSE_TIMEOUT.as_micros() as u64);
-        let asked = known.groups.keys().take(COUNTED_GROUPS_MAX).map(async |group| {
-            match self.ask_group(group, &GroupSpatialRequest::Count, until).await {
-                Ok(GroupSpatialResponse::Counted(density)) => Some((Arc::clone(group), density)),
-                _ => None,
-            }
+        let groups = service.map.known().groups.keys().cloned().collect();
+        let remote =
+            self.ask_groups(groups, &GroupSpatialRequest::Count, false).collect::<Vec<_>>();
+        let (local, remote) = futures::join!(service.reads.density(self.from, self.cx), remote);
+        let remote = remote.into_iter().filter_map(|(group, response)| match response {
+            Ok(GroupSpatialResponse::Counted(density)) => Some((group, density)),
+            _ => None,
         });
-        let local = service.reads.density(self.from, self.cx);
-        let (local, remote) = futures::join!(local, join_all(asked));
-        let own = (home, local?);
-        let all = Arc::new(remote.into_iter().flatten().chain([own]).collect());
+        let all = Arc::new(remote.chain([(home, local?)]).collect());
         service.map.cache_densities(&all);
         Ok(all)
     }
 
-    /// Returns whether a group has ended, and so has no objects.
-    fn has_ended(&self, group: &str) -> bool {
-        self.service.writes.homes.has_ended(group)
+    /// Sends a request to other groups, a bounded number at a time. Unless `is_safe`, it hardly
+    /// waits for a group that is known to be silent.
+    fn ask_groups<'a>(
+        &'a self,
+        groups: Vec<GroupName>,
+        request: &'a GroupSpatialRequest,
+        is_safe: bool,
+    ) -> impl Stream<Item = GroupOutcome> + Send + 'a {
+        let asked = stream::iter(groups).map(move |group| async move {
+            let map = &self.service.map;
+            let is_hasty = !is_safe && map.is_silent(&group);
+            let timeout = if is_hasty { UNREACHABLE_TIMEOUT } else { RESPONSE_TIMEOUT };
+            let response = self.ask_group(&group, request, timeout).await;
+            map.record_silence(&group, response.is_err());
+            (group, response)
+        });
+        asked.buffer_unordered(GROUPS_IN_FLIGHT_MAX)
     }
 
-    /// Sends a spatial request to another group.
     async fn ask_group(
         &self,
         group: &GroupName,
         request: &GroupSpatialRequest,
-        until: MonotonicUs,
+        timeout: Duration,
     ) -> Result<GroupSpatialResponse, GroupState> {
-        let client = self.service.writes.homes.spatial_client().ok_or(GroupState::Unreachable)?;
-        let cx = RequestContext { deadline: Some(until), ..self.cx };
-        client.ask(cx, group, request).await.map_err(|silence| match silence {
-            GroupCallError::Unreachable(_) => GroupState::Unreachable,
-            GroupCallError::NoResponse(_) => GroupState::Timeout,
+        let remote = self.service.writes.homes.remote().ok_or(GroupState::Unreachable)?;
+        let response = remote.spatial.ask(self.context_within(timeout), group, request).await;
+        response.map_err(|error| {
+            remote.network.report_unreachable(group);
+            match error {
+                GroupCallError::Unreachable(_) => GroupState::Unreachable,
+                GroupCallError::NoResponse(_) => GroupState::Timeout,
+            }
         })
     }
+}
+
+fn merge(search: &mut SpatialFanOut, (group, response): GroupOutcome) {
+    let page = response.and_then(|response| match response {
+        GroupSpatialResponse::Found(page) => Ok(page),
+        GroupSpatialResponse::Counted(_) => Err(GroupState::Unreachable),
+    });
+    search.on_response(group, page);
 }

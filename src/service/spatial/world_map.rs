@@ -1,48 +1,45 @@
-//! This node's map of the world: the groups' cells and extents, and their members' positions.
+//! This node's map of the world: the groups' cells and extents.
 //!
-//! Each node computes the cells from the advertisements that it has received. Two nodes may briefly
-//! disagree, which is safe: only an object's home determines where it lives.
+//! The groups and their sites come from the node's copy of the network table, and the extents from
+//! advertisements. Two nodes may briefly disagree, which is safe: only an object's home determines
+//! where it lives.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::{Densities, HomePath, ServiceCall};
+use super::group_reports::ReportCache;
+use crate::Densities;
 use nomad_actors::shared::group_view::GroupView;
 use nomad_core::{
-    group::{advert::GroupAdvert, advert_cache::ReceivedAdvert, view::View},
-    home::{GroupName, remote_groups::MemberPosition},
+    group::{advert_cache::ReceivedAdvert, view::View},
+    home::GroupName,
     model::time::MonotonicUs,
+    network::{status::NetworkStatus, table::NetworkTable},
     world::{Cells, Extent, Site},
 };
 use nomad_ports::Clock;
-use nomad_runtime::RequestContext;
 
-/// The lifetime of the cached map.
+/// The lifetime of the cached map while the table does not change.
 const WORLD_TTL_US: u64 = 1_000_000;
-/// The lifetime of cached member positions and object densities.
-const POSITIONS_TTL_US: u64 = 2_000_000;
+/// The lifetime of cached object densities.
+const DENSITIES_TTL_US: u64 = 2_000_000;
 /// The time for which a group that failed to respond counts as silent.
 const SILENCE_TTL_US: u64 = 5_000_000;
-/// The timeout of a request for member positions.
-const REQUEST_TIMEOUT_US: u64 = 1_000_000;
 
 /// Returns the recently received advertisements of all groups.
 pub type AdvertSource = Arc<dyn Fn() -> Vec<ReceivedAdvert> + Send + Sync>;
+/// Returns the node's snapshot of its network.
+pub type NetworkSource = Arc<dyn Fn() -> Arc<NetworkStatus> + Send + Sync>;
 
 /// A cached value and the time at which it was computed.
 type Timestamped<T> = (MonotonicUs, T);
 
-/// Another group, as this node knows it.
+/// Another live group, as this node knows it.
 #[derive(Debug, Clone)]
 pub struct KnownGroup {
-    /// Its latest advertisement.
-    pub advert: GroupAdvert,
-    /// The time at which that was last received.
-    pub received_at: MonotonicUs,
-    /// Whether the advertisement is still current. A silent group that has objects may return.
-    pub is_advertised: bool,
+    /// Its latest advertisement. A missing or old one does not mean that the group is down.
+    pub advert: Option<ReceivedAdvert>,
     /// The area in which it may have objects: its advertised extent plus its cell, which receives
     /// new ones.
     pub extent: Extent,
@@ -51,119 +48,151 @@ pub struct KnownGroup {
 /// A snapshot of the map.
 #[derive(Debug, Default)]
 pub struct KnownWorld {
-    /// The cells of the advertised groups and of this node's own.
+    /// The table from which it was built.
+    pub table: Option<Arc<NetworkTable>>,
+    /// The cells of the groups that may receive objects. Without a table, the node's own group has
+    /// the whole world.
     pub cells: Arc<Cells>,
-    /// The other groups.
+    /// The other live groups.
     pub groups: BTreeMap<GroupName, KnownGroup>,
+    /// The node's group when it was built.
+    own: Option<String>,
     /// The sites from which the cells were computed, and the extent of each cell.
     sites: Vec<Site>,
-    touched: BTreeMap<String, Extent>,
+    touched: Arc<BTreeMap<String, Extent>>,
 }
 
 /// A node's cached map of the world.
 pub struct WorldMap {
     view: GroupView,
+    network_source: NetworkSource,
     advert_source: AdvertSource,
     clock: Arc<dyn Clock>,
-    /// The time for which a silent group is remembered.
-    retention_us: u64,
     known: Mutex<Timestamped<Arc<KnownWorld>>>,
-    /// The member positions of other groups; `None` if a group did not respond. At most one entry
-    /// per cell.
-    positions: Mutex<BTreeMap<GroupName, Timestamped<Option<Vec<MemberPosition>>>>>,
     cached_densities: Mutex<Option<Timestamped<Arc<Densities>>>>,
     /// The groups that failed to respond to a spatial query, and when.
     silent: Mutex<BTreeMap<GroupName, MonotonicUs>>,
+    pub(super) reports: ReportCache,
+}
+
+/// Returns the sites of the groups that attract objects.
+fn sites(view: &View, table: Option<&NetworkTable>) -> Vec<Site> {
+    let Some(table) = table else {
+        let own = view.group().map(|own| Site { group: own.name.clone(), at: own.site });
+        return own.into_iter().collect();
+    };
+    let hosts = table.live_groups().filter(|(group, _)| table.can_host(group));
+    let sites = hosts.filter_map(|(group, entry)| {
+        let info = entry.info.as_ref().filter(|info| info.world == view.world)?;
+        Some(Site { group: group.as_ref().to_owned(), at: info.site })
+    });
+    sites.collect()
 }
 
 impl KnownWorld {
-    /// Builds a new snapshot from the advertisements and the `last` snapshot.
+    /// Builds a snapshot. It shares the cells with the `last` one if no site has changed.
     fn build(
         view: &View,
+        table: Option<Arc<NetworkTable>>,
         received: Vec<ReceivedAdvert>,
         last: &Self,
-        retain_from: MonotonicUs,
     ) -> Self {
-        let own = view.group().map(|table| Site { group: table.name.clone(), at: table.site });
-        let name = own.as_ref().map(|site| site.group.clone());
-        let of_others = received.iter().map(|received| &received.advert);
-        let of_others = of_others.filter(|advert| advert.world == view.world);
-        let of_others =
-            of_others.map(|advert| Site { group: advert.group.clone(), at: advert.site });
-        // The local view of the own group comes first, because the first site of each name wins.
-        let sites: Vec<_> = own.into_iter().chain(of_others).collect();
-        let mut known = Self::default();
-        if sites == last.sites {
-            (known.cells, known.touched) = (Arc::clone(&last.cells), last.touched.clone());
+        let sites = sites(view, table.as_deref());
+        let (cells, touched) = if sites == last.sites {
+            (Arc::clone(&last.cells), Arc::clone(&last.touched))
         } else {
-            known.cells = Arc::new(Cells::new(view.world, sites.iter().cloned()));
-            let cells = known.cells.all().iter();
-            known.touched =
-                cells.map(|cell| (cell.site.group.clone(), cell.extent(view.world))).collect();
-        }
-        known.sites = sites;
-        let silent = last.groups.iter().filter(|(_, group)| {
-            // A group that never published was never federated, and leaves nothing behind.
-            group.advert.is_published && group.received_at > retain_from
-        });
-        let silent = silent.map(|(group, silent)| {
-            (Arc::clone(group), KnownGroup { is_advertised: false, ..silent.clone() })
-        });
-        let advertised = received.into_iter().map(|ReceivedAdvert { advert, received_at }| {
-            let cell = known.touched.get(&advert.group).copied().unwrap_or_default();
-            let reported = advert.extent.filter(|_| advert.world == view.world);
+            let cells = Cells::new(view.world, sites.iter().cloned());
+            let touched = cells.all().iter();
+            let touched = touched.map(|cell| (cell.site.group.clone(), cell.extent(view.world)));
+            let touched = Arc::new(touched.collect());
+            (Arc::new(cells), touched)
+        };
+        let own = view.group().map(|own| own.name.clone());
+        let mut adverts: BTreeMap<_, _> = received
+            .into_iter()
+            .map(|received| (received.advert.group.clone(), received))
+            .collect();
+        let live = table.iter().flat_map(|table| table.live_groups());
+        let others = live.filter(|(group, _)| own.as_deref() != Some(&***group));
+        let groups = others.map(|(group, _)| {
+            let advert = adverts.remove(&**group);
+            let cell = touched.get(&**group).copied().unwrap_or_default();
+            let reported = advert.as_ref().filter(|received| received.advert.world == view.world);
+            let reported = reported.and_then(|received| received.advert.extent);
             let extent = reported.map_or(Extent::EVERYWHERE, |reported| reported.union(&cell));
-            let group = GroupName::from(advert.group.as_str());
-            (group, KnownGroup { advert, received_at, is_advertised: true, extent })
+            (Arc::clone(group), KnownGroup { advert, extent })
         });
-        known.groups = silent.chain(advertised).collect();
-        name.and_then(|own| known.groups.remove(own.as_str()));
-        known
+        let groups = groups.collect();
+        Self { table, cells, groups, own, sites, touched }
     }
 }
 
 impl WorldMap {
-    /// Creates a map from the `received` advertisements. Silent groups are remembered for
-    /// `retention_us`.
     pub fn new(
         view: GroupView,
-        received: AdvertSource,
+        network_source: NetworkSource,
+        advert_source: AdvertSource,
         clock: Arc<dyn Clock>,
-        retention_us: u64,
     ) -> Self {
-        let (known, positions, cached_densities, silent) = Default::default();
+        let (known, cached_densities, silent, reports) = Default::default();
         Self {
             view,
-            advert_source: received,
+            network_source,
+            advert_source,
             clock,
-            retention_us,
             known,
-            positions,
             cached_densities,
             silent,
+            reports,
         }
     }
 
-    /// Returns the current snapshot, which is rebuilt at most once a second.
+    /// Returns the node's snapshot of its network. It is empty in a standalone group, even if the
+    /// node has a table from an earlier group.
+    pub fn network(&self) -> Arc<NetworkStatus> {
+        let view = self.view.load();
+        let is_standalone = view.group().is_some() && !view.is_federated();
+        if is_standalone { Arc::default() } else { (self.network_source)() }
+    }
+
+    /// Returns the current snapshot. It follows the table at once, and the advertisements within a
+    /// second.
     pub fn known(&self) -> Arc<KnownWorld> {
-        let now = self.clock.monotonic();
+        let (now, view, network) = (self.clock.monotonic(), self.view.load(), self.network());
+        let version = |table: &Option<Arc<NetworkTable>>| table.as_ref().map(|it| it.version());
         let mut last = self.known.lock();
         let (at, known) = &*last;
-        if !known.sites.is_empty() && now.since(*at) < WORLD_TTL_US {
+        if now.since(*at) < WORLD_TTL_US
+            && version(&known.table) == version(&network.table)
+            && known.own.as_ref() == view.group().map(|own| &own.name)
+        {
             return Arc::clone(known);
         }
-        let retain_from = MonotonicUs(now.0.saturating_sub(self.retention_us));
-        let known =
-            KnownWorld::build(&self.view.load(), (self.advert_source)(), known, retain_from);
+        let known = KnownWorld::build(&view, network.table.clone(), (self.advert_source)(), known);
         let known = Arc::new(known);
         *last = (now, Arc::clone(&known));
         known
     }
 
-    /// Returns whether a group recently failed to respond.
-    pub(crate) fn was_silent(&self, group: &str) -> bool {
+    /// Returns the cells of the groups that may receive objects.
+    pub fn cells(&self) -> Arc<Cells> {
+        Arc::clone(&self.known().cells)
+    }
+
+    /// Returns the age of the oldest advertisement of another group; 0 if there is none.
+    pub(crate) fn oldest_advert_age_ms(&self) -> u64 {
+        let known = self.known();
+        let adverts = known.groups.values().filter_map(|group| group.advert.as_ref());
+        let oldest = adverts.map(|advert| advert.received_at).min();
+        oldest.map_or(0, |at| self.clock.monotonic().since(at) / 1_000)
+    }
+
+    /// Returns whether a group is known to be unreachable, or recently failed to respond.
+    pub(crate) fn is_silent(&self, group: &str) -> bool {
         let now = self.clock.monotonic();
-        self.silent.lock().get(group).is_some_and(|at| now.since(*at) < SILENCE_TTL_US)
+        let has_failed =
+            self.silent.lock().get(group).is_some_and(|at| now.since(*at) < SILENCE_TTL_US);
+        has_failed || self.network().unreachable.contains_key(group)
     }
 
     /// Records whether a group failed to respond.
@@ -180,59 +209,12 @@ impl WorldMap {
     pub(crate) fn cached_densities(&self) -> Option<Arc<Densities>> {
         let now = self.clock.monotonic();
         let counted = self.cached_densities.lock();
-        let counted = counted.as_ref().filter(|(at, _)| now.since(*at) < POSITIONS_TTL_US);
+        let counted = counted.as_ref().filter(|(at, _)| now.since(*at) < DENSITIES_TTL_US);
         counted.map(|(_, counted)| Arc::clone(counted))
     }
 
     pub(crate) fn cache_densities(&self, counted: &Arc<Densities>) {
         *self.cached_densities.lock() = Some((self.clock.monotonic(), Arc::clone(counted)));
-    }
-
-    /// Returns the cells of the known groups.
-    pub fn cells(&self) -> Arc<Cells> {
-        Arc::clone(&self.known().cells)
-    }
-
-    /// Evicts expired member positions, and returns those of `groups` that have none cached.
-    fn stale_groups(&self, groups: &[GroupName]) -> Vec<GroupName> {
-        let now = self.clock.monotonic();
-        let mut positions = self.positions.lock();
-        positions
-            .retain(|group, (at, _)| now.since(*at) < POSITIONS_TTL_US && groups.contains(group));
-        groups.iter().filter(|group| !positions.contains_key(*group)).cloned().collect()
-    }
-
-    /// Fetches the member positions of the groups that have none cached.
-    async fn refresh_positions(&self, homes: &HomePath, cx: RequestContext, groups: &[GroupName]) {
-        let limit = self.clock.monotonic().plus_us(REQUEST_TIMEOUT_US);
-        let deadline = Some(cx.deadline.map_or(limit, |deadline| deadline.min(limit)));
-        let cx = RequestContext { deadline, ..cx };
-        let Some(client) = homes.group_client() else { return };
-        let asked = self.stale_groups(groups).into_iter().map(async |group| {
-            let positions = client.members(cx, &group).await.ok();
-            (group, positions)
-        });
-        let results = join_all(asked).await;
-        let now = self.clock.monotonic();
-        self.positions
-            .lock()
-            .extend(results.into_iter().map(|(group, reported)| (group, (now, reported))));
-    }
-}
-
-impl ServiceCall {
-    /// Returns the member positions that other groups report, omitting groups that do not respond.
-    pub async fn member_positions(
-        &self,
-        groups: &[GroupName],
-    ) -> BTreeMap<GroupName, Vec<MemberPosition>> {
-        let map = &self.service.map;
-        map.refresh_positions(&self.service.writes.homes, self.cx, groups).await;
-        let positions = map.positions.lock();
-        let reported = positions.iter().filter(|(group, _)| groups.contains(group));
-        reported
-            .filter_map(|(group, (_, positions))| Some((Arc::clone(group), positions.clone()?)))
-            .collect()
     }
 }
 
@@ -241,25 +223,35 @@ mod tests {
     use super::*;
     use nomad_actors::shared::group_view::ViewCell;
     use nomad_core::{
-        group::view::Founder,
-        model::{node_id::NodeId, time::UnixSecs},
+        group::{advert::GroupAdvert, table::TableCommand, view::Founder},
+        home::HomeEpoch,
+        model::{
+            node_id::NodeId,
+            time::{UnixMs, UnixSecs},
+        },
+        network::table::{EntryState, GroupInfo},
         world::{Bounds, Position, World},
     };
-    use nomad_doubles::ManualClock;
+    use nomad_doubles::{ManualClock, group_info, network_table};
 
     const WORLD: World = World { width: 10.0, height: 10.0 };
 
-    /// A node of group b, whose site is at 0, and the advertisements that it receives.
+    /// A node of group b, whose site is at 0, and what it learns of group a.
     struct Fixture {
         clock: Arc<ManualClock>,
+        network: Arc<Mutex<NetworkStatus>>,
         received: Arc<Mutex<Vec<GroupAdvert>>>,
         map: WorldMap,
     }
 
     impl Fixture {
-        fn new() -> Self {
+        fn new(is_federated: bool) -> Self {
             let clock = Arc::new(ManualClock::default());
-            let view = ViewCell::new(View::founded("group-b".into(), &Founder::example(7)));
+            let mut view = View::founded("group-b".into(), &Founder::example(7));
+            if is_federated {
+                let federate = TableCommand::Federate { floor: HomeEpoch::FIRST };
+                Arc::make_mut(view.table.as_mut().unwrap()).apply(&federate);
+            }
             let received = Arc::new(Mutex::new(Vec::new()));
             let (known, time) = (Arc::clone(&received), clock.clone());
             let adverts = move || {
@@ -269,8 +261,20 @@ mod tests {
                 };
                 known.lock().iter().map(received).collect()
             };
-            let map = WorldMap::new(view, Arc::new(adverts), clock.clone(), 60_000_000);
-            Self { clock, received, map }
+            let network = Arc::new(Mutex::new(NetworkStatus::default()));
+            let status = Arc::clone(&network);
+            let status = Arc::new(move || Arc::new(status.lock().clone()));
+            let map = WorldMap::new(ViewCell::new(view), status, Arc::new(adverts), clock.clone());
+            Self { clock, network, received, map }
+        }
+
+        /// Installs the next table, which lists group a like this.
+        fn list(&self, state: EntryState, info: GroupInfo) {
+            let table = &mut self.network.lock().table;
+            let number = table.as_ref().map_or(1, |table| table.version().number + 1);
+            let groups =
+                [("group-b", EntryState::Active, group_info(0.0)), ("group-a", state, info)];
+            *table = Some(Arc::new(network_table(number, &groups)));
         }
 
         fn owner(&self, x: f64) -> String {
@@ -302,53 +306,65 @@ mod tests {
     }
 
     #[test]
-    fn cells_refresh_from_adverts_once_per_second() {
-        let fixture = Fixture::new();
-        assert_eq!(fixture.owner(9.0), "group-b");
+    fn cells_follow_table_and_not_adverts() {
+        let fixture = Fixture::new(true);
         fixture.received.lock().push(advert());
-        assert_eq!(fixture.owner(9.0), "group-b", "the cached map is still fresh");
-        fixture.advance(1);
+        assert!(fixture.advance(1).groups.is_empty() && fixture.owner(9.0) == "group-b");
+        fixture.list(EntryState::Active, group_info(10.0));
         assert_eq!((fixture.owner(9.0), fixture.owner(1.0)), ("group-a".into(), "group-b".into()));
     }
 
     #[test]
+    fn standalone_group_ignores_old_table() {
+        let fixture = Fixture::new(false);
+        fixture.list(EntryState::Active, group_info(10.0));
+        assert!(fixture.advance(1).groups.is_empty() && fixture.owner(9.0) == "group-b");
+    }
+
+    #[test]
+    fn group_that_cannot_host_is_queried_but_has_no_cell() {
+        let fixture = Fixture::new(true);
+        let info = group_info(10.0);
+        for info in [
+            GroupInfo { member_count: 1, ..info.clone() },
+            GroupInfo { is_draining: true, ..info.clone() },
+            GroupInfo { world: World { width: 20.0, ..WORLD }, ..info },
+        ] {
+            fixture.list(EntryState::Active, info);
+            assert_eq!(fixture.owner(9.0), "group-b");
+            assert!(fixture.map.known().groups.contains_key("group-a"));
+        }
+    }
+
+    #[test]
     fn group_extent_covers_cell_and_objects_or_everything() {
-        let fixture = Fixture::new();
+        let fixture = Fixture::new(true);
+        fixture.list(EntryState::Active, group_info(10.0));
         let at = |x| {
             let point = Position { x, y: 0.1 };
             Extent::around(WORLD, &Bounds { min: point, max: point })
         };
-        let extent = |known: &KnownWorld| known.groups["group-a"].extent;
+        let extent = || fixture.advance(1).groups["group-a"].extent;
+        assert_eq!(extent(), Extent::EVERYWHERE, "there is no advertisement");
         fixture.received.lock().push(advert());
-        let cell = extent(&fixture.advance(1));
-        assert!(cell.intersects(&at(9.0)) && !cell.intersects(&at(1.0)));
+        assert!(extent().intersects(&at(9.0)) && !extent().intersects(&at(1.0)));
         fixture.received.lock()[0].extent = Some(at(1.0));
-        assert!(extent(&fixture.advance(1)).intersects(&at(1.0)));
+        assert!(extent().intersects(&at(1.0)));
         fixture.received.lock()[0].extent = None;
-        assert_eq!(extent(&fixture.advance(1)), Extent::EVERYWHERE);
+        assert_eq!(extent(), Extent::EVERYWHERE);
         fixture.received.lock()[0] =
             GroupAdvert { world: World { width: 20.0, ..WORLD }, ..advert() };
-        assert_eq!(
-            extent(&fixture.advance(1)),
-            Extent::EVERYWHERE,
-            "coordinates of another world are not comparable"
-        );
-        assert_eq!(fixture.owner(9.0), "group-b");
+        assert_eq!(extent(), Extent::EVERYWHERE, "coordinates of another world are not comparable");
     }
 
     #[test]
-    fn silent_group_is_retained_for_a_while() {
-        let fixture = Fixture::new();
-        fixture.received.lock().push(advert());
-        assert!(fixture.advance(1).groups["group-a"].is_advertised);
-        fixture.received.lock().clear();
-        let known = fixture.advance(50);
-        assert!(!known.groups["group-a"].is_advertised && fixture.owner(9.0) == "group-b");
-        assert!(fixture.advance(10).groups.is_empty());
-        // A group that was never federated is forgotten at once.
-        fixture.received.lock().push(GroupAdvert { is_published: false, ..advert() });
-        fixture.advance(1);
-        fixture.received.lock().clear();
-        assert!(fixture.advance(1).groups.is_empty());
+    fn silent_group_stays_until_it_is_declared_lost() {
+        let fixture = Fixture::new(true);
+        fixture.list(EntryState::Active, group_info(10.0));
+        fixture.network.lock().unreachable.insert("group-a".into(), UnixMs(1));
+        assert!(fixture.advance(86_400).groups.contains_key("group-a"));
+        assert!(fixture.map.is_silent("group-a") && fixture.owner(9.0) == "group-a");
+        fixture.list(EntryState::Lost { at: UnixMs(2) }, group_info(10.0));
+        assert!(fixture.map.known().groups.is_empty() && fixture.owner(9.0) == "group-b");
     }
 }

@@ -91,7 +91,7 @@ async fn node_without_group_is_unready_and_refuses_objects() {
         (&document["awaitedGroup"], &document["reason"]),
         (&json!("group-x"), &json!(detail))
     );
-    assert_eq!(client.get("/nomad/v1/groups").await.json(), json!({ "groups": [] }));
+    assert_eq!(client.get("/nomad/v1/groups").await.json()["groups"], json!([]));
     for refused in [
         client.get("/nomad/v1/objects/a").await,
         client.get("/nomad/v1/objects").await,
@@ -147,13 +147,20 @@ async fn groups_lists_own_and_advertised_groups() {
     let groups = client.get("/nomad/v1/groups").await.json();
     let other = json!({
         "name": "group-b", "superPeer": NodeId::from_key([9; 32]).to_string(), "members": 4,
-        "capacity": 6, "epoch": 11, "site": { "x": 1.0, "y": 2.0 },
+        "capacity": 6, "epoch": 11, "site": { "x": 1.0, "y": 2.0 }, "state": "unlisted", "slots": 0,
+        "memberCount": 4, "nodes": [], "reachable": true, "unreachableSince": null,
     });
     let own = json!({
         "name": "group-TestNode", "superPeer": NODE, "members": 1,
-        "capacity": 5, "epoch": 1, "site": { "x": 5.0, "y": 5.0 },
+        "capacity": 5, "epoch": 1, "site": { "x": 5.0, "y": 5.0 }, "state": "active", "slots": 16_384,
+        "memberCount": 1, "reachable": true, "unreachableSince": null,
+        "nodes": [{ "node": NODE, "rest": "127.0.0.1:8080", "grpc": "127.0.0.1:6735" }],
     });
-    assert_eq!(groups, json!({ "groups": [own, other] }));
+    let root = "group-TestNode";
+    assert_eq!(
+        groups,
+        json!({ "network": null, "version": 0, "root": root, "groups": [own, other] })
+    );
     let one = client.get("/nomad/v1/groups/group-b").await.json();
     assert_eq!(one["groups"], json!([groups["groups"][1]]));
     assert_eq!(client.get("/nomad/v1/groups/group-c").await.problem().0, 404);

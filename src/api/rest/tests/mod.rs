@@ -2,6 +2,7 @@
 
 mod batch;
 mod groups;
+mod network;
 mod node;
 mod objects;
 mod spatial;
@@ -59,8 +60,8 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &settings::REPLICATION_FACTOR,
     &status::STORAGE_HEALTH,
     &status::STATUS,
-    &status::GROUPS,
-    &status::GROUP,
+    &super::groups::GROUPS,
+    &super::groups::GROUP,
     &leave::LEAVE,
     &status::HEALTHZ,
     &status::READYZ,

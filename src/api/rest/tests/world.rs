@@ -5,38 +5,28 @@ use serde_json::json;
 use super::Client;
 use crate::test_backend::TestNode;
 use nomad_core::{
-    group::{advert::GroupAdvert, control::ControlRequest},
-    model::{node_id::NodeId, time::UnixSecs},
+    group::control::ControlRequest,
+    network::table::{EntryState, GroupInfo},
     world::Position,
 };
+use nomad_doubles::group_info;
 
 #[tokio::test]
 async fn world_lists_cells_and_their_nodes() {
     let client = Client::start().await;
-    client.node.known_groups.lock().unwrap().push(GroupAdvert {
-        group: "group-far".into(),
-        super_peer: NodeId::from_key([9; 32]),
-        peer: "b:1".into(),
-        site: Position { x: 9.0, y: 5.0 },
-        members: 4,
-        capacity: 6,
-        permanent: true,
-        since: UnixSecs(1),
-        is_published: false,
-        epoch: 11,
-        seq: 1,
-        world: nomad_core::world::World { width: 10.0, height: 10.0 },
-        extent: None,
-    });
     // The new member is at the origin, which is in its own group's cell.
     client.node.add_member(8);
+    let small = GroupInfo { member_count: 1, ..group_info(5.0) };
+    let far = ("group-far", EntryState::Active, group_info(9.0));
+    client.node.join_network(&[far, ("group-small", EntryState::Active, small)]);
     let world = client.get("/nomad/v1/world").await.json();
     assert_eq!(world["world"], json!({ "width": 10.0, "height": 10.0 }));
     let cells = world["cells"].as_array().unwrap();
     let of = |name: &serde_json::Value| cells.iter().find(|cell| cell["group"] == *name).unwrap();
     let (own, remote) = (of(&world["group"]), of(&json!("group-far")));
-    assert_eq!((&remote["members"], &remote["capacity"]), (&json!(4), &json!(6)));
-    assert_eq!(remote["nodes"], json!(null), "the remote group was not queried");
+    assert_eq!((&remote["members"], &remote["capacity"]), (&json!(3), &json!(0)));
+    assert_eq!(of(&json!("group-small"))["corners"], json!([]), "it receives no objects");
+    assert_eq!(remote["nodes"], json!(null), "the remote group does not respond");
     assert_eq!(
         (own["neighbours"].clone(), remote["corners"].as_array().unwrap().len()),
         (json!(["group-far"]), 4)

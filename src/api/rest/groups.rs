@@ -1,0 +1,207 @@
+//! Endpoints that list the groups of the network.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+use warp::reply::Response;
+
+use super::{
+    json::shorten,
+    openapi_parts::{BadInput, Missing},
+    request::{RestRequest, RestResult},
+    response,
+    route::RestRoute,
+};
+use crate::{
+    backend::Call,
+    error::{ApiError, ErrorCode},
+    groups::NetworkGroup,
+    status::PositionStatus,
+};
+use nomad_core::{
+    group::{advert::GroupAdvert, view::View},
+    model::node_id::NodeId,
+};
+use nomad_service::GroupReports;
+
+pub static GROUPS: RestRoute = RestRoute::get(&["GET /nomad/v1/groups"]);
+pub static GROUP: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt"]);
+
+/// The groups of a network.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Groups {
+    /// The network's id; null if the node's group is standalone or has not joined one yet.
+    network: Option<String>,
+    /// The version of this node's copy of the network table; 0 without one.
+    version: u64,
+    /// The group that commits changes to the table. A standalone group is its own root; otherwise
+    /// null without a table.
+    root: Option<String>,
+    /// The node's own group, then the table's others by name, then those that are only advertised.
+    /// Groups that have ended are omitted.
+    groups: Vec<GroupSummary>,
+}
+
+/// A group. The fields that it shares with `NetworkGroup` are described there.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupSummary {
+    /// The group's name.
+    name: String,
+    /// `importing`, `active`, `draining`, `ended`, `lost` or `unlisted`.
+    state: &'static str,
+    /// The number of directory slots that it owns.
+    slots: u32,
+    /// The id of its super-peer; null during an election, or if it is unknown.
+    super_peer: Option<String>,
+    /// The same as `memberCount`.
+    members: u32,
+    /// Number of members.
+    member_count: u32,
+    /// All its members if it responded; otherwise up to three that the table names. Only the 128
+    /// nearest groups are asked.
+    nodes: Vec<MemberAddress>,
+    /// Maximum number of members; 0 if unknown.
+    capacity: u32,
+    /// The epoch of its configuration; 0 if unknown.
+    epoch: u64,
+    /// Its site: the position of its super-peer.
+    site: PositionStatus,
+    /// False if it does not respond, has ended or is lost.
+    reachable: bool,
+    /// Since when it has not responded to this node, in Unix milliseconds.
+    unreachable_since: Option<u64>,
+}
+
+/// A member and the addresses at which it serves clients.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MemberAddress {
+    /// The member's id.
+    node: String,
+    /// Its REST listener, as `host:port`.
+    rest: String,
+    /// Its gRPC storage listener, as `host:port`.
+    grpc: String,
+}
+
+impl MemberAddress {
+    fn new(node: NodeId, rest: &str, grpc: &str) -> Self {
+        Self { node: node.to_string(), rest: rest.to_owned(), grpc: grpc.to_owned() }
+    }
+}
+
+impl GroupSummary {
+    /// Describes a group by its own report if there is one, else by the table and its advertisement.
+    fn of(
+        group: NetworkGroup,
+        view: &View,
+        known: &GroupReports,
+        advert: Option<&GroupAdvert>,
+    ) -> Self {
+        let NetworkGroup { name, state, slots, member_count, reachable, unreachable_since } = group;
+        let entry = known.network.table.as_ref().and_then(|table| table.entry(&name));
+        let info = entry.and_then(|entry| entry.info.as_ref());
+        let own_site = view.group().filter(|own| own.name == name).map(|own| own.site);
+        let site = own_site.or(info.map(|info| info.site)).or(advert.map(|advert| advert.site));
+        let (super_peer, member_count, capacity, epoch, nodes) = match known.reports.get(&*name) {
+            Some(report) => {
+                let members = report.members.iter();
+                let nodes =
+                    members.map(|it| MemberAddress::new(it.status.node, &it.rest, &it.storage));
+                let nodes = nodes.collect();
+                (report.super_peer(), report.member_count(), report.capacity, report.epoch, nodes)
+            }
+            None => {
+                let contacts = info.iter().flat_map(|info| &info.contacts);
+                let advertised_count = advert.filter(|_| info.is_none()).map(|it| it.members);
+                (
+                    advert.map(|advert| advert.super_peer),
+                    advertised_count.unwrap_or(member_count),
+                    advert.map_or(0, |advert| advert.capacity),
+                    advert.map_or(0, |advert| advert.epoch),
+                    contacts.map(|it| MemberAddress::new(it.node, &it.rest, &it.storage)).collect(),
+                )
+            }
+        };
+        Self {
+            name,
+            state,
+            slots,
+            super_peer: super_peer.map(|node| node.to_string()),
+            members: member_count,
+            member_count,
+            nodes,
+            capacity,
+            epoch,
+            site: PositionStatus::of(site.unwrap_or_default()),
+            reachable,
+            unreachable_since,
+        }
+    }
+}
+
+impl Groups {
+    /// Lists all groups, or the one named `only`, even if it has ended.
+    async fn known(call: &Call, only: Option<&str>) -> Self {
+        let known = call.group_reports().await;
+        let (backend, network) = (call.backend(), &known.network);
+        let view = backend.service.view.load();
+        let adverts = (backend.network.known_groups)(view.this.position);
+        let own = view.group().map(|own| own.name.as_str());
+        let table = network.table.as_deref();
+        let is_listed = |name: &str| table.is_some_and(|table| table.entry(name).is_some());
+        let advertised = adverts.iter().map(|advert| advert.group.as_str());
+        let unlisted = advertised.filter(|name| Some(*name) != own && !is_listed(name));
+        let ended = only.filter(|name| table.is_some_and(|table| table.has_ended(name)));
+        let mut groups = NetworkGroup::all(&view, network);
+        groups.extend(unlisted.chain(ended).map(|name| NetworkGroup::of(name, &view, network)));
+        groups.retain(|group| only.is_none_or(|name| group.name == name));
+        let adverts: BTreeMap<_, _> = adverts.iter().map(|it| (it.group.as_str(), it)).collect();
+        let summary = |group: NetworkGroup| {
+            let advert = adverts.get(group.name.as_str()).copied();
+            GroupSummary::of(group, &view, &known, advert)
+        };
+        let root = table.map(|table| &**table.root()).or(own.filter(|_| !view.is_federated()));
+        Self {
+            network: table.map(|table| table.network().to_string()),
+            version: table.map_or(0, |table| table.version().number),
+            root: root.map(str::to_owned),
+            groups: groups.into_iter().map(summary).collect(),
+        }
+    }
+}
+
+/// Lists the groups of the network, with their states, directory slots and members.
+///
+/// A group stays listed, whether it responds or not, until it has ended.
+#[utoipa::path(
+    get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
+    responses((status = 200, description = "The groups", body = Groups))
+)]
+pub async fn groups(request: RestRequest) -> Response {
+    request.respond(async |call, _| Ok(response::ok(&Groups::known(call, None).await))).await
+}
+
+/// Returns one group, as a list with one element.
+#[utoipa::path(
+    get, path = "/nomad/v1/groups/{name}", operation_id = "getGroup", tag = "node",
+    params(("name" = String, Path, description = "The group's name", min_length = 1)),
+    responses((status = 200, description = "The group", body = Groups), BadInput, Missing)
+)]
+pub async fn group(request: RestRequest) -> Response {
+    request.respond(find_group).await
+}
+
+async fn find_group(call: &mut Call, request: &RestRequest) -> RestResult {
+    let name = request.name()?;
+    let known = Groups::known(call, Some(&name)).await;
+    if known.groups.is_empty() {
+        let name = shorten(&name);
+        let detail =
+            format!("this node knows no group {name:?}; GET /nomad/v1/groups lists the known ones");
+        return Err(ApiError::new(ErrorCode::NotFound, detail));
+    }
+    Ok(response::ok(&known))
+}

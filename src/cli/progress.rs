@@ -1,0 +1,56 @@
+//! Progress of a command that handles many objects, on standard error.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{bench::clock::now, format::print_status};
+
+/// The interval between lines. A command that ends sooner prints none.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Counts objects and reports the count periodically.
+pub(super) struct Progress {
+    /// What has happened to the objects, as in "12 objects saved".
+    verb: &'static str,
+    total: Option<usize>,
+    count: usize,
+    reported_at: Instant,
+}
+
+impl Progress {
+    pub(super) fn new(verb: &'static str, total: Option<usize>) -> Self {
+        Self { verb, total, count: 0, reported_at: now() }
+    }
+
+    pub(super) fn add(&mut self, count: usize) {
+        if let Some(line) = self.advance(count) {
+            print_status(&line);
+        }
+    }
+
+    /// Counts objects, and returns a line if one is due.
+    fn advance(&mut self, count: usize) -> Option<String> {
+        self.count += count;
+        if now() - self.reported_at < INTERVAL {
+            return None;
+        }
+        self.reported_at = now();
+        let total = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
+        Some(format!("{}{total} objects {} so far", self.count, self.verb))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_is_reported_once_per_interval() {
+        let mut progress = Progress::new("deleted", Some(9));
+        assert_eq!(progress.advance(2), None);
+        tokio::time::advance(INTERVAL).await;
+        assert_eq!(progress.advance(1).unwrap(), "3 of 9 objects deleted so far");
+        assert_eq!(progress.advance(1), None);
+    }
+}

@@ -1,0 +1,84 @@
+//! Read-only requests from one group to another, about its objects, directory entries and members.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    listing::{ListingPage, ListingQuery},
+    network_listing::QuorumPage,
+};
+use crate::{
+    group::view::View,
+    home::remote_groups::{MemberPosition, ReplicaLocation},
+    model::{node_id::NodeId, object::ObjectId},
+    network::NetworkId,
+};
+
+/// A read-only request to another group. No request reaches its hidden objects by their own ids.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum GroupReadRequest {
+    /// Asks for an object's replicas. Response: [`GroupReadResponse::Replicas`].
+    Replicas(ObjectId),
+    /// Asks for the members. Response: [`GroupReadResponse::Report`].
+    Report,
+    /// Asks for a page of the group's own listing. Response: [`GroupReadResponse::Page`].
+    List(ListingQuery),
+    /// Asks for the ids that have a directory entry in the group. Response:
+    /// [`GroupReadResponse::Quorum`].
+    Directory { network: NetworkId, query: ListingQuery },
+    /// Asks for the objects whose home is the group. Response: [`GroupReadResponse::Quorum`].
+    Objects {
+        query: ListingQuery,
+        /// The last id of interest; `None` means to the end.
+        until: Option<ObjectId>,
+    },
+}
+
+/// The response to a [`GroupReadRequest`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum GroupReadResponse {
+    Replicas(Vec<ReplicaLocation>),
+    Report(GroupReport),
+    Page(ListingPage),
+    Quorum(QuorumPage),
+}
+
+/// A group as one of its members sees it. Unverified, and for display only.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GroupReport {
+    /// Maximum number of members.
+    pub capacity: u32,
+    pub epoch: u64,
+    pub members: Vec<MemberReport>,
+}
+
+/// A member and its client listeners, each as `host:port`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MemberReport {
+    pub status: MemberPosition,
+    pub rest: String,
+    pub storage: String,
+}
+
+impl GroupReport {
+    /// Describes the node's own group; `None` if it has none.
+    pub fn of(view: &View) -> Option<Self> {
+        let table = view.group()?;
+        // Both are in the order of the group table. For this node, the table may lag.
+        let members = view.member_positions().into_iter().zip(view.members());
+        let members = members.map(|(status, member)| {
+            let member = if member.node == view.this.node { &view.this } else { member };
+            MemberReport { status, rest: member.rest.clone(), storage: member.storage.clone() }
+        });
+        Some(Self { capacity: table.capacity, epoch: table.epoch(), members: members.collect() })
+    }
+
+    /// Returns the super-peer; `None` during an election.
+    pub fn super_peer(&self) -> Option<NodeId> {
+        self.members.iter().find(|member| member.status.leads).map(|member| member.status.node)
+    }
+
+    /// Returns the number of members that are not leaving.
+    pub fn member_count(&self) -> u32 {
+        self.members.iter().filter(|member| !member.status.is_leaving).count() as u32
+    }
+}

@@ -1,0 +1,119 @@
+//! Listings of one group or of the whole network.
+
+mod network;
+mod quorum;
+
+use std::time::Duration;
+
+use thiserror::Error;
+
+use crate::{ServiceCall, ServiceError};
+use nomad_core::{
+    home::{GroupName, group_message::HomeError},
+    model::object::Tier,
+    read::{
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::{LISTED_MAX, ListingPage, ListingQuery},
+    },
+    register::error,
+};
+
+/// Sorts after the ids of all hidden objects, and before all ids that clients can use.
+const HIDDEN_END: &str = "\u{1f}";
+/// The timeout of a request for another group's page. The group may wait for a slow member.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The objects that a listing covers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ListingScope {
+    /// Those whose home is the node's own group.
+    OwnGroup,
+    /// Those whose home is this group.
+    Group(GroupName),
+    /// Those of all groups. Each that exists throughout the listing appears exactly once.
+    Network,
+}
+
+/// The reason why a listing would be incomplete.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ListingError {
+    #[error(
+        "the listing needs these groups, which do not answer: {}; try again when they are back, \
+         or, if they are gone for good, run `nomad adopt {}`",
+        .groups.join(", "),
+        .groups.join(" ")
+    )]
+    Unreachable { groups: Vec<GroupName> },
+    #[error(
+        "the directory still waits for these groups to report their objects: {}; try again in a \
+         moment; `nomad groups` shows whether they answer",
+        .groups.join(", ")
+    )]
+    DirectoryIncomplete { groups: Vec<GroupName> },
+    #[error("the network table changed during every attempt at the listing; try again in a moment")]
+    TableChanged,
+}
+
+/// Restricts a query to the objects that clients can see, and to the size of one response.
+pub(crate) fn visible(query: ListingQuery) -> ListingQuery {
+    ListingQuery { limit: query.limit.min(LISTED_MAX), ..skip_hidden(query) }
+}
+
+fn skip_hidden(query: ListingQuery) -> ListingQuery {
+    let after = query.after.as_deref().unwrap_or_default().max(HIDDEN_END).to_owned();
+    ListingQuery { after: Some(after), ..query }
+}
+
+impl ServiceCall {
+    /// Lists at most `limit` objects in id order, capped at `limits.pageSize`.
+    ///
+    /// # Errors
+    /// Fails if the page could be incomplete: too few members respond, or a group does not.
+    pub async fn list(
+        &mut self,
+        scope: &ListingScope,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
+        let (own, is_federated): (GroupName, _) = {
+            let view = self.service.view.load();
+            error::ensure_serving(&view)?;
+            (view.group().map_or("", |table| &*table.name).into(), view.is_federated())
+        };
+        let limit = limit.min(self.service.limits.page_size);
+        let query = ListingQuery { prefix: prefix.into(), after: after.map(Into::into), limit };
+        match scope {
+            ListingScope::Network if is_federated => {
+                Box::pin(self.list_network(&own, visible(query))).await
+            }
+            ListingScope::Group(group) if *group != own => {
+                Box::pin(self.list_other_group(group, visible(query))).await
+            }
+            _ => self.service.reads.list(self.from, self.cx, Tier::Group, skip_hidden(query)).await,
+        }
+    }
+
+    /// Returns the number of live groups that a listing of `scope` leaves out.
+    pub fn groups_outside(&self, scope: &ListingScope) -> u32 {
+        match scope {
+            ListingScope::Network => 0,
+            _ => self.service.map.known().groups.len() as u32,
+        }
+    }
+
+    async fn list_other_group(
+        &self,
+        group: &GroupName,
+        query: ListingQuery,
+    ) -> Result<ListingPage, ServiceError> {
+        if !self.service.map.known().groups.contains_key(group) {
+            return Err(HomeError::NoSuchGroup { group: group.clone() }.into());
+        }
+        let request = GroupReadRequest::List(query.clone());
+        match self.read_group(self.context_within(PAGE_TIMEOUT), group, &request).await {
+            Some(GroupReadResponse::Page(page)) if query.is_valid_page(&page) => Ok(page),
+            _ => Err(ListingError::Unreachable { groups: vec![group.clone()] }.into()),
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! A request's access to the network: the confirmed table, and read-only requests to other groups.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use crate::{ReadPath, ServiceCall, ServiceError, listing::visible};
+use nomad_actors::rpc::group_client::GroupService;
+use nomad_core::{
+    home::GroupName,
+    model::{object::Tier, trace::TraceContext},
+    network::{status::NetworkError, table::NetworkTable},
+    read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
+    register::error::ReplicationError,
+};
+use nomad_runtime::RequestContext;
+
+/// The number of other groups that one request asks concurrently.
+pub(crate) const GROUPS_IN_FLIGHT_MAX: usize = 64;
+/// The timeout of the check of the table with the root.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time allowed for serving another group's request.
+const SERVE_TIMEOUT_US: u64 = 3_000_000;
+
+impl ServiceCall {
+    /// Returns the request's context with a deadline of at most `timeout` from now.
+    pub(crate) fn context_within(&self, timeout: Duration) -> RequestContext {
+        let limit = self.service.reads.deadline_after_us(timeout.as_micros() as u64);
+        let deadline = Some(self.cx.deadline.map_or(limit, |deadline| deadline.min(limit)));
+        RequestContext { deadline, ..self.cx }
+    }
+
+    /// Returns a table that was current after the call began and lists the node's group, `own`
+    /// (network rule 7).
+    pub(crate) async fn confirm_table(&self, own: &str) -> Result<Arc<NetworkTable>, NetworkError> {
+        let remote = self.service.writes.homes.remote().ok_or(NetworkError::NotJoined)?;
+        let table = remote.network.confirm(self.context_within(CONFIRM_TIMEOUT)).await?;
+        if table.is_live(own) { Ok(table) } else { Err(NetworkError::NotJoined) }
+    }
+
+    /// Sends a request to another group. Returns `None` if it fails, and then has the group probed.
+    pub(crate) async fn read_group(
+        &self,
+        cx: RequestContext,
+        group: &GroupName,
+        request: &GroupReadRequest,
+    ) -> Option<GroupReadResponse> {
+        let remote = self.service.writes.homes.remote()?;
+        let response = remote.locations.ask(cx, group, request).await;
+        if let Err(error) = &response {
+            tracing::debug!(%group, %error, "a read-only request to another group failed");
+            remote.network.report_unreachable(group);
+        }
+        response.ok()
+    }
+}
+
+/// RPC handler for other groups' read-only requests.
+pub struct GroupReadRpcHandler {
+    reads: ReadPath,
+    from: Arc<str>,
+}
+
+impl GroupReadRpcHandler {
+    pub fn new(reads: ReadPath) -> Self {
+        Self { reads, from: "link".into() }
+    }
+}
+
+impl GroupService for GroupReadRpcHandler {
+    type Request = GroupReadRequest;
+    type Response = GroupReadResponse;
+
+    fn serve(
+        &self,
+        _: GroupName,
+        trace: TraceContext,
+        request: GroupReadRequest,
+    ) -> BoxFuture<'static, Result<GroupReadResponse, String>> {
+        let (reads, from) = (self.reads.clone(), Arc::clone(&self.from));
+        async move {
+            let deadline = Some(reads.deadline_after_us(SERVE_TIMEOUT_US));
+            let served = reads.serve(&from, RequestContext { trace, deadline }, request).await;
+            served.map_err(|error| error.to_string())
+        }
+        .boxed()
+    }
+}
+
+impl ReadPath {
+    /// Executes a request in this node's group.
+    pub(crate) async fn serve(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        request: GroupReadRequest,
+    ) -> Result<GroupReadResponse, ServiceError> {
+        Ok(match request {
+            GroupReadRequest::Replicas(id) if id.is_hidden() => {
+                GroupReadResponse::Replicas(Vec::new())
+            }
+            GroupReadRequest::Replicas(id) => {
+                GroupReadResponse::Replicas(self.replicas(cx, &id).await)
+            }
+            GroupReadRequest::Report => {
+                let report = GroupReport::of(&self.view.load());
+                GroupReadResponse::Report(report.ok_or(ReplicationError::NotReady)?)
+            }
+            GroupReadRequest::List(query) => {
+                GroupReadResponse::Page(self.list(from, cx, Tier::Group, visible(query)).await?)
+            }
+            GroupReadRequest::Directory { network, query } => {
+                GroupReadResponse::Quorum(self.list_directory(from, cx, network, query).await?)
+            }
+            GroupReadRequest::Objects { query, until } => {
+                GroupReadResponse::Quorum(self.list_until(from, cx, visible(query), until).await?)
+            }
+        })
+    }
+}
