@@ -1,4 +1,4 @@
-//! Golden bytes of the messages that actors send over links.
+//! Golden bytes of the messages that actors send over links, and of the network's stored state.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -10,10 +10,15 @@ use crate::{
 use nomad_core::{
     home::{
         group_message::{GroupRequest, GroupResponse},
-        remote_groups::{MemberPosition, NeighbourRequest, NeighbourResponse},
+        remote_groups::{NeighbourRequest, NeighbourResponse},
     },
     ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
     membership::{MembershipRequest, MembershipResponse},
+    network::{
+        directory::{DirectoryEntry, ENTRY_FORMAT},
+        message::{NetworkRequest, NetworkResponse},
+        update::{SignedTable, TABLE_FORMAT},
+    },
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{ListingRequest, ListingResponse},
@@ -22,7 +27,7 @@ use nomad_core::{
     repair::{RepairRequest, RepairResponse},
     spatial::{GroupSpatialRequest, GroupSpatialResponse},
 };
-use nomad_doubles::golden::check_type;
+use nomad_doubles::golden::{all_versions, check_type};
 
 fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
     check_type(name, version, |message: T| codec::encode(version, &message).unwrap());
@@ -76,5 +81,23 @@ fn messages_between_groups_match() {
     check::<NeighbourResponse<GroupSpatialResponse>>("group-spatial-response", version);
     check::<NeighbourRequest<GroupReadRequest>>("group-location-request", version);
     check::<NeighbourResponse<GroupReadResponse>>("group-location-response", version);
-    check::<NeighbourResponse<Vec<MemberPosition>>>("group-members-response", version);
+}
+
+#[test]
+fn network_messages_match() {
+    check::<NetworkRequest>("network-request", WIRE_VERSION);
+    check::<NetworkResponse>("network-response", WIRE_VERSION);
+}
+
+#[test]
+fn network_table_and_directory_entries_match_and_decode() {
+    check_type("network-table", TABLE_FORMAT, |mut signed: SignedTable| {
+        // Decoding checks the hash.
+        let by = signed.table.groups().keys().next().unwrap().clone();
+        signed.signature.payload = signed.table.digest(by);
+        signed.encode()
+    });
+    assert!(all_versions("network-table").iter().all(|it| SignedTable::decode(it).is_some()));
+    check_type("directory-entry", ENTRY_FORMAT, |entry: DirectoryEntry| entry.encode());
+    assert!(all_versions("directory-entry").iter().all(|it| DirectoryEntry::decode(it).is_some()));
 }

@@ -317,7 +317,9 @@ impl ConflictResolver {
         if !self.usage.lock().measured_at.is_some_and(is_known) {
             let (store, wall) = (Arc::clone(&self.store), self.system.clock.wall());
             let prefix = ObjectId::HIDDEN.to_owned();
-            let query = ListingQuery { prefix, after: None, limit: RETAINED_MAX };
+            // The directory's entries sort before the lost-and-found.
+            let after = Some(ObjectId::network_state_end().to_string());
+            let query = ListingQuery { prefix, after, limit: RETAINED_MAX };
             let list = move || store.list(Tier::Group, &query, wall);
             let page = tokio::task::spawn_blocking(list).await;
             let items = page.ok().and_then(Result::ok).unwrap_or_default().items;

@@ -19,6 +19,8 @@
 //! - Up to format 2 there are no checksums; such records are read without one.
 //! - Up to format 3 objects expire at whole seconds.
 //! - Up to format 4 objects have no position.
+//! - Up to format 5 there is no network table, so shard states have no table floor and no register
+//!   is a directory entry. Published copies are signed one by one.
 //!
 //! Indexes and registers store the expiry rounded up to a whole second.
 
@@ -35,7 +37,7 @@ use nomad_core::model::{
 use nomad_ports::object_store::StoreError;
 
 /// The directory format that is written, and the oldest that is read.
-pub const FORMAT: u8 = 5;
+pub const FORMAT: u8 = 6;
 pub const FORMAT_MIN: u8 = 1;
 /// Object record formats: with a checksum, and without (directory format 2 and older).
 const OBJECT_FORMAT: u8 = 2;

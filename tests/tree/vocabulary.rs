@@ -78,7 +78,7 @@ const PINNED: &[(&str, &str)] = &[
     ("src/lib.rs", "PlacesAnswer"),
     ("src/node/client_api.rs", "find_places"),
     // Keys of log lines.
-    ("src/actors/losses.rs", "answer said_at said_by"),
+    ("src/actors/network_table/mod.rs", "said_at"),
     ("src/consensus/leader_transfer.rs", "answer"),
     ("src/network/overlay/event_loop.rs", "places"),
     ("src/service/conflicts.rs", "is_kept"),

@@ -20,7 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::codec;
+use super::codec::{self, WIRE_VERSION};
 pub use crate::rpc::group_server::{GroupRpcHandler, GroupService};
 use crate::shared::group_view::GroupView;
 use nomad_core::{
@@ -29,8 +29,8 @@ use nomad_core::{
         GroupName,
         holder_message::Signed,
         remote_groups::{
-            Contact, MemberPosition, MembershipProof, NeighbourRequest, NeighbourResponse,
-            OTHERS_MAX, RemoteContacts,
+            Contact, MembershipProof, NeighbourRequest, NeighbourResponse, OTHERS_MAX,
+            RemoteContacts,
         },
     },
     model::node_id::NodeId,
@@ -43,8 +43,6 @@ use nomad_ports::{
 };
 use nomad_runtime::{ActorSystem, RequestContext};
 
-/// Wire format version.
-pub(crate) const VERSION: u8 = codec::WIRE_VERSION;
 /// Timeout of the membership handshake with one contact.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a search for a group's members.
@@ -152,16 +150,6 @@ impl GroupClient {
         self.call(cx, NeighbourRequest::Request { group, from, request }).await
     }
 
-    /// Asks a group for its members' positions. The response is unverified and for display only.
-    pub async fn members(
-        &self,
-        cx: RequestContext,
-        group: &GroupName,
-    ) -> Result<Vec<MemberPosition>, GroupCallError> {
-        let (group, from) = (Arc::clone(group), self.local_group_name()?);
-        self.call(cx, NeighbourRequest::<()>::Positions { group, from }).await
-    }
-
     fn local_group_name(&self) -> Result<GroupName, GroupCallError> {
         let view = self.own.view.load();
         view.group().map(|table| table.name.as_str().into()).ok_or_else(no_group_error)
@@ -173,7 +161,7 @@ impl GroupClient {
         cx: RequestContext,
         request: NeighbourRequest<Q>,
     ) -> Result<A, GroupCallError> {
-        let body = codec::encode(VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
         let call = GroupCall { client: self, cx, group: Arc::clone(request.group()) };
         let (mut tried, mut has_searched) = (BTreeSet::new(), false);
         let mut reason = "no address of the group is known".to_owned();
@@ -192,13 +180,6 @@ impl GroupClient {
             }
         }
         Err(GroupCallError::Unreachable(reason))
-    }
-
-    /// Returns whether any contact, verified or not, is known for the group.
-    pub fn has_contacts(&self, group: &str) -> bool {
-        let now = self.system.clock.monotonic();
-        !self.known.lock().contacts(now, group).is_empty()
-            || !self.listed_contacts(group).is_empty()
     }
 
     fn time_left(&self, cx: RequestContext) -> Duration {
@@ -286,7 +267,7 @@ impl GroupCall<'_> {
         let proof = self.client.own.membership_proof().map(Box::new).ok_or_else(no_group_error)?;
         let group = Arc::clone(&self.group);
         let request = NeighbourRequest::<()>::Introduce { group, proof };
-        let body = codec::encode(VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
         let timeout = self.client.time_left(self.cx).min(HANDSHAKE_TIMEOUT);
         let asked = self.client.transport.ask_address(
             contact.peer.clone(),
@@ -301,7 +282,7 @@ impl GroupCall<'_> {
             known.record_failure(now, &self.group, &contact.node);
             GroupCallError::Unreachable(error.to_string())
         })?;
-        if let Ok(NeighbourResponse::<()>::Member(signed)) = codec::decode(VERSION, &response)
+        if let Ok(NeighbourResponse::<()>::Member(signed)) = codec::decode(WIRE_VERSION, &response)
             && signed.payload.node == node
             && signed.payload.group == self.group
             && signed.verify()
@@ -330,7 +311,7 @@ impl GroupCall<'_> {
         let mut known = self.client.known.lock();
         match result {
             Ok((node, bytes)) if node == contact.node => {
-                codec::decode(VERSION, &bytes).map_err(GroupCallError::NoResponse)
+                codec::decode(WIRE_VERSION, &bytes).map_err(GroupCallError::NoResponse)
             }
             // Another node now has this address. It may also be a member and have executed the
             // request.

@@ -7,8 +7,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::group_client::{LocalGroup, VERSION};
-use crate::rpc::codec;
+use super::group_client::LocalGroup;
+use crate::rpc::codec::{self, WIRE_VERSION};
 use nomad_core::{
     home::{
         GroupName,
@@ -72,30 +72,22 @@ impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
         trace: TraceContext,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        let response = match codec::decode::<NeighbourRequest<S::Request>>(VERSION, &body) {
+        let response = match codec::decode::<NeighbourRequest<S::Request>>(WIRE_VERSION, &body) {
             Err(reason) => return futures::future::ready(Err(reason)).boxed(),
             Ok(request) if !self.is_member_of(request.group()) => NeighbourResponse::NotMember,
             Ok(NeighbourRequest::Introduce { proof, .. }) => self.handshake(from, &proof),
-            Ok(NeighbourRequest::Positions { from: group, .. }) => {
-                if self.authenticated.lock().is_member(&from, &group) {
-                    let positions = self.own.view.load().member_positions();
-                    let response = codec::encode(VERSION, &NeighbourResponse::Response(positions));
-                    return futures::future::ready(response).boxed();
-                }
-                NeighbourResponse::UnknownCaller
-            }
             Ok(NeighbourRequest::Request { from: group, request, .. }) => {
                 if self.authenticated.lock().is_member(&from, &group) {
                     let served = self.service.serve(group, trace, request);
                     let response = served.map(|response| {
-                        codec::encode(VERSION, &NeighbourResponse::Response(response?))
+                        codec::encode(WIRE_VERSION, &NeighbourResponse::Response(response?))
                     });
                     return response.boxed();
                 }
                 NeighbourResponse::UnknownCaller
             }
         };
-        futures::future::ready(codec::encode(VERSION, &response)).boxed()
+        futures::future::ready(codec::encode(WIRE_VERSION, &response)).boxed()
     }
 
     fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}

@@ -208,7 +208,7 @@ impl StateMachine for HomeCoordinator {
                 coordinator.on_input(ticket, HomeOpInput::Copies(copies));
             }
             HomeEvent::Executed { ticket, outcome }
-                if coordinator.coordinator.directory.awaits(ticket) =>
+                if coordinator.coordinator.directory.has_job(ticket) =>
             {
                 coordinator.with_directory(|it, cx| it.on_executed(cx, ticket, outcome));
             }

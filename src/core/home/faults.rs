@@ -31,8 +31,6 @@ pub struct HomeFaults {
     pub timeout_means_absent: bool,
     /// Home rule 13: adoption takes any copy instead of the newest.
     pub adopts_any_copy: bool,
-    /// Home rule 16: a claim is dropped when its record expires.
-    pub claim_expires_with_record: bool,
     /// Home rule 17: a fast write recreates an object although the directory knows of a later delete.
     pub merges_blindly: bool,
     /// Home rule 17: a fast write of any age creates an object.
@@ -59,7 +57,6 @@ impl HomeFaults {
         no_second_lookup: false,
         timeout_means_absent: false,
         adopts_any_copy: false,
-        claim_expires_with_record: false,
         merges_blindly: false,
         merges_of_any_age: false,
         ignores_forks: false,

@@ -5,16 +5,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    GroupName,
-    holder_message::{Signed, Statement},
-};
+use super::{GroupName, holder_message::Signed};
 use crate::{
     model::{node_id::NodeId, time::UnixMs},
     network::command::FormerState,
 };
-
-pub const DECLARATIONS_PER_MESSAGE_MAX: usize = 256;
 
 /// An operator's declaration that a group will never return, or a group's own declaration that it
 /// has ended and has no objects left.
@@ -27,22 +22,6 @@ pub struct LossDeclaration {
     pub node: NodeId,
     /// Time of the declaration, by that node's wall clock.
     pub at: UnixMs,
-}
-
-impl Statement for LossDeclaration {
-    fn group(&self) -> &GroupName {
-        &self.by
-    }
-
-    fn signed_bytes(&self) -> Vec<u8> {
-        let mut text = b"nomad lost group, version 1\0".to_vec();
-        for part in [self.lost.as_bytes(), self.by.as_bytes(), self.node.key()] {
-            text.extend((part.len() as u64).to_be_bytes());
-            text.extend(part);
-        }
-        text.extend(self.at.0.to_be_bytes());
-        text
-    }
 }
 
 /// Lost and ended groups, each with its signed declaration.

@@ -103,21 +103,12 @@ pub enum NeighbourRequest<Q> {
         from: GroupName,
         request: Q,
     },
-    /// Asks for the members' positions. Response: a list of [`MemberPosition`].
-    Positions {
-        /// The receiver's group.
-        group: GroupName,
-        /// The caller's group.
-        from: GroupName,
-    },
 }
 
 impl<Q> NeighbourRequest<Q> {
     /// Returns the addressed group.
     pub fn group(&self) -> &GroupName {
-        let (Self::Introduce { group, .. }
-        | Self::Request { group, .. }
-        | Self::Positions { group, .. }) = self;
+        let (Self::Introduce { group, .. } | Self::Request { group, .. }) = self;
         group
     }
 }

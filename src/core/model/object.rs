@@ -128,8 +128,15 @@ impl ObjectId {
     }
 
     /// Returns whether the id belongs to the network table or to a directory entry.
+    #[doc(hidden)]
     pub fn is_network_state(&self) -> bool {
         self.0.starts_with(Self::NETWORK)
+    }
+
+    /// Returns a hidden id that sorts after the network's state, and before the other hidden ids.
+    #[doc(hidden)]
+    pub fn network_state_end() -> Self {
+        Self::hidden("$", "")
     }
 
     /// Returns an id for a request whose only purpose is to see whether a quorum responds.

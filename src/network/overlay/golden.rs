@@ -24,7 +24,6 @@ use nomad_core::{
     },
     home::{
         holder_message::{HolderRequest, HolderResponse, PublishedObject, Statement},
-        lost_groups::LossDeclaration,
         remote_groups::MembershipProof,
     },
     model::{node_id::NodeId, wire::WIRE_VERSION},
@@ -91,7 +90,7 @@ fn sync_messages_match() {
 #[test]
 fn signed_texts_match() {
     check_statement::<PublishedObject>("signed-record");
-    check_statement::<LossDeclaration>("signed-lost-group");
+    check_statement::<nomad_core::network::update::TableDigest>("signed-table");
     check_statement::<MembershipProof>("signed-introduction");
     check_signed("signed-certificate", vec![certificate_payload("group", &[7; 32])]);
     // The signer returns the text in lieu of a signature.

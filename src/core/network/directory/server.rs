@@ -171,7 +171,7 @@ impl<C> DirectoryServer<C> {
     }
 
     /// Returns whether a register operation is one of this server's.
-    pub fn awaits(&self, ticket: Ticket) -> bool {
+    pub fn has_job(&self, ticket: Ticket) -> bool {
         self.jobs.contains_key(&ticket)
     }
 
