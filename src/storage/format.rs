@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 01 name                    -> store metadata: "format", "clock", "loose", "live", "held",
-//!                               "batch" (see `sequence`)
+//!                               "published", "batch" (see `sequence`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
 //! 05 shard id                -> a register, without its object   } see `records`

@@ -14,6 +14,7 @@ use super::{
     round::{PendingOp, QueuedTask, RoundTask},
 };
 use crate::{
+    home::OwnershipChange,
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
@@ -455,6 +456,10 @@ fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
     let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
     match operation {
         RegisterOp::Merge(value) => is_its_own(value),
+        // An object that was published only as a pointer is adopted without its value.
+        RegisterOp::ChangeOwnership(OwnershipChange::Adopt { value, .. }) => {
+            !id.is_hidden() && value.is_valid_for(id) && !value.is_damaged()
+        }
         RegisterOp::ChangeOwnership(step) => {
             step.is_query() || (!id.is_hidden() && step.incoming_value().is_none_or(is_its_own))
         }
