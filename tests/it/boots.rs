@@ -8,7 +8,7 @@ use futures::future::join_all;
 
 use crate::support::{
     assert_mentions,
-    cluster::{CONVERGE_TIMEOUT, Cluster, Role, wait_for_log},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, free_port, wait_for_log},
     copies::{builder_on_other_host, copy, node_data_dir, remove_boot_markers},
     eventually,
     node::Node,
@@ -176,30 +176,33 @@ async fn cloned_member_is_fenced() {
     new.assert_serves().await;
 }
 
-/// Goal: when a single super-peer is cloned, only one instance leads its group. No member has seen
-/// both, but a third node receives the adverts of each. The instance that ran first continues.
+/// Goal: when a single super-peer is cloned, only one instance leads its group. No node has a link
+/// to both, but one that is in no group relays their adverts. The instance that ran first continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cloned_single_super_peer_is_fenced() {
-    let mut cluster = Cluster::new();
-    cluster.add(Role::SuperPeer).await;
+    let mut cluster =
+        Cluster::new().env("NODE_MAXPEERS", 1).env("NODE_STORAGE_REPLICATIONFACTOR", 1);
     let lone = cluster.add(Role::SuperPeer).await;
-    let view = cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
+    let view = cluster.wait_for_group([lone], CONVERGE_TIMEOUT).await;
     let before = create(&cluster, &[lone], "before", 6).await;
     cluster.kill_9(lone);
     let dir = cluster.dir().join("copy");
     copy(&node_data_dir(&cluster, lone), &dir);
     cluster.start([lone]).await;
-    cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
 
+    // The only group is full, so the relay searches until the test ends.
+    let port = free_port();
+    let relay = cluster.builder(Role::Peer).env("BOOTSTRAP_DISCOVERYWINDOW", "2m");
+    let _relay = relay.env("NODE_PORTS_OVERLAY", port).listening().await;
     let remote = builder_on_other_host(&cluster, &dir).arg("--type").arg("super-peer");
-    let copied = remote.start_fenced().await;
+    let copied = remote.arg("--bootstrap").arg(&format!("127.0.0.1:{port}")).start_fenced().await;
     assert_fenced(&copied).await;
     let matches_line = |line: &serde_json::Value| {
         let text = line["msg"].as_str().unwrap_or_default();
         line["level"] == "ERROR" && text.contains(&view.id) && text.contains("--rejoin-as-new")
     };
     wait_for_log(cluster.node(lone), "of the clone", matches_line).await;
-    let now = cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
+    let now = cluster.wait_for_group([lone], CONVERGE_TIMEOUT).await;
     assert_eq!((&now.group, now.leads()), (&view.group, true), "{}", now.summary());
     let mut client = Client::of(&cluster.member(lone));
     for id in &before {

@@ -211,10 +211,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("overlay_lag_seconds", Exactly(0.0)),
         ("overlay_published", Exactly(0.0)),
         ("overlay_publish_failures", Exactly(0.0)),
-        (
-            "overlay_handed_over",
-            TestedBy(PUBLISHER, "records_are_handed_off_to_replacement_holder"),
-        ),
+        ("overlay_handed_over", TestedBy(PUBLISHER, "objects_with_a_new_holder_are_handed_off")),
         ("overlay_published_bytes", TestedBy(PUBLISHER, "respects_bandwidth_and_reports_lag_once")),
         ("overlay_asked", Exactly(0.0)),
         ("overlay_served", Exactly(0.0)),

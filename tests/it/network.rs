@@ -416,8 +416,14 @@ async fn fast_reads_survive_loss_of_most_nodes() {
             assert_eq!(get(&http, id, "fast").await.expect(200).text(), *id);
             longest = longest.max(start.elapsed());
         }
-        // Unreachable holders do not prove that an object is absent.
-        get(&http, &unique("missing"), "fast").await.expect(503);
+        // Unreachable holders do not prove that an object is absent; only its slot's owner does.
+        let missing = [(); 20].map(|()| unique("missing"));
+        let responses = join_all(missing.iter().map(|id| get(&http, id, "fast"))).await;
+        let mut refused = responses.iter().filter(|response| response.status != 404).peekable();
+        assert!(refused.peek().is_some(), "two thirds of the slots have no owner that responds");
+        for response in refused {
+            assert_eq!(response.status, 503, "{}", response.text());
+        }
     }
     report(&format!("{OBJECTS} objects are read by two nodes; the slowest read took {longest:?}"));
     assert!(longest < LIMIT, "{longest:?}");

@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use crate::{
-    network::{MEMBERS, RETRY_TIMEOUT, clients, get, network, object_path, put, put_with_retry},
+    network::{
+        GROUPS, MEMBERS, RETRY_TIMEOUT, clients, get, network, object_path, put, put_with_retry,
+    },
     network_fixture::Network,
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
@@ -120,7 +122,7 @@ async fn long_restart_publishes_only_the_last_changes() {
     /// A node writes its last checkpoint at most five seconds after its last publication.
     const CHECKPOINT_DELAY: Duration = Duration::from_secs(7);
     const OBJECTS: usize = 60;
-    let mut cluster = network().await;
+    let mut cluster = Network::start(&[MEMBERS; GROUPS], MEMBERS).await.cluster;
     let before = clients(&cluster);
     let ids: Vec<_> = (0..OBJECTS).map(|_| unique("once")).collect();
     join_all(ids.iter().zip(before.iter().cycle()).map(|(id, http)| create(http, id, "one"))).await;

@@ -34,6 +34,8 @@ async fn long_byzantine_holder_is_tolerated_and_counted() {
     }
     let cluster = network().await;
     let clients = clients(&cluster);
+    let views = cluster.views((0..GROUPS).map(|group| group * MEMBERS)).await;
+    let groups: Vec<_> = views.into_iter().map(|view| view.unwrap().group).collect();
     let nodes: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).http()).collect();
     let known: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).overlay()).collect();
     let liar = ByzantineHolder::start(cluster.network(), &known);
@@ -71,6 +73,10 @@ async fn long_byzantine_holder_is_tolerated_and_counted() {
                 assert!(near.status != 200 || near.text() != LIE, "{name}: {id} is a lie");
             }
             let http = &clients[(number + turn) % GROUPS];
+            // A read asks the holders only if the home does not respond; this always does.
+            let location = http.get(&format!("{}/location", object_path(id))).await.ok();
+            let home = &location["home"]["group"];
+            assert!(groups.iter().any(|group| home == group), "{name}: {location}");
             let read = eventually(&format!("{name}: {id} is read"), RETRY_TIMEOUT, async || {
                 let read = get(http, id, "safe").await;
                 (![429, 503, 504].contains(&read.status)).then_some(read)

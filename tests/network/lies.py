@@ -53,6 +53,8 @@ def lies(network):
             def change(name):
                 near = pick().object("GET", name, mode="fast")
                 check(near[0] in (200, *BUSY) and near[2] != b"a lie", f"{way}: {name} is {near[0]} {near[2][:200]!r} in mode fast")
+                # A read asks the holders only if the home does not respond; this always does.
+                check(surely(lambda: pick().ask("GET", f"/nomad/v1/objects/{name}/location"))[0] == 200, f"{way}: {name} is not located")
                 code, headers, value = surely(lambda: pick().object("GET", name))
                 check((code, value) == (200, str(turn - 1).encode()), f"{way}: {name} is {code} {value[:200]!r}, not {turn - 1}")
                 once = named()
@@ -65,7 +67,7 @@ def lies(network):
                 check(sorted(map(create, doors)) == [201, 412], f"{way}: {new} has not one home")
             start = time.monotonic()
             _, times = network.all(change, names)
-            again = tries[0] - 4 * len(names)
+            again = tries[0] - 5 * len(names)
             print(f"{way}: {len(names)} read, changed, and as many created in {time.monotonic() - start:.0f} s; {again} requests had to be tried again; {percentiles(times)}", flush=True)
         found = false_words(network)
         print("counted:", ", ".join(f"{word} {fault} {count}" for (word, fault), count in sorted(found.items()) if count))

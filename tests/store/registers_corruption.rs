@@ -338,9 +338,9 @@ fn format_1_directory_is_upgraded() {
     assert_eq!((0..8).map(|shard| test_store.heads(shard, 3).len()).sum::<usize>(), 20);
     test_store.close();
     edit(test_store.dir(), |records| {
-        assert_eq!(&*records.get(b"\x01format").unwrap().unwrap(), [5]);
-        records.insert(b"\x01format", [6]).unwrap();
+        assert_eq!(&*records.get(b"\x01format").unwrap().unwrap(), [6]);
+        records.insert(b"\x01format", [7]).unwrap();
     });
     let newer = FjallStore::open(StoreOptions::new(test_store.dir())).unwrap_err();
-    assert!(matches!(newer, StoreOpenError::Format { found: 6, expected: 5, .. }), "{newer}");
+    assert!(matches!(newer, StoreOpenError::Format { found: 7, expected: 6, .. }), "{newer}");
 }

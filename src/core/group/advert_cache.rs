@@ -117,7 +117,7 @@ impl AdvertCache {
         self.insert(now, ReceivedAnnouncement { announcement, at, expires_at })
     }
 
-    /// Makes room for `super_peer` in a full cache by evicting the unverified entry that would stay
+    /// Makes space for `super_peer` in a full cache by evicting the unverified entry that would stay
     /// longest, so that unknown peers cannot occupy every entry. A recent entry yields only to a
     /// verified super-peer.
     pub fn evict_unverified(

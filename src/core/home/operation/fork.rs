@@ -1,8 +1,8 @@
 //! Fork resolution: ends one of two homes of an object (home rule 18).
 //!
-//! A fork arises if two networks both created the object before they met. The home with the lower claim yields. It first presents
-//! its value to the other home; if that home has not seen the value, it is persisted as a conflict
-//! loser.
+//! A fork arises if two networks both created the object before they met. The home with the lower
+//! claim yields. It first presents its value to the other home; if that home has not seen the value,
+//! it is persisted as a conflict loser.
 
 use super::{
     HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     home::{
-        GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState,
+        Adopted, GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
         event::HomeEffect,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
@@ -84,14 +84,25 @@ impl HomeOp {
         &mut self,
         cx: &mut HomeOpContext<'_>,
         group: &GroupName,
-        epoch: HomeEpoch,
+        ownership: &Ownership,
     ) -> Option<HomeOpResult> {
+        let epoch = ownership.epoch;
         let theirs = HomeClaim { epoch, group: group.clone() };
-        match self.sealed_claim_for_live_target(cx) {
+        // This node's table may not show the target's loss yet.
+        let is_adopted = ownership.adopted.as_ref().is_some_and(|it| self.is_sealed_value(it));
+        match self.sealed_claim_for_live_target(cx).filter(|_| !is_adopted) {
             Some(here) if theirs > *here => self.confirm_fork(cx, theirs, RivalState::Live),
             Some(_) => self.notify_rival(cx, group.clone()),
             None => self.leave_to(cx, group, epoch),
         }
+    }
+
+    /// Returns whether an adopted copy is the value that is sealed here.
+    fn is_sealed_value(&self, adopted: &Adopted) -> bool {
+        self.local_value().is_some_and(|(claim, value)| {
+            (&claim.group, claim.epoch) == (&adopted.group, adopted.epoch)
+                && value.version() == Some(adopted.version)
+        })
     }
 
     /// Checks that the object is still here, now that a home with precedence is known.

@@ -150,7 +150,7 @@ impl HomeOp {
         ownership: &Ownership,
     ) -> Option<HomeOpResult> {
         match self.kind {
-            HomeOpKind::TransferOut(_) => self.on_home_elsewhere(cx, group, ownership.epoch),
+            HomeOpKind::TransferOut(_) => self.on_home_elsewhere(cx, group, ownership),
             _ => self.try_at(cx, group.clone()),
         }
     }
