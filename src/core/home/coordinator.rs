@@ -527,7 +527,7 @@ impl CoordinatorStep<'_> {
         let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline)
             .with_host_chosen()
             .with_retries_until(retry_until);
-        self.start(home_op, Caller::Group(op), HomeOp::begin);
+        self.start(home_op, Caller::Group(op), HomeOp::begin_or_claim);
     }
 
     fn respond(&mut self, op: OpId, request: &GroupRequest, outcome: RegisterOutcome) {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     model::{
-        change::{Change, WriteRefusal},
+        change::{Change, Condition, WriteRefusal},
         object::ObjectId,
         time::UnixMs,
         trace::IdempotencyKey,
@@ -183,6 +183,11 @@ impl ObjectOp {
             Self::Merge(_) | Self::Salvage(_) => None,
             Self::Transfer { .. } => Some(RegisterOutcome::Refused(WriteRefusal::Missing)),
         }
+    }
+
+    /// Returns whether the operation is a write that requires the object to be absent.
+    pub fn is_create_only(&self) -> bool {
+        matches!(self, Self::Change(Change::Write { condition: Condition::Absent, .. }))
     }
 
     /// Returns the value that the operation delivers to the home.

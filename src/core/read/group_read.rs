@@ -9,7 +9,10 @@ use super::{
 use crate::{
     group::view::View,
     home::remote_groups::{MemberPosition, ReplicaLocation},
-    model::{node_id::NodeId, object::ObjectId},
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId},
+    },
     network::NetworkId,
 };
 
@@ -31,6 +34,8 @@ pub enum GroupReadRequest {
         /// The last id of interest; `None` means to the end.
         until: Option<ObjectId>,
     },
+    /// Asks for an object from one replica. Response: [`GroupReadResponse::Object`].
+    Object(ObjectId),
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -40,6 +45,8 @@ pub enum GroupReadResponse {
     Report(GroupReport),
     Page(ListingPage),
     Quorum(QuorumPage),
+    /// `None` does not show that the object is absent.
+    Object(Option<Object>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -121,9 +121,12 @@ impl HomePath {
         operation: ObjectOp,
     ) -> Result<HomeOutcome, ServiceError> {
         let federated = self.federated_group(id).map(|group| (group, operation.clone()));
-        let is_remote =
-            federated.as_ref().is_some_and(|(group, _)| self.location_cache.is_remote(id, group));
-        let Some(here) = operation.to_register_op().filter(|_| !is_remote) else {
+        // Without a majority, the local round fails with the more helpful error.
+        let claims_first = operation.is_create_only() && self.view.load().has_majority;
+        let skips_local = federated
+            .as_ref()
+            .is_some_and(|(group, _)| claims_first || self.location_cache.is_remote(id, group));
+        let Some(here) = operation.to_register_op().filter(|_| !skips_local) else {
             return Box::pin(self.run_remote(from, cx, id, operation, None)).await;
         };
         let ended = self.router.run(from, cx, id, here).await?;

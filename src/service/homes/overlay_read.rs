@@ -13,6 +13,7 @@ use nomad_core::{
         overlay_read::PublishedCopy,
     },
     model::{object::ObjectId, time::UnixMs},
+    read::group_read::{GroupReadRequest, GroupReadResponse},
     register::Value,
 };
 use nomad_runtime::RequestContext;
@@ -33,7 +34,27 @@ impl HomePath {
         self.federated_group(id).is_some_and(|own| self.location_cache.is_remote(id, &own))
     }
 
-    /// Reads an object from its cached home, or else looks the home up.
+    /// Reads an object from one replica in its cached home. `None` does not show that it is absent.
+    pub(crate) async fn read_from_replica(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> Option<RemoteRead> {
+        let remote = self.remote.get()?;
+        let home = self.location_cache.home(id).filter(|_| self.is_known_remote(id))?;
+        if remote.network.status().unreachable.contains_key(&home) {
+            return None;
+        }
+        let request = GroupReadRequest::Object(id.clone());
+        match remote.locations.ask(cx, &home, &request).await.ok()? {
+            GroupReadResponse::Object(Some(object)) if object.id == *id && object.is_intact() => {
+                Some((Fetched::Live(object), Some(Provenance::new(Some(home), Source::Home))))
+            }
+            _ => None,
+        }
+    }
+
+    /// Reads an object from a quorum of its cached home, or else looks the home up.
     pub(crate) async fn read_from_home(
         &self,
         from: &Arc<str>,

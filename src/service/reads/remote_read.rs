@@ -11,14 +11,19 @@ use crate::{
     Provenance, ServiceError, Source,
     homes::{Fallback, RemoteRead},
 };
+use nomad_actors::shared::local_read::{self, Fetched};
 use nomad_core::{
-    group::RetrievalMode, model::object::ObjectId, register::error::ReplicationError,
+    group::RetrievalMode,
+    model::object::{Object, ObjectId},
+    register::error::ReplicationError,
 };
 use nomad_runtime::RequestContext;
 
 /// The minimum time that a read waits for the home before it also asks for copies. They may be
 /// stale, and finding them takes several requests.
 const HOME_HEDGE_MIN: Duration = Duration::from_millis(50);
+/// The time that a read waits for one replica in the cached home before it asks for a quorum.
+const REPLICA_TIMEOUT: Duration = Duration::from_millis(500);
 /// The further time that a read waits for the home before it uses a last resort.
 const LAST_RESORT_DELAY: Duration = Duration::from_millis(500);
 
@@ -46,7 +51,12 @@ impl ReadPath {
         let (clock, wall) = (&self.system.clock, self.system.clock.wall());
         let at_home = async {
             let start = clock.monotonic();
-            let read = self.homes.read_from_home(from, cx, id).await?;
+            let replica = timeout(REPLICA_TIMEOUT, self.homes.read_from_replica(cx, id)).await;
+            let read = match replica.ok().flatten().filter(|read| self.session.admits(id, &read.0))
+            {
+                Some(read) => read,
+                None => self.homes.read_from_home(from, cx, id).await?,
+            };
             self.home_hedge.observe(clock.monotonic().since(start));
             Ok(read)
         };
@@ -54,6 +64,25 @@ impl ReadPath {
         let read = hedged(at_home, hedge, fallback).await?;
         self.session.record_remote_read(id, &read.0, wall);
         Ok(read)
+    }
+
+    /// Serves another group's fast read from one replica, if that has the object.
+    pub(crate) async fn read_for_other_group(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> Option<Object> {
+        if id.is_hidden() {
+            return None;
+        }
+        let found = match self.is_replica(id, &self.view.load()) {
+            true => local_read::find(&*self.store, id, self.system.clock.wall()).ok()?,
+            false => self.read_in_group(cx, id, RetrievalMode::Fast, AbsenceQuorum::One).await?.0,
+        };
+        match found {
+            Fetched::Live(object) => Some(object),
+            Fetched::Gone(_) | Fetched::Away(_) | Fetched::Nothing => None,
+        }
     }
 
     /// Asks the holders and this group's replicas at once.
@@ -136,7 +165,6 @@ async fn hedged<F: Future<Output = Option<Fallback>> + Unpin>(
 mod tests {
     use std::future::ready;
 
-    use nomad_actors::shared::local_read::Fetched;
     use nomad_core::home::group_message::HomeError;
     use tokio::time::sleep;
 

@@ -122,6 +122,7 @@ impl HomeOp {
             base: self.base(),
             resolved: self.lookup_state.resolved.clone(),
             deleted: self.lookup_state.deleted,
+            may_be_home: self.lookup_state.has_skipped_local,
         };
         self.ask_directory(cx, DirectoryPurpose::Claim(epoch), claim)
     }
@@ -142,6 +143,10 @@ impl HomeOp {
         homes: Homes,
     ) -> Option<HomeOpResult> {
         cx.stats.claims_denied += 1;
+        let has_own_claim = homes.claims.iter().any(|claim| claim.group == cx.options.group);
+        if std::mem::take(&mut self.lookup_state.has_skipped_local) && has_own_claim {
+            return self.begin(cx);
+        }
         match self.kind {
             HomeOpKind::TransferIn(_) => self.refuse_arrival(cx),
             // The denial of the first claim saves a lookup.

@@ -192,6 +192,10 @@ impl HomeOp {
         failure: Failure,
         searches_now: bool,
     ) -> Option<HomeOpResult> {
+        if self.lookup_state.has_skipped_local {
+            // This group may be the home.
+            return self.begin(cx);
+        }
         let is_last = cx.now.monotonic >= self.retry_until;
         let is_due = searches_now || is_last || self.attempts >= ATTEMPTS_BEFORE_SEARCH;
         if is_due && self.may_search() {

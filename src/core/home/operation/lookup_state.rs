@@ -18,7 +18,8 @@ pub(super) struct LookupState {
     pub claims: Vec<HomeClaim>,
     /// Resolved claims, highest epoch first: their groups have refused them or are lost.
     pub resolved: Vec<HomeClaim>,
-    /// Implied claims of the groups that were outside the table when the directory was last asked. Such a group is skipped if it does not respond.
+    /// Implied claims of the groups that were outside the table when the directory was last asked. Such
+    /// a group is skipped if it does not respond.
     pub optional: Vec<HomeClaim>,
     /// The newest delete that the directory has recorded.
     pub deleted: Option<Version>,
@@ -26,6 +27,8 @@ pub(super) struct LookupState {
     pub grant: Option<TableVersion>,
     /// Whether the home was searched for without the directory.
     pub has_searched: bool,
+    /// Whether the operation began without asking the local register.
+    pub has_skipped_local: bool,
     /// Whether the published copies were read.
     pub has_copies: bool,
     /// Whether a group was queried since the last lookup.

@@ -277,8 +277,19 @@ impl HomeOp {
                 self.is_cache_hit = true;
                 self.try_at(cx, group)
             }
-            None => self.begin(cx),
+            None => self.begin_or_claim(cx),
         }
+    }
+
+    /// Starts the operation. A create-only write expects no object, so it claims without a round on
+    /// the local register, which then checks the claim when it commits (home rule 5).
+    pub fn begin_or_claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let is_create = matches!(&self.kind, HomeOpKind::Object(it) if it.is_create_only());
+        if !is_create || !cx.is_listed() || !cx.env.unlisted_claims().is_empty() {
+            return self.begin(cx);
+        }
+        self.lookup_state.has_skipped_local = true;
+        self.on_no_home(cx)
     }
 
     /// Starts from the ownership that the local register has already reported.

@@ -98,11 +98,11 @@ impl Homes {
                 Verdict::Done
             }
             EntryOp::Claim { claim, .. } if self.claims.contains(claim) => Verdict::Granted,
-            EntryOp::Claim { claim, base, resolved, deleted } => {
+            EntryOp::Claim { claim, base, resolved, deleted, may_be_home } => {
                 let highest = resolved.iter().chain(base).map(|claim| claim.epoch).max();
                 let is_resolved = |known: &HomeClaim| {
                     // One register arbitrates all claims of a group.
-                    known.group == claim.group
+                    (known.group == claim.group && !may_be_home)
                         || base.as_ref().is_some_and(|it| known.epoch < it.epoch || known == it)
                         || resolved.contains(known)
                         || faults.grants_any_higher
@@ -157,17 +157,29 @@ impl DirectoryEntry {
 mod tests {
     use super::*;
 
+    fn claim_at(at_ms: u64, may_be_home: bool) -> EntryOp {
+        let epoch = HomeEpoch(Version { time: hlc::from_wall(UnixMs(at_ms)), node: 1 });
+        let claim = HomeClaim { epoch, group: "a".into() };
+        EntryOp::Claim { claim, base: None, resolved: Vec::new(), deleted: None, may_be_home }
+    }
+
+    #[test]
+    fn repeated_create_at_the_home_adds_no_claim() {
+        let mut homes = Homes::default();
+        let mut apply = |op| homes.apply(UnixMs(9), &op, &[], HomeFaults::NONE);
+        assert_eq!(apply(claim_at(1, true)), Verdict::Granted);
+        assert_eq!(apply(claim_at(2, true)), Verdict::Report);
+        assert_eq!(apply(claim_at(3, false)), Verdict::Granted);
+        assert_eq!(homes.claims.len(), 2);
+    }
+
     #[test]
     fn expired_claim_is_denied() {
         let now = UnixMs(10 * RECORD_TTL_MS);
-        let claim_at = |at_ms| {
-            let epoch = HomeEpoch(Version { time: hlc::from_wall(UnixMs(at_ms)), node: 1 });
-            let claim = HomeClaim { epoch, group: "a".into() };
-            let op = EntryOp::Claim { claim, base: None, resolved: Vec::new(), deleted: None };
-            Homes::default().apply(now, &op, &[], HomeFaults::NONE)
-        };
-        assert_eq!(claim_at(now.0 - RECORD_TTL_MS), Verdict::Granted);
-        assert_eq!(claim_at(now.0 - RECORD_TTL_MS - 1), Verdict::Report);
+        let apply =
+            |at_ms| Homes::default().apply(now, &claim_at(at_ms, false), &[], HomeFaults::NONE);
+        assert_eq!(apply(now.0 - RECORD_TTL_MS), Verdict::Granted);
+        assert_eq!(apply(now.0 - RECORD_TTL_MS - 1), Verdict::Report);
     }
 
     #[test]

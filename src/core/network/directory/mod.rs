@@ -69,6 +69,8 @@ pub enum EntryOp {
         resolved: Vec<HomeClaim>,
         /// The last delete that the claimant knows of.
         deleted: Option<Version>,
+        /// Whether the claimant has not asked its own register, so its group may be the home.
+        may_be_home: bool,
     },
     /// Remove a claim that its group has refused. Response: [`DirectoryResponse::Done`].
     Revoke(HomeClaim),
