@@ -75,7 +75,9 @@ fn rows() -> Vec<Row> {
         (Kind::Get, "read", CLIENTS),
         (Kind::Update, "write", 1),
         (Kind::Update, "write", CLIENTS),
+        (Kind::Create, "create", 1),
         (Kind::Create, "create", CLIENTS),
+        (Kind::Create, "create", 4 * CLIENTS),
     ];
     let in_both_modes = |(kind, operation, clients)| {
         [(Mode::Safe, "safe"), (Mode::Fast, "fast")].map(|(mode, label)| Row {

@@ -25,8 +25,8 @@ from fleet import Fleet, Group, Node, Response, check, fleet, grid, until
 STEPS = ("idle", "sixty", "groups72", "hundred", "snapshots", "outage")
 
 IDLE_RATIO_MAX = 1.3
-# Lets the traffic of joins and slot handovers end before a measurement.
-IDLE_DELAY_S = 10
+# Joins and slot handovers open links between groups, which close after up to 45 idle seconds.
+IDLE_DELAY_S = 50
 # Loopback traffic of other programs, above which a measurement would be meaningless.
 NOISE_BYTES_PER_S_MAX = 500
 READY_TIMEOUT_S = 60

@@ -25,6 +25,8 @@ use crate::{
 const HOPS_MAX: u32 = 4;
 /// Discovery windows to wait for another searching node to found a group.
 const WINDOWS_MAX: u64 = 3;
+/// Shortens the discovery window while nodes compete for free slots.
+const CONTENDED_WINDOW_DIVISOR: u64 = 3;
 /// Failed requests after which a group's address is abandoned.
 const FAILURES_MAX: u32 = 3;
 /// Time to search for another address of a group after one fails.
@@ -178,7 +180,7 @@ impl Membership {
             return;
         }
         let spent = self.clock.now().since(since);
-        let window_us = (self.config.discovery_window_us * (windows + 1)).saturating_sub(spent);
+        let window_us = (self.window_us() * (windows + 1)).saturating_sub(spent);
         // After the window, short searches continue for bootstrap addresses still being tried.
         let window_us = if window_us == 0 { self.search_interval_us() } else { window_us };
         // A permanent super-peer begins with a shorter search, in case no node responds at all.
@@ -230,7 +232,7 @@ impl Membership {
         let window_us = self.config.discovery_window_us;
         let is_silent = self.permanent && found.responders == 0 && spent >= self.config.silence_us;
         let is_trying = found.is_trying && spent < window_us * (WINDOWS_MAX + 1);
-        let is_over = spent >= window_us * (windows + 1);
+        let is_over = spent >= self.window_us() * (windows + 1);
         if is_silent || is_over {
             if let Some(target) = self.live_group(&found) {
                 self.switch_group(SwitchGoal::Join(target));
@@ -243,6 +245,9 @@ impl Membership {
                     self.config.capacity,
                 );
             if !is_trying && (!waits || windows >= WINDOWS_MAX) {
+                if found.seekers.len() >= 2 * self.config.capacity as usize {
+                    self.awaits_joiners_until = now.plus(2 * window_us);
+                }
                 self.switch_group(SwitchGoal::Found);
                 return;
             }
@@ -267,6 +272,14 @@ impl Membership {
 
     fn has_slot(&self, advert: &GroupAdvert) -> bool {
         advert.free_slots() > 0 && self.can_join(advert)
+    }
+
+    /// Returns the discovery window. It is shorter for a node that has repeatedly lost a group's
+    /// last slot: that node has reached the network, which needs more groups.
+    fn window_us(&self) -> u64 {
+        let is_full = |avoided: &AvoidedGroup| matches!(avoided.closed, Some(ClosedReason::Full));
+        let is_contended = self.join_penalty > 1 && self.avoid.values().any(is_full);
+        self.config.discovery_window_us / if is_contended { CONTENDED_WINDOW_DIVISOR } else { 1 }
     }
 
     /// Returns the delay between two searches.
