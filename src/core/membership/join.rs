@@ -246,7 +246,7 @@ impl Membership {
                 );
             if !is_trying && (!waits || windows >= WINDOWS_MAX) {
                 if found.seekers.len() >= 2 * self.config.capacity as usize {
-                    self.awaits_joiners_until = now.plus(2 * window_us);
+                    self.merges_after = now.plus(2 * window_us);
                 }
                 self.switch_group(SwitchGoal::Found);
                 return;

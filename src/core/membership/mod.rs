@@ -125,7 +125,7 @@ pub struct Membership {
     /// Penalty for failed joins since this node was last a member.
     join_penalty: u32,
     /// Until this time, a group that this node has founded waits for joiners instead of merging.
-    awaits_joiners_until: ActiveTime,
+    merges_after: ActiveTime,
     /// Time since which this node has had no group.
     groupless_since: ActiveTime,
     /// Time of the next join progress report.
@@ -333,7 +333,7 @@ impl Membership {
             lead: None,
             avoid: BTreeMap::new(),
             join_penalty: 0,
-            awaits_joiners_until: ActiveTime::default(),
+            merges_after: ActiveTime::default(),
             groupless_since: ActiveTime::default(),
             report_wait_at: ActiveTime::default(),
             ended: VecDeque::new(),

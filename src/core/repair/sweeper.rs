@@ -141,6 +141,9 @@ pub struct Sweeper {
     pub(super) expiry: ExpiryScan,
     pub(super) corruption: CorruptionScan,
     pub(super) gc: TombstoneGc,
+    /// Whether to scan once the repairs with a returning member are done. They may bring the seal of
+    /// an interrupted transfer, which an earlier scan has missed.
+    scans_when_current: bool,
     pub(super) scheduler: RepairScheduler,
     pub(super) status: RepairStatus,
     last_ticket: Ticket,
@@ -196,6 +199,7 @@ impl Sweeper {
             expiry: ExpiryScan::new(now.plus_us(options.expiry_interval_us)),
             corruption: CorruptionScan::new(now.plus_us(options.soon_us)),
             gc: TombstoneGc::new(now.plus_us(options.gc_interval_us)),
+            scans_when_current: false,
             scheduler: RepairScheduler::new(options, now),
             status: RepairStatus { retained_tombstones: 0, gc_blocked_by: None, ..before },
             last_ticket: Ticket::default(),
@@ -275,6 +279,7 @@ impl Sweeper {
                     if is_second { STAGGER_US.min(self.options.interval_us / 2) } else { 0 };
                 let at = soon.at.plus_us(later);
                 *due = PeerSchedule { at, failures: 0, is_known: false, since, ..*due };
+                self.scans_when_current = true;
             }
         }
         self.alive = alive;
@@ -284,6 +289,10 @@ impl Sweeper {
         if self.scope.is_some() {
             self.poll_expiry(now);
             self.poll_corruption_scan(now);
+            if self.scans_when_current && self.gc_due().is_some() && self.status().is_current {
+                self.scans_when_current = false;
+                self.gc.expedite(now.monotonic);
+            }
             self.poll_gc(now);
             self.poll_comparison(now);
         }

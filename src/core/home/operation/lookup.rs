@@ -300,7 +300,8 @@ impl HomeOp {
         let found = &mut self.lookup_state;
         found.deleted = found.deleted.max(homes.deleted);
         found.optional.retain(|claim| homes.claims.iter().all(|it| it.group != claim.group));
-        found.claims = [homes.claims, found.optional.clone()].concat();
+        found.claims = homes.claims;
+        found.claims.extend(found.optional.iter().filter(|it| !found.tried.contains(it)).cloned());
         // Query a locally sealed register like the others: it may have the last copy.
         found.claims.extend(found.sealed_locally.iter().map(|(claim, _)| claim.clone()));
         found.claims.sort_unstable_by(|a, b| b.cmp(a));

@@ -21,6 +21,9 @@ pub(super) struct LookupState {
     /// Implied claims of the groups that were outside the table when the directory was last asked. Such
     /// a group is skipped if it does not respond.
     pub optional: Vec<HomeClaim>,
+    /// Optional claims that have been queried. They are not resolved: once the table lists such a
+    /// group, it must respond.
+    pub tried: Vec<HomeClaim>,
     /// The newest delete that the directory has recorded.
     pub deleted: Option<Version>,
     /// The table by which the last claim was granted.
@@ -110,7 +113,12 @@ impl LookupState {
 
     /// Marks the queried claims as resolved.
     pub fn mark_resolved(&mut self) {
-        self.resolved.append(&mut self.claims);
+        for claim in std::mem::take(&mut self.claims) {
+            match self.optional.contains(&claim) {
+                true => self.tried.push(claim),
+                false => self.resolved.push(claim),
+            }
+        }
         self.resolved.sort_unstable_by(|a, b| b.cmp(a));
         self.resolved.dedup();
     }

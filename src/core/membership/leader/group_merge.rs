@@ -198,7 +198,7 @@ impl Membership {
         let strict = !self.config.faults().merge_without_ranking;
         let now = self.clock.now();
         let is_draining = table.draining_into.is_some();
-        let may_merge = !is_draining && now >= self.awaits_joiners_until;
+        let may_merge = !is_draining && now >= self.merges_after;
         let seeks = may_merge && self.seeks_merge(&table) && !self.is_merge_blocked(&table);
         let (permanent, nearest) = (self.permanent, self.config.voronoi_grouping);
         let Some(lead) = &mut self.lead else { return };

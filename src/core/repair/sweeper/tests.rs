@@ -486,6 +486,22 @@ fn transfer_resumes_when_responsible_member_fails() {
 }
 
 #[test]
+fn transfer_resumes_once_responsible_member_has_its_seal() {
+    let mut net = Net::new(9, 3);
+    net.run(60 * S);
+    let responsible = net.scope(node(1)).replicas(&id("moves:1"))[0];
+    net.down.insert(responsible);
+    net.view();
+    net.write("moves:1", true, None, 1.0);
+    net.down.clear();
+    // It restarts.
+    net.step(responsible, RepairEvent::ViewChanged(None));
+    net.view();
+    net.run(45 * S);
+    assert!(net.resumed_transfers.contains(&(responsible, id("moves:1"))));
+}
+
+#[test]
 fn repairs_respect_byte_rate_limit() {
     let mut net = Net::new(4, 2);
     for member in net.members.values_mut() {

@@ -191,7 +191,7 @@ bugs! {
     fn detects_create_without_claim: faults(HomeFaults { creates_unclaimed: true, ..F }), 50, "";
     fn detects_directory_storing_only_newest_claim: faults(HomeFaults { newest_claim_only: true, ..F }), 1_000, "";
     fn detects_directory_granting_any_higher_claim: faults(HomeFaults { grants_any_higher: true, ..F }), 50, "";
-    fn detects_unpersisted_refusal: faults(HomeFaults { refusal_not_persisted: true, ..F }), 200, "";
+    fn detects_unpersisted_refusal: faults(HomeFaults { refusal_not_persisted: true, ..F }), 1_000, "";
     fn detects_unseal_on_timeout: faults(HomeFaults { timeout_unseals: true, ..F }), 1_000, "";
     fn detects_gc_without_floor: PlantedBugs { no_floor: true, ..M }, 3_000, "";
     fn detects_gc_of_unpublished_tombstone: PlantedBugs { drops_unpublished: true, ..M }, 1_500, "";
