@@ -69,7 +69,7 @@ pub struct FakeRegisters {
     pub watermarks: Mutex<BTreeMap<NodeId, Version>>,
     /// The rounds that were run, except reads.
     pub rounds: Mutex<Vec<(ObjectId, RegisterOp)>>,
-    /// The `release_receipts` calls, by member and object.
+    /// The `resume_transfers` calls, by member and object.
     pub released: Mutex<Vec<(NodeId, ObjectId)>>,
 }
 
@@ -203,7 +203,7 @@ impl RegisterClient for FakeRegisterClient {
         futures::future::ready(false).boxed()
     }
 
-    fn release_receipts(&self, ids: Vec<ObjectId>) {
+    fn resume_transfers(&self, ids: Vec<ObjectId>) {
         self.registers.released.lock().unwrap().extend(ids.into_iter().map(|id| (self.node, id)));
     }
 

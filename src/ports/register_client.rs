@@ -40,7 +40,7 @@ pub trait RegisterClient: Send + Sync + 'static {
 
     /// Queues background work for objects whose transfer is unfinished or unacknowledged. Any that
     /// are missed are found again later.
-    fn release_receipts(&self, ids: Vec<ObjectId>);
+    fn resume_transfers(&self, ids: Vec<ObjectId>);
 
     /// Starts a background check of whether a local object has a second home (home rule 18).
     fn check_fork(&self, id: ObjectId, with: HomeClaim);

@@ -371,7 +371,7 @@ impl RegisterClient for ShardRegisterClient {
         })
     }
 
-    fn release_receipts(&self, ids: Vec<ObjectId>) {
+    fn resume_transfers(&self, ids: Vec<ObjectId>) {
         if let Some(remote) = self.remote.get() {
             remote.homes.tell(
                 &self.from,

@@ -166,7 +166,7 @@ impl PublisherArgs {
             }
         }
         if task.has_receipts {
-            self.registers.release_receipts(vec![id.clone()]);
+            self.registers.resume_transfers(vec![id.clone()]);
         }
         !task.has_receipts
     }

@@ -200,7 +200,7 @@ impl RegisterClient for FakeRegisters {
         std::future::ready(true).boxed()
     }
 
-    fn release_receipts(&self, _: Vec<ObjectId>) {}
+    fn resume_transfers(&self, _: Vec<ObjectId>) {}
 
     fn check_fork(&self, id: ObjectId, with: HomeClaim) {
         self.forks.lock().push((id, with));

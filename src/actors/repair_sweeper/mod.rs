@@ -258,6 +258,7 @@ impl Worker for RepairSweeper {
 impl RepairSweeper {
     fn on_view_changed(&mut self, cx: &SweeperCx<'_>) {
         let scope = RepairScope::from_view(&self.args.view.load());
+        self.scans.on_view(cx.system.clock.monotonic(), scope.as_ref());
         self.step(cx, RepairEvent::ViewChanged(scope));
     }
 
@@ -304,7 +305,7 @@ impl RepairSweeper {
                 };
                 self.driver.spawn(cx, watermark, event);
             }
-            RepairEffect::ResumeTransfers(ids) => self.args.registers.release_receipts(ids),
+            RepairEffect::ResumeTransfers(ids) => self.args.registers.resume_transfers(ids),
             RepairEffect::Run { ticket, id, operation } => {
                 self.run_round(cx, ticket, id, operation)
             }

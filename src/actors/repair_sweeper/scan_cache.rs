@@ -13,7 +13,7 @@ use nomad_ports::ObjectStore;
 use nomad_runtime::Reply;
 
 /// Maximum age of a scan that is reused despite writes. This is safe because each difference is
-/// rechecked before its repair.
+/// rechecked before its repair, and a change of the members' liveness ends the reuse.
 const MAX_AGE_US: u64 = 5_000_000;
 /// Maximum waiters for a scan.
 const WAITING_MAX: usize = 256;
@@ -41,6 +41,23 @@ pub(super) struct ScanCache {
     last: Option<CompletedScan>,
     is_running: bool,
     waiting: Vec<(RepairScope, BTreeSet<NodeId>, ScanWaiter)>,
+    /// The scope and its live members, and since when they are unchanged.
+    view: Option<(RepairScope, BTreeSet<NodeId>)>,
+    changed_at: MonotonicUs,
+}
+
+impl ScanCache {
+    /// Invalidates the earlier scans if the view has changed. They may lack the transfers that a
+    /// member began before it failed, even if that member is already back.
+    pub fn on_view(&mut self, now: MonotonicUs, view: Option<&(RepairScope, BTreeSet<NodeId>)>) {
+        if self.view.as_ref() != view {
+            (self.view, self.changed_at) = (view.cloned(), now);
+        }
+    }
+
+    fn is_valid(&self, it: &CompletedScan, scope: &RepairScope, alive: &BTreeSet<NodeId>) -> bool {
+        it.scope == *scope && it.alive == *alive && it.started_at >= self.changed_at
+    }
 }
 
 fn writes(store: &dyn ObjectStore) -> u64 {
@@ -61,7 +78,7 @@ impl RepairSweeper {
         let written = writes(&*self.args.store);
         let is_reusable = |last: &&CompletedScan| {
             let is_fresh = last.writes == written || now.since(last.started_at) < MAX_AGE_US;
-            last.scope == scope && last.alive == alive && last.scan.is_ok() && is_fresh
+            self.scans.is_valid(last, &scope, &alive) && last.scan.is_ok() && is_fresh
         };
         if let Some(last) = self.scans.last.as_ref().filter(is_reusable) {
             let scan = last.scan.clone();
@@ -105,7 +122,7 @@ impl RepairSweeper {
         self.scans.is_running = false;
         let waiting = std::mem::take(&mut self.scans.waiting);
         for (scope, alive, waiter) in waiting {
-            if scope == completed.scope && alive == completed.alive {
+            if self.scans.is_valid(&completed, &scope, &alive) {
                 self.deliver_scan(cx, waiter, completed.scan.clone());
             } else {
                 self.scans.waiting.push((scope, alive, waiter));

@@ -117,7 +117,8 @@ pub struct RegisterScan {
     pub gc_candidates: Vec<GcCandidate>,
     /// Whether that list was truncated.
     pub has_more_gc_candidates: bool,
-    /// Objects with an unfinished cross-group operation, for which this node is responsible.
+    /// Objects with an unfinished cross-group operation, first those for which this node is
+    /// responsible. The others count too, since only this replica may have accepted their seal.
     pub pending_transfers: Vec<ObjectId>,
     /// Number of registers scanned.
     pub registers: u64,
@@ -141,6 +142,7 @@ impl RegisterScan {
                 heads.into_iter().for_each(|head| scan.add(scope, alive, head));
             }
         }
+        scan.pending_transfers.sort_by_cached_key(|id| !scope.is_responsible_for(id, alive));
         Ok(scan)
     }
 
@@ -165,7 +167,7 @@ impl RegisterScan {
             }
         }
         let has_capacity = self.pending_transfers.len() < PENDING_TRANSFERS_MAX;
-        if head.has_pending_transfer && has_capacity && scope.is_responsible_for(&head.id, alive) {
+        if head.has_pending_transfer && has_capacity {
             self.pending_transfers.push(head.id.clone());
         }
         let may_go = head.forgotten_from.is_some_and(|least| least <= scope.home_floor);

@@ -141,9 +141,6 @@ pub struct Sweeper {
     pub(super) expiry: ExpiryScan,
     pub(super) corruption: CorruptionScan,
     pub(super) gc: TombstoneGc,
-    /// Whether to scan once the repairs with a returning member are done. They may bring the seal of
-    /// an interrupted transfer, which an earlier scan has missed.
-    scans_when_current: bool,
     pub(super) scheduler: RepairScheduler,
     pub(super) status: RepairStatus,
     last_ticket: Ticket,
@@ -199,7 +196,6 @@ impl Sweeper {
             expiry: ExpiryScan::new(now.plus_us(options.expiry_interval_us)),
             corruption: CorruptionScan::new(now.plus_us(options.soon_us)),
             gc: TombstoneGc::new(now.plus_us(options.gc_interval_us)),
-            scans_when_current: false,
             scheduler: RepairScheduler::new(options, now),
             status: RepairStatus { retained_tombstones: 0, gc_blocked_by: None, ..before },
             last_ticket: Ticket::default(),
@@ -267,8 +263,9 @@ impl Sweeper {
             self.alive.clear();
         }
         let this = self.scope.as_ref().map(|scope| scope.this);
-        if !self.alive.is_subset(&alive) {
-            // The member that failed may have had transfers in progress.
+        if self.alive != alive {
+            // A member that failed may have had transfers in progress, and one that returns may
+            // complete the majority that they need.
             self.gc.expedite(soon.at);
         }
         for node in alive.difference(&self.alive) {
@@ -279,7 +276,6 @@ impl Sweeper {
                     if is_second { STAGGER_US.min(self.options.interval_us / 2) } else { 0 };
                 let at = soon.at.plus_us(later);
                 *due = PeerSchedule { at, failures: 0, is_known: false, since, ..*due };
-                self.scans_when_current = true;
             }
         }
         self.alive = alive;
@@ -289,10 +285,6 @@ impl Sweeper {
         if self.scope.is_some() {
             self.poll_expiry(now);
             self.poll_corruption_scan(now);
-            if self.scans_when_current && self.gc_due().is_some() && self.status().is_current {
-                self.scans_when_current = false;
-                self.gc.expedite(now.monotonic);
-            }
             self.poll_gc(now);
             self.poll_comparison(now);
         }

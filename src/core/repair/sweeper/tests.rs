@@ -475,30 +475,25 @@ fn transfer_resumes_when_responsible_member_fails() {
     net.down.insert(replicas[0]);
     net.view();
     net.run(options().soon_us + S);
-    assert_eq!(
-        net.resumed_transfers,
-        [(replicas[1], id("moves:1"))],
-        "the next replica takes over"
-    );
+    let by_next = |net: &Net| {
+        net.resumed_transfers.iter().filter(|it| **it == (replicas[1], id("moves:1"))).count()
+    };
+    assert_eq!(by_next(&net), 1, "the next replica takes over");
     net.run(options().gc_interval_us);
-    let by_next = net.resumed_transfers.iter().filter(|(by, _)| *by == replicas[1]);
-    assert_eq!(by_next.count(), 2, "resumed again while the transfer is pending");
+    assert_eq!(by_next(&net), 2, "resumed again while the transfer is pending");
 }
 
 #[test]
-fn transfer_resumes_once_responsible_member_has_its_seal() {
+fn transfer_resumes_when_only_replica_with_its_seal_restarts() {
     let mut net = Net::new(9, 3);
     net.run(60 * S);
-    let responsible = net.scope(node(1)).replicas(&id("moves:1"))[0];
-    net.down.insert(responsible);
-    net.view();
     net.write("moves:1", true, None, 1.0);
-    net.down.clear();
-    // It restarts.
-    net.step(responsible, RepairEvent::ViewChanged(None));
+    let last = net.scope(node(1)).replicas(&id("moves:1"))[2];
+    net.members.iter_mut().filter(|(node, _)| **node != last).for_each(|(_, it)| it.store.clear());
+    net.step(last, RepairEvent::ViewChanged(None));
     net.view();
-    net.run(45 * S);
-    assert!(net.resumed_transfers.contains(&(responsible, id("moves:1"))));
+    net.run(options().soon_us + S);
+    assert!(net.resumed_transfers.contains(&(last, id("moves:1"))));
 }
 
 #[test]
