@@ -278,6 +278,8 @@ pub struct HomesActor {
     /// Holds a coordinator while the node has a group.
     driver: Driver<Option<HomeCoordinator>>,
     group: Option<GroupName>,
+    /// The last table of the coordinator's group.
+    table: Option<Arc<GroupTable>>,
     waiting: HashMap<OpId, Waiter>,
     next_op: OpId,
     abandon_checked_at: MonotonicUs,
@@ -299,6 +301,7 @@ impl Worker for HomesActor {
             args: args.clone(),
             driver,
             group: None,
+            table: None,
             waiting: HashMap::new(),
             next_op: 0,
             abandon_checked_at: MonotonicUs(0),
@@ -372,12 +375,23 @@ impl HomesActor {
     /// Replaces the coordinator if the node's group has changed. Operations in flight for the
     /// former group have an unknown outcome.
     fn sync_group(&mut self, cx: &HomesCx<'_>) {
-        let view = self.args.own.view.load();
-        let group = view.group().map(|table| table.name.as_str());
-        if self.group.as_deref() == group {
+        let next = self.args.own.view.load().group().cloned();
+        let is_draining = self.table.as_ref().is_some_and(|table| table.draining_into.is_some());
+        if next.is_none() && is_draining && self.args.own.view.is_switching() {
+            // The group can become no home. So the operations that it has forwarded may still get
+            // their responses.
+            self.group = None;
             return;
         }
-        self.group = group.map(GroupName::from);
+        let is_same = match (&self.table, &next) {
+            (Some(own), Some(next)) => own.name == next.name,
+            (own, next) => own.is_none() && next.is_none(),
+        };
+        self.table = next;
+        if is_same {
+            return;
+        }
+        self.group = self.table.as_ref().map(|table| table.name.as_str().into());
         // Another group sees a dropped reply as a lost response.
         for (_, waiter) in self.waiting.drain() {
             let Waiter::Local(reply, may_change) = waiter else { continue };
@@ -415,9 +429,7 @@ impl HomesActor {
 
     fn step(&mut self, cx: &HomesCx<'_>, event: HomeEvent) {
         self.refresh_unpublished(cx.system.clock.monotonic());
-        // If the group has just changed, the notification of that follows.
-        let own = self.args.own.view.load().group().cloned();
-        let Some(own) = own.filter(|own| self.group.as_deref() == Some(&own.name)) else { return };
+        let Some(own) = self.table.clone() else { return };
         let (cells, unpublished) =
             (Arc::clone(&self.args.cells), Arc::clone(&self.unpublished.entries));
         let table = self.args.network.status().table.clone();

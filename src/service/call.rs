@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
+
 use super::{
     DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source,
     writes::WriteOutcome,
@@ -225,16 +227,16 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
     ) -> Result<((Option<Object>, Option<Provenance>), DurabilityScope), ServiceError> {
         let service = &self.service;
+        service.await_group(self.cx).await?;
         let mode = {
             let view = service.view.load();
-            error::ensure_serving(&view)?;
             match tier {
                 Tier::Group => mode.unwrap_or(view.settings.retrieval_mode),
                 Tier::Overlay => RetrievalMode::Fast,
             }
         };
         let start = service.system.clock.monotonic();
-        let read = self.read(id, mode).await;
+        let read = service.in_any_group(self.cx, || self.read(id, mode)).await;
         service.latencies.on_read(mode, service.system.clock.monotonic().since(start));
         let is_quorum = mode == RetrievalMode::Safe;
         Ok((read?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
@@ -295,9 +297,9 @@ impl ServiceCall {
         mode: Option<StorageMode>,
     ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
         let service = &self.service;
+        service.await_group(cx).await?;
         let mode = {
             let view = service.view.load();
-            error::ensure_serving(&view)?;
             if let Some(spot) = change.spot() {
                 spot.check()?;
                 view.world.position(spot.at.x, spot.at.y)?;
@@ -319,11 +321,14 @@ impl ServiceCall {
             return Ok(((Err(refusal), None), DurabilityScope::Local));
         }
         let start = system.clock.monotonic();
-        let written = service.writes.write(self.from, cx, id, change, mode).await;
+        let write = || {
+            let write = service.writes.write(self.from, cx, id, change.clone(), mode);
+            write.map(|written| written.map_err(ServiceError::of_change))
+        };
+        let written = service.in_any_group(cx, write).await;
         service.latencies.on_write(mode, system.clock.monotonic().since(start));
         let is_quorum = mode == StorageMode::Safe;
-        let written = written.map_err(ServiceError::of_change)?;
-        Ok((written, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
+        Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }
 
     /// Registers a write's idempotency key, if it has one. Refuses a key that another request has
@@ -342,7 +347,7 @@ impl ServiceCall {
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
         let limit = limit.min(self.service.limits.page_size);
-        error::ensure_serving(&self.service.view.load())?;
+        self.service.await_group(self.cx).await?;
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
         let query = ListingQuery { prefix, after, limit };
         self.service.reads.list(self.from, self.cx, tier, query).await

@@ -6,7 +6,10 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{
+        AtomicBool, AtomicU64,
+        Ordering::{Relaxed, SeqCst},
+    },
 };
 
 use arc_swap::{ArcSwap, Guard};
@@ -14,7 +17,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use nomad_core::group::{
-    view::View,
+    view::{RoleState, View},
     view_change::{ViewChange, changes},
 };
 
@@ -24,6 +27,7 @@ pub type GroupView = Arc<ViewCell>;
 pub struct ViewCell {
     current: ArcSwap<View>,
     changed: watch::Sender<()>,
+    is_switching: AtomicBool,
     joins: AtomicU64,
     removals: AtomicU64,
     leader_changes: AtomicU64,
@@ -48,6 +52,7 @@ impl ViewCell {
         Arc::new(Self {
             current: ArcSwap::from_pointee(view),
             changed: watch::Sender::new(()),
+            is_switching: AtomicBool::new(false),
             joins: AtomicU64::new(0),
             removals: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
@@ -67,12 +72,29 @@ impl ViewCell {
 
     /// Publishes the next view. Only the actor that owns the view calls this.
     pub fn publish(&self, next: View) {
+        let is_groupless = next.group().is_none() && next.state != RoleState::Leaving;
+        let was_dissolved = next.state == RoleState::Dissolved || self.is_switching();
+        let is_switching = is_groupless && was_dissolved;
+        // Whoever sees the flag unset must also see a view with a group.
+        self.is_switching.fetch_or(is_switching, SeqCst);
         let old = self.current.swap(Arc::new(next));
+        self.is_switching.store(is_switching, SeqCst);
         let new = self.current.load();
         for change in changes(&old, &new) {
             self.log_change(&change, &new);
         }
         self.changed.send_replace(());
+    }
+
+    /// Returns whether the node's group was dissolved, and the node is on its way to another one.
+    pub fn is_switching(&self) -> bool {
+        self.is_switching.load(SeqCst)
+    }
+
+    /// Waits until the node is not [switching](Self::is_switching) groups.
+    pub async fn switched(&self) {
+        let mut changed = self.watch();
+        while self.is_switching() && changed.changed().await.is_ok() {}
     }
 
     /// Subscribes to change notifications, which do not carry the view.

@@ -76,6 +76,7 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
+        self.service.await_group(self.cx).await?;
         let (own, is_federated): (GroupName, _) = {
             let view = self.service.view.load();
             error::ensure_serving(&view)?;

@@ -109,6 +109,7 @@ impl ServiceCall {
     ) -> Result<SpatialResult, ServiceError> {
         let service = Arc::clone(&self.service);
         query.limit = query.limit.min(service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        service.await_group(self.cx).await?;
         let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
             error::ensure_serving(&view)?;

@@ -1,0 +1,40 @@
+//! Lets requests outlast the merge of the node's group into another one.
+
+use std::time::Duration;
+
+use super::{ErrorKind, NodeService, ServiceError};
+use nomad_core::register::error;
+use nomad_runtime::RequestContext;
+
+impl NodeService {
+    /// Fails unless the node has a group. If its group has just been dissolved, waits for the next
+    /// one, for at most three quarters of the request's remaining time.
+    pub(crate) async fn await_group(&self, cx: RequestContext) -> Result<(), ServiceError> {
+        if self.view.load().group().is_some() {
+            return Ok(());
+        }
+        let left_us = cx.deadline.map_or(0, |at| at.since(self.system.clock.monotonic()));
+        let limit = Duration::from_micros(left_us / 4 * 3);
+        // After a timeout, the view names the reason.
+        let _ = Box::pin(tokio::time::timeout(limit, self.view.switched())).await;
+        Ok(error::ensure_serving(&self.view.load())?)
+    }
+
+    /// Runs an operation, and repeats it once in the next group if it had no effect because the
+    /// node's group was dissolved.
+    pub(crate) async fn in_any_group<T, F: Future<Output = Result<T, ServiceError>>>(
+        &self,
+        cx: RequestContext,
+        operation: impl Fn() -> F,
+    ) -> Result<T, ServiceError> {
+        let mut may_repeat = true;
+        loop {
+            let result = operation().await;
+            let is_not_done = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::Unavailable);
+            if !(is_not_done && self.view.is_switching() && std::mem::take(&mut may_repeat)) {
+                return result;
+            }
+            self.await_group(cx).await?;
+        }
+    }
+}
