@@ -39,7 +39,7 @@ use nomad_core::{
         MembershipRequest, MembershipResponse, RequestId,
     },
     model::{node_id::NodeId, time::MonotonicUs},
-    network::{TableVersion, status::NetworkStatus},
+    network::{FloorChange, status::NetworkStatus},
     position::{PositionUpdate, Surroundings},
     world::World,
 };
@@ -85,7 +85,7 @@ pub enum MembershipMsg {
     /// Tell: this node has a new network table.
     NetworkChanged(Arc<NetworkStatus>),
     /// Tell: the network protocol needs this table floor in the group.
-    TableFloorWanted { group: String, floor: TableVersion },
+    TableFloorWanted { group: String, floor: FloorChange },
     /// Tell: the network no longer needs this draining group.
     Released { group: String },
     /// Tell: the group and epoch since which this node has published everything to the holders.

@@ -15,7 +15,7 @@ use crate::{
     },
     model::node_id::NodeId,
     model::trace::Traceable,
-    network::{TableVersion, table::NetworkTable},
+    network::{FloorChange, table::NetworkTable},
     state_machine::Ticket,
     world::{Extent, Position},
 };
@@ -71,7 +71,7 @@ pub enum MembershipEvent {
     /// This node's copy of the network table.
     NetworkChanged(Option<Arc<NetworkTable>>),
     /// The network protocol needs this table floor in `group`.
-    TableFloorWanted { group: String, floor: TableVersion },
+    TableFloorWanted { group: String, floor: FloorChange },
     /// The network no longer needs this draining group, so it may dissolve.
     Released { group: String },
     /// This node has published all its objects of `group` to their holders since `epoch` began.

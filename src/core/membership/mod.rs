@@ -81,7 +81,7 @@ use crate::{
         node_id::NodeId,
         time::{MonotonicUs, UnixSecs},
     },
-    network::{TableVersion, table::NetworkTable},
+    network::{FloorChange, table::NetworkTable},
     state_machine::{Now, StateMachine, Ticket},
     world::{Extent, World},
 };
@@ -134,7 +134,7 @@ pub struct Membership {
     /// This node's copy of the network table.
     network: Option<Arc<NetworkTable>>,
     /// The table floor that the network protocol has asked of a group.
-    wanted_floor: Option<(String, TableVersion)>,
+    wanted_floor: Option<(String, FloorChange)>,
     /// The draining group that the network no longer needs.
     released: Option<String>,
     known_adverts: Vec<GroupAdvert>,

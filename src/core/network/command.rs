@@ -324,8 +324,10 @@ impl<'a> TableDraft<'a> {
     /// Lists another network's groups as importing, all in one version, so that each of them asks
     /// the others for its former network's objects.
     fn absorb(&mut self, other: &NetworkTable) -> Result<(), NetworkError> {
-        if self.before.continues(other.network()) || self.header.absorbed.contains(&other.network())
-        {
+        // A network may have absorbed another one after it was absorbed itself.
+        let is_known =
+            |network| self.before.continues(network) || self.header.absorbed.contains(&network);
+        if other.header.absorbed.iter().copied().chain([other.network()]).all(is_known) {
             return Ok(());
         }
         let is_lower = other.header.is_yielding && other.header.rank() < self.header.rank();

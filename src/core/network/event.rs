@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    TableVersion,
+    FloorChange, TableVersion,
     message::{NetworkRequest, NetworkResponse, Peer},
     scan::{ScanPage, ScanRequest},
     status::NetworkError,
@@ -86,7 +86,7 @@ pub enum NetworkEffect {
         request: ScanRequest,
     },
     /// Have the group raise its table floor. The environment shows when it has.
-    RaiseFloor(TableVersion),
+    RaiseFloor(FloorChange),
     /// This draining group has nothing left to do in the network, and may dissolve.
     Release,
     /// Use and persist a newer table.

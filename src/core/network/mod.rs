@@ -30,4 +30,4 @@ pub mod update;
 mod version;
 
 pub use faults::NetworkFaults;
-pub use version::{NetworkId, TableVersion};
+pub use version::{FloorChange, NetworkId, TableVersion};

@@ -35,6 +35,25 @@ impl TableVersion {
     }
 }
 
+/// A request to raise a group's table floor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FloorChange {
+    /// The network of the floor that the requester saw.
+    pub from: Option<NetworkId>,
+    pub to: TableVersion,
+}
+
+impl FloorChange {
+    /// Returns whether this raises `floor`. A late request never leads back into a network that the
+    /// group has left (network rule 9).
+    pub fn raises(self, floor: Option<TableVersion>) -> bool {
+        match floor {
+            Some(floor) if floor.network == self.to.network => floor < self.to,
+            _ => floor.map(|floor| floor.network) == self.from,
+        }
+    }
+}
+
 impl fmt::Display for NetworkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)

@@ -68,6 +68,11 @@ impl<'a> HomeOpContext<'a> {
         self.env.table().filter(|table| floor.is_none_or(|floor| table.continues(floor.network)))
     }
 
+    /// Returns whether the table has an entry for a group, in any state.
+    pub(super) fn lists(&self, group: &str) -> bool {
+        self.table().is_some_and(|table| table.entry(group).is_some())
+    }
+
     /// Returns whether this group may become a home (network rule 1).
     pub(super) fn is_listed(&self) -> bool {
         self.table().zip(self.env.floor()).is_some_and(|(table, floor)| {

@@ -370,9 +370,7 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         let Some(copies) = copies else { return self.fail(cx, HomeError::CopiesUnreachable) };
         // Any node can sign a copy in the name of a group that it has invented.
-        let is_listed = |copy: &PublishedObject| {
-            cx.table().is_some_and(|it| it.entry(&copy.claim.group).is_some())
-        };
+        let is_listed = |copy: &PublishedObject| cx.lists(&copy.claim.group);
         copies.into_iter().filter(is_listed).for_each(|copy| self.lookup_state.add_copy(copy));
         self.lookup_state.has_copies = true;
         self.on_no_home(cx)

@@ -3,6 +3,7 @@
 
 use super::{
     HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
+    directory::Failure,
     fork::{ForkStage, RivalState},
     into_group_response,
     lookup_state::FoundCopy,
@@ -109,9 +110,13 @@ impl HomeOp {
         matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
     }
 
-    /// Continues once both the target and the directory have responded.
+    /// Continues once both the target and the directory have responded. The table must list both
+    /// groups, since only a listed one can end or be declared lost.
     pub(super) fn on_ready_to_seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        if !cx.is_listed() || !transfer.target.as_ref().is_some_and(|to| cx.lists(to)) {
+            return self.retry_or_fail(cx, Failure::transient(HomeError::NotJoined));
+        }
         transfer.is_target_reachable = true;
         self.seal(cx)
     }

@@ -153,14 +153,15 @@ impl Membership {
     /// Raises the table floor to what the network protocol has asked for.
     fn raise_table_floor(&mut self, table: &GroupTable) {
         let configuration = table.configuration();
-        let is_reached = |floor| configuration.table_floor.is_some_and(|own| own.includes(floor));
-        self.wanted_floor.take_if(|(group, floor)| *group != table.name || is_reached(*floor));
-        let (Some(lead), Some((_, floor))) = (&self.lead, self.wanted_floor.clone()) else {
+        self.wanted_floor.take_if(|(group, change)| {
+            *group != table.name || !change.raises(configuration.table_floor)
+        });
+        let (Some(lead), Some((_, change))) = (&self.lead, self.wanted_floor.clone()) else {
             return;
         };
         let (is_busy, change_at) = (lead.is_changing() || configuration.is_joint(), lead.change_at);
         if !is_busy && table.super_peer == self.node() && self.clock.is_due(change_at) {
-            self.propose_change(TableCommand::RaiseTableFloor { floor });
+            self.propose_change(TableCommand::RaiseTableFloor { floor: change.to });
         }
     }
 

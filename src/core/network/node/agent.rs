@@ -15,7 +15,7 @@ use crate::{
     home::GroupName,
     model::{backoff, time::MonotonicUs},
     network::{
-        TableVersion,
+        FloorChange, TableVersion,
         command::NetworkCommand,
         event::NetworkEffect,
         message::{NetworkRequest, NetworkResponse, Peer},
@@ -121,10 +121,12 @@ impl Step<'_> {
         });
         let promise = agent.promise.filter(|promise| promise.network == table.network());
         let wanted = required.max(promise).filter(|wanted| !self.has_floor(*wanted));
-        let Some(wanted) = wanted else { return };
+        // A new super-peer may still have the table of a network that its group has left.
+        let Some(wanted) = wanted.filter(|_| self.fits(table)) else { return };
         if agent.requested_floor.is_none_or(|(floor, at)| floor != wanted || self.is_due(at)) {
             agent.requested_floor = Some((wanted, self.repeat_at()));
-            self.out.push(NetworkEffect::RaiseFloor(wanted));
+            let from = self.facts().floor.map(|floor| floor.network);
+            self.out.push(NetworkEffect::RaiseFloor(FloorChange { from, to: wanted }));
         }
     }
 

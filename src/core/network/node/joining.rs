@@ -11,7 +11,7 @@ use crate::{
         command::{FormerState, NetworkCommand, TableDraft},
         event::NetworkEffect,
         message::Peer,
-        table::NetworkTable,
+        table::{EntryState, NetworkTable},
         update::{SignedTable, table_id},
     },
     register::{RegisterOp, RegisterOutcome},
@@ -161,8 +161,8 @@ impl Step<'_> {
         }
     }
 
-    /// At the root: looks at the groups that the table does not list. Returns the next command of a
-    /// merge with their network, and its recipient.
+    /// Looks at the groups that the table does not list. Returns the next command of a merge with
+    /// their network, and its recipient.
     pub(super) fn meet_other_networks(
         &mut self,
         agent: &mut Agent,
@@ -170,14 +170,16 @@ impl Step<'_> {
     ) -> Option<(GroupName, NetworkCommand)> {
         let own = self.own().clone();
         let advertised = self.env.advertised().iter().map(|(group, _)| group);
-        // A group that is only named may be in another network.
+        // A group that is only named may be in another network. So may one that has lost the table
+        // between asking to be listed and raising its floor.
         let is_unlisted = |group: &&GroupName| {
-            table.entry(group).is_none_or(|it| it.is_live() && it.info.is_none())
+            let head = self.node.follower.peer(group).and_then(|peer| peer.head);
+            let is_elsewhere = head.is_some_and(|head| !table.continues(head.network));
+            table.entry(group).is_none_or(|it| it.is_live() && (it.info.is_none() || is_elsewhere))
         };
         let unlisted: Vec<_> = advertised.filter(is_unlisted).cloned().collect();
         if *table.root() != own {
-            agent.joining = Joining::default();
-            return None;
+            return self.follow_root(agent, table);
         }
         if unlisted.is_empty() {
             agent.joining.unlisted.clear();
@@ -217,10 +219,37 @@ impl Step<'_> {
         if !table.header.is_yielding {
             return Some((own, NetworkCommand::Yield { to: other.header.rank() }));
         }
+        Some(self.ask_to_absorb(&other, NetworkTable::clone(table)))
+    }
+
+    /// Outside the root: asks the network that the root has joined to absorb this table too. It lacks
+    /// a network that the root absorbed after it had yielded.
+    fn follow_root(
+        &mut self,
+        agent: &mut Agent,
+        table: &NetworkTable,
+    ) -> Option<(GroupName, NetworkCommand)> {
+        let has_root = |other: &Arc<NetworkTable>| {
+            let state = other.entry(table.root()).map(|entry| entry.state);
+            !table.continues(other.network())
+                && matches!(state, Some(EntryState::Active | EntryState::Ended))
+        };
+        let other = agent.joining.other.take().filter(has_root);
+        agent.joining = Joining { other: other.clone(), ..Joining::default() };
+        let (other, mut last) = (other?, table.clone());
+        last.header.is_yielding = true;
+        Some(self.ask_to_absorb(&other, last))
+    }
+
+    fn ask_to_absorb(
+        &mut self,
+        other: &NetworkTable,
+        table: NetworkTable,
+    ) -> (GroupName, NetworkCommand) {
         let group = other.root().clone();
         let info = other.entry(&group).and_then(|entry| entry.info.as_ref());
         let contacts = info.map(|info| info.contacts.clone()).unwrap_or_default();
         self.out.push(NetworkEffect::AddContacts { group: group.clone(), contacts });
-        Some((group, NetworkCommand::Absorb(Box::new(NetworkTable::clone(table)))))
+        (group, NetworkCommand::Absorb(Box::new(table)))
     }
 }

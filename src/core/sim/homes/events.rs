@@ -171,17 +171,19 @@ impl World {
     pub fn tell(&mut self, to: Sender, event: HomeEvent) {
         let now = self.clock_reading(to.group);
         let env = self.env(to.group, to.member);
-        // A group with objects that the table does not list yet is another network.
+        // A group with objects that the table does not list yet is another network. It may be
+        // skipped after a failed request, or if it is not advertised (network rule 9).
         let is_ignored = |group: &Group| {
             let is_listed =
                 env.table.as_ref().is_some_and(|table| table.entry(&group.name).is_some());
-            let has_failed = matches!(event, HomeEvent::GroupResponded { response: Err(_), .. });
-            let is_asked =
-                env.unlisted.iter().any(|claim| claim.group == group.name) && !has_failed;
-            group.began_standalone && !is_listed && !is_asked
+            let is_skipped = match env.unlisted.iter().any(|claim| claim.group == group.name) {
+                true => matches!(event, HomeEvent::GroupResponded { response: Err(_), .. }),
+                false => env.table.is_some(),
+            };
+            group.began_standalone && !is_listed && is_skipped
         };
         let is_other = |(n, group): (usize, &Group)| n != to.group && is_ignored(group);
-        if env.table.is_some() && self.groups.iter().enumerate().any(is_other) {
+        if self.groups.iter().enumerate().any(is_other) {
             self.oracle.allow_forks();
         }
         let member = &mut self.groups[to.group].members[to.member];

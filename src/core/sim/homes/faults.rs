@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     home::{
-        HomeEpoch, OwnershipPhase,
+        HomeEpoch,
         event::HomeEvent,
         group_message::{GroupRequest, ObjectOp},
         holder_message::PublishedObject,
@@ -22,7 +22,7 @@ use crate::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
-    network::{TableVersion, event::NetworkEvent},
+    network::{FloorChange, event::NetworkEvent},
     register::{SalvagedValue, Value},
 };
 
@@ -73,7 +73,7 @@ pub enum WorldEvent {
     RaiseFloor {
         group: usize,
         by: usize,
-        floor: TableVersion,
+        floor: FloorChange,
     },
     /// A group's joint configuration ends.
     ChangeDone {
@@ -237,7 +237,14 @@ impl World {
     pub fn lose(&mut self, n: usize) {
         self.groups[n].is_gone = true;
         for id in objects() {
-            if self.groups[n].registers.get(&id).is_some_and(AtomicRegister::is_home) {
+            let register = self.groups[n].registers.get(&id);
+            // An object that is sealed is lost too, unless it has arrived.
+            let is_home = |group: &Group| {
+                !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
+            };
+            let is_only_copy =
+                register.is_some_and(AtomicRegister::is_sealed) && !self.groups.iter().any(is_home);
+            if is_only_copy || register.is_some_and(AtomicRegister::is_home) {
                 self.oracle.on_home_lost(&id);
             }
         }
@@ -279,6 +286,7 @@ impl World {
     }
 
     pub fn on_declared_lost(&mut self, n: usize) {
+        self.groups[n].declared_at = self.now;
         self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans));
         if self.plan.losses > 0 && !self.is_healed && self.rng.random_bool(0.7) {
             let at = self.now + self.rng.random_range(0..self.length() / 2);
@@ -307,12 +315,8 @@ impl World {
         for (id, register) in
             self.groups[n].registers.clone().into_iter().filter(|(id, _)| !id.is_hidden())
         {
-            let is_sealed = register
-                .ownership
-                .as_ref()
-                .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
             let Some(version) = register.value.version() else { continue };
-            if !register.is_home() && !is_sealed {
+            if !register.is_home() && !register.is_sealed() {
                 continue;
             }
             let (value, mut version_vector) = (register.value, register.version_vector);

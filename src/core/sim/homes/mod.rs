@@ -33,7 +33,7 @@ use crate::{
         GroupName, HomeEpoch, HomeFaults,
         coordinator::HomeCoordinator,
         event::{HomeEnv, HomeOptions},
-        holder_message::HomeClaim,
+        holder_message::{HomeClaim, PublishedObject},
     },
     model::{
         hlc::{HybridClock, Skew},
@@ -204,6 +204,8 @@ struct Group {
     sleeps_until: u64,
     is_gone: bool,
     declared_lost: Option<UnixMs>,
+    /// The simulated time of that declaration.
+    declared_at: u64,
     /// Set once the group is draining.
     successor: Option<usize>,
     is_drained: bool,
@@ -549,7 +551,12 @@ impl World {
 
     /// Checks that every object of a lost group is adopted, even without client requests.
     fn check_orphans(&self) {
-        for id in self.orphans().into_iter().filter(|_| !self.oracle.counts_forks) {
+        // A copy that arrives after the declaration may miss the rebuild (network rule 5).
+        let is_in_time = |(copy, since): &(PublishedObject, u64)| {
+            *since < self.groups[self.index_of(&copy.claim.group)].declared_at
+        };
+        let is_due = |id: &ObjectId| !self.oracle.counts_forks && self.copies(id).any(is_in_time);
+        for id in self.orphans().into_iter().filter(is_due) {
             let is_home = |group: &Group| {
                 !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
             };
@@ -632,6 +639,7 @@ impl Group {
             sleeps_until: 0,
             is_gone: false,
             declared_lost: None,
+            declared_at: 0,
             successor: None,
             is_drained: false,
             has_ended: false,

@@ -13,7 +13,7 @@ use crate::{
     home::{GroupName, Ownership, holder_message::Signed},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
     network::{
-        TableVersion,
+        FloorChange,
         command::FormerState,
         directory::{DirectoryEntry, entry_prefix},
         event::{GroupFacts, NetworkEffect, NetworkEnv, NetworkEvent},
@@ -286,11 +286,11 @@ impl World {
     }
 
     /// Starts the joint configuration that raises a group's table floor.
-    pub fn raise_floor(&mut self, n: usize, by: usize, floor: TableVersion) {
+    pub fn raise_floor(&mut self, n: usize, by: usize, change: FloorChange) {
         let group = &mut self.groups[n];
-        let is_reached = group.table_floor.is_some_and(|own| own.includes(floor));
-        if group.is_up(self.now) && group.is_stable && group.leader == by && !is_reached {
-            group.table_floor = Some(floor);
+        let is_wanted = change.raises(group.table_floor);
+        if group.is_up(self.now) && group.is_stable && group.leader == by && is_wanted {
+            group.table_floor = Some(change.to);
             self.begin_change(n);
         }
     }

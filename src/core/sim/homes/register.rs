@@ -52,6 +52,11 @@ impl AtomicRegister {
         ownership
     }
 
+    pub fn is_sealed(&self) -> bool {
+        let phase = self.ownership.as_ref().map(|ownership| &ownership.phase);
+        matches!(phase, Some(OwnershipPhase::Sealed { .. }))
+    }
+
     pub fn is_home(&self) -> bool {
         self.ownership
             .as_ref()

@@ -136,6 +136,45 @@ fn fork_resolves_to_one_home() {
 }
 
 #[test]
+fn listed_group_that_founds_another_network_merges() {
+    run((World::new, 2_924_175_822_536_139_496), M);
+}
+
+#[test]
+fn late_floor_change_does_not_lead_back_into_absorbed_network() {
+    run((World::forked, 2_162_727_122_609_565_198), M);
+}
+
+#[test]
+fn network_absorbed_by_one_that_has_yielded_follows() {
+    run((World::new, 3_005_747_609_531_591_188), M);
+}
+
+#[test]
+fn transfer_waits_until_both_groups_are_listed() {
+    for seed in [9_959_098_584_467_609_938, 8_587_331_275_945_787_698, 6_912_472_731_629_096_781] {
+        run((World::new, seed), M);
+    }
+}
+
+#[test]
+fn copy_that_arrives_after_the_rebuild_is_not_adopted() {
+    run((World::new, 16_255_254_798_349_760_356), M);
+}
+
+#[test]
+fn unpublished_object_is_lost_with_the_group_that_sealed_it() {
+    for seed in [2_699_022_739_540_835_201, 18_423_884_514_201_551_630, 823_968_937_071_491_392] {
+        run((World::new, seed), M);
+    }
+}
+
+#[test]
+fn unlisted_group_that_was_silent_before_the_founding_may_fork() {
+    assert!(run((World::new, 14_983_169_424_278_581_212), M).oracle.forks > 0);
+}
+
+#[test]
 fn detects_unresolved_fork() {
     let faults = HomeFaults { ignores_forks: true, ..F };
     assert_detected_in(World::forked, PlantedBugs { faults, ..M }, 100, "has two homes");
