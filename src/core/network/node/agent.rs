@@ -98,7 +98,11 @@ impl Step<'_> {
             .or_else(|| self.description(agent, entry).filter(|_| is_prepared))
             .or(handover)
             .or(report);
-        if let Some((to, command)) = command.map(|it| (table.root().clone(), it)).or(meeting) {
+        let command = command.map(|it| (table.root().clone(), it));
+        // Another group has a meeting only if the root has left, and so takes no more commands.
+        let next =
+            if table.root() == self.own() { command.or(meeting) } else { meeting.or(command) };
+        if let Some((to, command)) = next {
             self.send_command(agent, table, to, command);
         }
     }

@@ -184,6 +184,26 @@ fn claim_resolving_higher_epoch(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
+/// An object leaves the group that the directory has just named, which then purges its pointer.
+fn transfer_during_lookup(bugs: PlantedBugs) {
+    let (mut world, [id, _]) = (World::quiet(bugs), objects());
+    world.give_slots_to(2);
+    world.write(0, &id);
+    world.submit(2, &id, Action::Read);
+    let read = world.hold(|sim_event| {
+        let SimEvent::Group { request, .. } = sim_event else { return false };
+        matches!(**request, GroupRequest::Execute { operation: ObjectOp::Read, .. })
+    });
+    let to = world.groups[1].name.clone();
+    world.begin(0, id.clone(), ObjectOp::Transfer { to }, PendingRequest::Transfer);
+    world.run_until(world.now + S);
+    world.apply_world_event(WorldEvent::CollectGarbage);
+    assert!(world.is_home(1, &id) && !world.groups[0].registers.contains_key(&id));
+    world.schedule(world.now, read);
+    world.run_until(world.now + 20 * S);
+    world.oracle.check();
+}
+
 /// Goal: a group that advertises itself as having unpublished objects, but never responds and is
 /// not in the table, blocks no other group.
 #[test]
@@ -257,6 +277,12 @@ pub(super) fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
 
 const F: HomeFaults = HomeFaults::NONE;
 const M: PlantedBugs = PlantedBugs::NONE;
+
+#[test]
+fn detects_missing_second_lookup() {
+    let faults = HomeFaults { no_second_lookup: true, ..F };
+    assert_detects(transfer_during_lookup, PlantedBugs { faults, ..M });
+}
 
 #[test]
 fn detects_blind_unseal() {

@@ -234,7 +234,6 @@ bugs! {
     fn detects_unseal_on_timeout: faults(HomeFaults { timeout_unseals: true, ..F }), 1_000, "";
     fn detects_gc_without_floor: PlantedBugs { no_floor: true, ..M }, 3_000, "";
     fn detects_gc_of_unpublished_tombstone: PlantedBugs { drops_unpublished: true, ..M }, 1_500, "";
-    fn detects_missing_second_lookup: faults(HomeFaults { no_second_lookup: true, ..F }), 4_000, "";
     fn detects_timeout_treated_as_absent: faults(HomeFaults { timeout_means_absent: true, ..F }), 400, "";
     fn detects_adoption_of_unreachable_group: PlantedBugs { adopts_unreachable: true, ..M }, 50, "";
     fn detects_unadopted_orphan: PlantedBugs { leaves_orphans: true, ..M }, 1_000, "no group has adopted";
