@@ -1,4 +1,4 @@
-//! Lets requests outlast the merge of the node's group into another one.
+//! Lets requests outlast the node's switch to another group, in a merge or a migration.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use nomad_core::register::error;
 use nomad_runtime::RequestContext;
 
 impl NodeService {
-    /// Fails unless the node has a group. If its group has just been dissolved, waits for the next
-    /// one, for at most three quarters of the request's remaining time.
+    /// Fails unless the node has a group. If it is switching groups, waits for the next one,
+    /// for at most three quarters of the request's remaining time.
     pub(crate) async fn await_group(&self, cx: RequestContext) -> Result<(), ServiceError> {
         if self.view.load().group().is_some() {
             return Ok(());
@@ -21,7 +21,7 @@ impl NodeService {
     }
 
     /// Runs an operation, and repeats it once in the next group if it had no effect because the
-    /// node's group was dissolved.
+    /// node has left its group.
     pub(crate) async fn in_any_group<T, F: Future<Output = Result<T, ServiceError>>>(
         &self,
         cx: RequestContext,

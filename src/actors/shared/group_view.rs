@@ -72,9 +72,11 @@ impl ViewCell {
 
     /// Publishes the next view. Only the actor that owns the view calls this.
     pub fn publish(&self, next: View) {
+        // A node that goes from its group straight to joining has a successor, or migrates.
+        let has_left = self.load().group().is_some()
+            && matches!(next.state, RoleState::Dissolved | RoleState::Joining);
         let is_groupless = next.group().is_none() && next.state != RoleState::Leaving;
-        let was_dissolved = next.state == RoleState::Dissolved || self.is_switching();
-        let is_switching = is_groupless && was_dissolved;
+        let is_switching = is_groupless && (has_left || self.is_switching());
         // Whoever sees the flag unset must also see a view with a group.
         self.is_switching.fetch_or(is_switching, SeqCst);
         let old = self.current.swap(Arc::new(next));
@@ -86,7 +88,7 @@ impl ViewCell {
         self.changed.send_replace(());
     }
 
-    /// Returns whether the node's group was dissolved, and the node is on its way to another one.
+    /// Returns whether the node is on its way from its last group to another one.
     pub fn is_switching(&self) -> bool {
         self.is_switching.load(SeqCst)
     }
