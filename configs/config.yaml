@@ -61,6 +61,7 @@ bootstrap:
 
 group:
   voters: 5
+  maxRoundTrip: 1s              # longest round trip between two members; at most 2s
   removeAfter: 5m
   quorumLossGrace: 5m           # wait for a lost majority or unreachable members; 1s to 30d, the same on all members
   migrationCooldown: 60s        # minimum time in a group before a node may migrate to the group of its cell

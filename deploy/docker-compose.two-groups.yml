@@ -10,6 +10,7 @@ x-of-three: &of-three
 x-node: &node
   <<: *of-three
   image: nomad
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true

@@ -11,9 +11,8 @@ name: nomad
 
 x-node: &node
   image: nomad
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # Only the super-peer builds the image: concurrent builds of one tag can collide.
+  pull_policy: never
   restart: unless-stopped
   # Must exceed limits.lameDuck plus twice limits.drain.
   stop_grace_period: 30s
@@ -24,6 +23,9 @@ x-node: &node
 services:
   super-peer:
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     command: [start, --type, super-peer]
     ports: ["8080:8080", "6735:6735", "6731:6731"]
     volumes: ["super-peer:/var/lib/nomad"]

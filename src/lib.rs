@@ -86,6 +86,32 @@ pub type PlacesAnswer = SpatialResult;
 /// Deprecated: former name of [`DurabilityScope`].
 pub use nomad_service::DurabilityScope as Reach;
 
+/// Former path of [`Node`] and its types.
+#[deprecated(since = "0.2.0", note = "import from the crate root")]
+pub mod node {
+    pub use nomad_node::{DataDirError, NodeAddresses as Addresses, StartError};
+
+    // Aliases, because a re-export gives no warning.
+    /// Former path of [`crate::Node`].
+    pub type Node = crate::Node;
+    /// Former path of [`crate::StartOptions`].
+    pub type StartOptions = crate::StartOptions;
+}
+
+/// Former path of [`Config`] and its sections.
+#[deprecated(since = "0.2.0", note = "import `Config` from the crate root")]
+pub mod config {
+    pub use nomad_config::*;
+}
+
+/// Former path of [`Store`] and its types.
+#[deprecated(since = "0.2.0", note = "import from the crate root")]
+pub mod storage {
+    pub use nomad_storage::{
+        Store, StoreOpenError as OpenError, StoreOptions, StoreWriteError as WriteError,
+    };
+}
+
 #[doc(hidden)]
 pub use nomad_cli as cli;
 #[doc(hidden)]

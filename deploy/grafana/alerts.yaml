@@ -43,7 +43,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is read-only: its disk is full or failing"
+          summary: "{{ $labels.instance }} is read-only: its disk is full or failing, or its data directory is gone"
       - alert: NomadDamagedObjects
         expr: nomad_store_damaged_left > 0
         for: 30m
@@ -60,7 +60,7 @@ groups:
         expr: nomad_superseded == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is fenced: its data directory was rolled back or cloned"
+          summary: "{{ $labels.instance }} is fenced: its data directory was rolled back or cloned, or is corrupt"
       - alert: NomadRestarts
         expr: resets(nomad_store_batches_total[30m]) > 2
         labels: {severity: warning}

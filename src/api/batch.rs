@@ -20,6 +20,20 @@ use nomad_service::{BATCH_MAX, BatchOperation, BatchOutput, DurabilityGuarantee,
 
 pub type BatchItem = (ObjectId, BatchOperation);
 
+/// An operation with the warnings about its request.
+pub type WarnedItem = (BatchItem, Vec<String>);
+
+/// Separates parsed operations from their warnings. One that is invalid has none.
+pub fn split_warnings(
+    parsed: impl Iterator<Item = Result<WarnedItem, ApiError>>,
+) -> (Vec<Result<BatchItem, ApiError>>, Vec<Vec<String>>) {
+    let split = |parsed| match parsed {
+        Ok((item, warnings)) => (Ok(item), warnings),
+        Err(error) => (Err(error), Vec::new()),
+    };
+    parsed.map(split).unzip()
+}
+
 #[derive(Debug)]
 pub struct OperationResult {
     pub status: StatusCode,

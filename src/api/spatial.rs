@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
-    group::{RetrievalMode, StorageMode},
+    group::RetrievalMode,
     model::{object::ObjectId, truncate::truncate},
     spatial::{PlacedObject, Rank, SpatialQuery},
-    world::{Area, Position, Shape},
+    world::{Area, Bounds, Position, Shape, World},
 };
-use nomad_service::{BatchOperation, BatchOutput, SpatialResult};
+use nomad_service::SpatialResult;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 100;
@@ -48,6 +48,8 @@ pub struct SpatialHits {
     pub groups: Vec<(Arc<str>, &'static str)>,
     /// Age of the oldest advertisement used to choose the groups.
     pub directory_age_ms: u64,
+    /// Probable errors in the query.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -76,45 +78,39 @@ pub async fn find(
     let limit = limit.unwrap_or(PAGE_DEFAULT.min(page_size));
     let area = shape.map(Area::new).transpose();
     let area = area.map_err(|error| ApiError::invalid("area", error.to_string()))?;
+    let world = call.backend().service.view.load().world;
     if let Some(from) = from {
-        call.backend().service.view.load().world.position(from.x, from.y)?;
+        world.position(from.x, from.y)?;
     }
+    let warnings = Vec::from_iter(area.as_ref().and_then(|area| outside_warning(area, world)));
     let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit };
     let fingerprint = query.fingerprint();
     query.after = read_cursor(fingerprint, &cursor)?;
-    let mut found = call.find_spatial(query, mode, partial).await?;
+    let mut found = call.find_spatial(query.clone(), mode, partial).await?;
     let distance = |object: &PlacedObject| from.map(|from| from.distance_squared(object.at).sqrt());
     let mut items: Vec<_> = std::mem::take(&mut found.items)
         .into_iter()
         .map(|(home, object)| SpatialHit { distance: distance(&object), object, home, value: None })
         .collect();
     if with_values {
-        add_values(call, &mut items, mode).await?;
+        let ids = items.iter().map(|item| item.object.id.clone()).collect();
+        let values = call.read_values(ids, mode).await?;
+        if values.len() < items.len() {
+            items.truncate(values.len());
+            found.next = items.last().map(|last| query.rank(&last.object));
+        }
+        items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
     }
     let next = found.next.take().map(|next| write_cursor(fingerprint, &next));
     let SpatialResult { is_complete, groups, directory_age_ms, .. } = found;
-    Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms })
+    Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms, warnings })
 }
 
-/// Fetches the values of the hits, within the size limit of a batch response.
-async fn add_values(
-    call: &mut Call,
-    items: &mut [SpatialHit],
-    mode: Option<RetrievalMode>,
-) -> Result<(), ApiError> {
-    let operations =
-        items.iter().map(|item| (item.object.id.clone(), BatchOperation::Get)).collect();
-    let mode = mode.map(|mode| match mode {
-        RetrievalMode::Safe => StorageMode::Safe,
-        RetrievalMode::Fast | RetrievalMode::Parallel => StorageMode::Fast,
-    });
-    let read = call.batch(operations, mode).await?;
-    for (item, (read, _)) in items.iter_mut().zip(read) {
-        if let BatchOutput::Read(Some(object)) = read? {
-            item.value = Some(object.value);
-        }
-    }
-    Ok(())
+fn outside_warning(area: &Area, World { width, height }: World) -> Option<String> {
+    let all = Bounds { min: Position::default(), max: Position { x: width, y: height } };
+    (!area.touches(&all)).then(|| {
+        format!("the area is outside the world, which reaches from (0, 0) to ({width}, {height})")
+    })
 }
 
 fn write_cursor(fingerprint: u64, next: &Rank) -> String {

@@ -32,10 +32,14 @@ impl Backend {
             let trouble = self.service.system.clock.fault().filter(|_| reason == WRONG_CLOCK);
             Some(trouble.map_or_else(|| reason.into_owned(), |trouble| trouble.to_string()))
         };
+        let corruption = || {
+            let (health, stats) = (self.store_stats)();
+            health.refusal().filter(|_| stats.is_corrupt).map(str::to_owned)
+        };
         match *self.phase.borrow() {
             NodePhase::LameDuck | NodePhase::Draining => Some(SHUTTING_DOWN.to_owned()),
             NodePhase::Serving | NodePhase::Superseded => {
-                self.boots.ineligibility_reason().or_else(view_reason)
+                self.boots.ineligibility_reason().or_else(corruption).or_else(view_reason)
             }
         }
     }

@@ -282,7 +282,7 @@ pub(super) struct WithinArgs {
     /// Bounding box
     #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", group = "area", allow_hyphen_values = true)]
     pub bbox: Option<String>,
-    /// JSON file with the corners of a polygon: [[x,y],..]
+    /// JSON file with the corners of a polygon, at most 1 MiB: [[x,y],..]
     #[arg(long, value_name = "FILE", group = "area")]
     pub polygon: Option<PathBuf>,
     #[command(flatten)]

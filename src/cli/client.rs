@@ -115,6 +115,8 @@ pub(super) struct CliRefusal {
     /// The error code, if the response is a problem document.
     pub code: Option<String>,
     pub detail: String,
+    /// The parameter, header or member that was refused.
+    pub field: Option<String>,
     pub request: Option<String>,
 }
 
@@ -128,6 +130,7 @@ impl CliRefusal {
             status,
             code: text("code"),
             detail: text("detail").or_else(|| text("title")).unwrap_or_else(plain),
+            field: text("field"),
             request: text("requestId").or_else(|| header.map(str::to_owned)),
         }
     }

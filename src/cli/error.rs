@@ -131,6 +131,9 @@ pub(super) enum CliError {
         line: u64,
         reason: String,
     },
+    /// The polygon file is missing, too large or malformed.
+    #[error("the polygon in {file} cannot be read: {reason}")]
+    BadPolygon { file: String, reason: String },
     /// The repair has not finished within `--within`.
     #[error(
         "the repair has not finished within {}; it continues: nomad status shows the progress, --within waits longer",

@@ -249,11 +249,13 @@ goes to standard error.";
 pub(super) const RESTORE: &str = "\
 Examples:
   nomad restore < objects.snapshot
-  zcat objects.snapshot.gz | nomad restore --url http://127.0.0.1:8080
+  nomad restore --url http://127.0.0.1:8080 < objects.snapshot.gz
+  cat newer.snapshot older.snapshot | nomad restore
 
-Existing objects are left unchanged, so an interrupted restore can be run again. Restored objects get new
-versions, and are on a majority of their replicas when the command returns. The network may have other
-groups than the one that was saved. Progress goes to standard error.";
+Existing objects are left unchanged, so an interrupted restore can be run again, and of several snapshots
+with the same id the first wins. Restored objects get new versions, and are on a majority of their replicas
+when the command returns. The network may have other groups than the one that was saved. Progress goes to
+standard error.";
 
 pub(super) const REPAIR: &str = "\
 Examples:

@@ -10,7 +10,7 @@ use super::{
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
     format::{bytes, columns, one_line, time},
-    objects::{MODE, POSITION, POSITION_DETAIL, path, pretty},
+    objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL, path, pretty},
 };
 
 const HEADINGS: [&str; 6] = ["object", "found", "lost", "stayed", "cause", "entry"];
@@ -101,7 +101,7 @@ pub(super) async fn take(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>,
         CliRequest::new(method, path(&id), what).header(MODE, HeaderValue::from_static("safe"));
     if !is_deletion {
         put = put.body(response.body.clone());
-        for name in [header::CONTENT_TYPE, POSITION, POSITION_DETAIL] {
+        for name in [header::CONTENT_TYPE, CREATION_TIME, POSITION, POSITION_DETAIL] {
             if let Some(header_value) = response.headers.get(&name) {
                 put = put.header(name, header_value.clone());
             }

@@ -1,27 +1,32 @@
 //! `nomad nearby` and `nomad within`: spatial queries.
 
-use std::{fs, io::Read as _};
+use std::{collections::BTreeSet, fs, io::Read as _, path::Path};
 
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     args::{NearbyArgs, Output, SpatialArgs, WithinArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::print_status,
+    format::{one_line, print_status},
     objects::{MODE, pretty},
 };
+use nomad_core::model::byte_order_mark;
 
 /// Maximum size of a polygon file.
 const AREA_BYTES_MAX: u64 = 1 << 20;
+/// The default of `limits.pageSize`.
+const PAGE_SIZE_MAX: usize = 1_000;
 
 #[derive(Debug, Deserialize)]
 struct FoundPage {
     items: Vec<FoundItem>,
     next: Option<String>,
     complete: bool,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -54,12 +59,11 @@ pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<
 pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
     let what = "run the within query";
     if let Some(file) = &args.polygon {
-        let from = file.display().to_string();
-        let read = |source| CliError::Input { from: from.clone(), source };
-        let mut text = String::new();
-        let opened = fs::File::open(file).map_err(read)?;
-        opened.take(AREA_BYTES_MAX).read_to_string(&mut text).map_err(read)?;
-        let body = format!("{{\"polygon\":{}}}", text.trim());
+        let corners = read_polygon(file).map_err(|reason| CliError::BadPolygon {
+            file: one_line(&file.display().to_string()),
+            reason,
+        })?;
+        let body = json!({ "polygon": corners }).to_string();
         let make_request = || {
             CliRequest::new(Method::POST, "/nomad/v1/within", what)
                 .body(body.clone())
@@ -72,26 +76,49 @@ pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<
     fetch_all(client, &args.spatial, make_request).await
 }
 
-/// Fetches pages until the limit is reached.
+fn read_polygon(file: &Path) -> Result<Vec<[f64; 2]>, String> {
+    let mut bytes = Vec::new();
+    let read =
+        fs::File::open(file).and_then(|it| it.take(AREA_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? as u64 > AREA_BYTES_MAX {
+        return Err(format!("it has more than {AREA_BYTES_MAX} bytes"));
+    }
+    let text = byte_order_mark::strip(&bytes).map_err(|error| error.to_string())?;
+    serde_json::from_slice(text).map_err(|error| format!("{error}; write [[x,y],..]"))
+}
+
+/// Fetches pages until the limit is reached, and says so if there are more objects.
 async fn fetch_all(
     client: &ApiClient,
     args: &SpatialArgs,
     request: impl Fn() -> CliRequest,
 ) -> Result<Vec<u8>, CliError> {
     let (mut cursor, mut shown) = (None::<String>, Vec::new());
-    let (mut remaining, mut is_complete) = (args.limit, true);
+    let (limit, mut page_size) = (args.limit as usize, PAGE_SIZE_MAX);
+    let (mut is_complete, mut warnings) = (true, BTreeSet::new());
     loop {
+        // Only one more object proves that there are more.
+        let wanted = (limit + 1 - shown.len()).min(page_size);
         let mut request = request().query([
-            ("limit", Some(remaining.min(1_000).to_string())),
+            ("limit", Some(wanted.to_string())),
             ("prefix", args.prefix.clone()),
-            ("cursor", cursor.take()),
+            ("cursor", cursor.clone()),
         ]);
         if let Some(mode) = args.mode {
             request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
         }
-        let response = client.send(request).await?;
+        let response = match client.send(request).await {
+            // The node's `limits.pageSize` is smaller.
+            Err(CliError::Refused { refused, .. })
+                if refused.field.as_deref() == Some("limit") && wanted > 1 =>
+            {
+                page_size = wanted / 2;
+                continue;
+            }
+            response => response?,
+        };
         let page: FoundPage = response.json()?;
-        remaining = remaining.saturating_sub(page.items.len() as u32);
+        warnings.extend(page.warnings);
         is_complete &= page.complete;
         match args.output {
             Output::Json => {
@@ -103,9 +130,14 @@ async fn fetch_all(
             Output::Text => shown.extend(page.items.iter().map(|item| Value::String(line(item)))),
         }
         cursor = page.next;
-        if cursor.is_none() || remaining == 0 {
+        if cursor.is_none() || shown.len() > limit {
             break;
         }
+    }
+    warnings.iter().for_each(|warning| print_status(&one_line(warning)));
+    if shown.len() > limit {
+        shown.truncate(limit);
+        print_status(&format!("there are more than these {limit} objects; --limit N shows more"));
     }
     if !is_complete {
         print_status("some members or groups did not respond: the result may be incomplete");
@@ -121,7 +153,6 @@ async fn fetch_all(
 
 fn line(FoundItem { id, position: FoundPoint { x, y, z }, distance }: &FoundItem) -> String {
     let height = z.map_or_else(String::new, |z| format!(",{z}"));
-    let distance_text =
-        distance.map_or_else(String::new, |distance| format!("  {distance:.6} away"));
+    let distance_text = distance.map_or_else(String::new, |distance| format!("  {distance} away"));
     format!("{id}  {x},{y}{height}{distance_text}")
 }

@@ -24,6 +24,7 @@ const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 const TTL: HeaderName = HeaderName::from_static("nomad-ttl");
 pub(super) const MODE: HeaderName = HeaderName::from_static("nomad-mode");
+pub(super) const CREATION_TIME: HeaderName = HeaderName::from_static("nomad-creation-time");
 pub(super) const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 pub(super) const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
 

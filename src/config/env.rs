@@ -83,7 +83,8 @@ fn warning(name: &str) -> Option<String> {
         return None;
     }
     Some(format!(
-        "environment variable {name} is ignored: it names no key; the nearest is {}, for {}",
+        "environment variable {} is ignored: it names no key; the nearest is {}, for {}",
+        super::error::printable(name),
         key.env_name(),
         key.path
     ))

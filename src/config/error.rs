@@ -69,13 +69,20 @@ pub struct Setting {
 
 impl Setting {
     pub(super) fn new(key: &str, value: &ValueKind, origin: Origin) -> Self {
-        Self { key: key.to_owned(), value: format_value(value), origin }
+        Self { key: printable(key), value: format_value(value), origin }
     }
+}
+
+/// Maximum characters of a name or a value in a message.
+const CHARS_MAX: usize = 80;
+
+/// Truncates a name, and escapes its control characters.
+pub(super) fn printable(name: &str) -> String {
+    truncate(name, CHARS_MAX).escape_debug().to_string()
 }
 
 /// Formats a value as a user would write it, truncated to one line.
 fn format_value(value: &ValueKind) -> String {
-    const CHARS_MAX: usize = 80;
     let text = match value {
         ValueKind::Nil => "nothing".to_owned(),
         ValueKind::Float(number) => format!("{number:?}"),
@@ -86,7 +93,7 @@ fn format_value(value: &ValueKind) -> String {
             format!("[{}]", items.join(", "))
         }
         ValueKind::Table(table) => {
-            let mut names: Vec<&str> = table.keys().map(String::as_str).collect();
+            let mut names: Vec<_> = table.keys().map(|name| printable(name)).collect();
             names.sort_unstable();
             format!("{{{}}}", names.join(", "))
         }

@@ -12,7 +12,7 @@ use super::{
     error::{ConfigProblem, Origin, Setting, Suggestion},
     keys,
     load::Layers,
-    suggest, yaml_alias_limit, yaml_lines,
+    suggest, yaml_alias_limit, yaml_depth_limit, yaml_lines,
 };
 
 /// Maximum size of a configuration file.
@@ -47,6 +47,7 @@ pub(super) fn read(path: &Path, must_exist: bool, layers: &mut Layers) -> bool {
 fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
     let parsed = String::from_utf8(bytes)
         .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
+        .map(|text| text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
         .and_then(|text| parse(&text).map(|table| (yaml_lines::keys_by_line(&text), table)));
     match parsed {
         Ok((lines, table)) => SectionVisitor { path, lines, layers }.section("", table),
@@ -57,11 +58,18 @@ fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
 }
 
 fn parse(text: &str) -> Result<Map<String, Value>, String> {
-    let text = text.trim_start_matches('\u{feff}');
+    // The parser would take a NUL for the end of the file.
+    if let Some(index) = text.lines().position(|line| line.contains('\0')) {
+        let line = index + 1;
+        return Err(format!(
+            "line {line} has a NUL character; remove it, or save the file as UTF-8"
+        ));
+    }
     let is_blank = |line: &str| matches!(line.trim(), "" | "---") || line.trim().starts_with('#');
     if text.lines().all(is_blank) {
         return Ok(Map::new());
     }
+    yaml_depth_limit::check(text)?;
     yaml_alias_limit::check(text)?;
     File::from_str(text, FileFormat::Yaml).collect().map_err(|error| error.to_string())
 }

@@ -194,6 +194,7 @@ const KEYS: &[ConfigKey] = &[
     key("bootstrap.dns", ValueType::List(Syntax::Host), "DNS names of bootstrap nodes; all their addresses are tried, on overlay port 4001 unless one is given"),
     key("bootstrap.mdns", ValueType::Bool, "discover nodes on the local network"),
     key("group.voters", count(1, 9), "maximum Raft voters on the group table; an even number is no safer than the odd one below it"),
+    key("group.maxRoundTrip", up_to(2), "longest round trip between two members; Raft's timeouts follow from it, and above 1s a failover takes longer"),
     key("group.removeAfter", GRACE_PERIOD, "how long a member may be unreachable before it is removed"),
     key("group.quorumLossGrace", GRACE_PERIOD, "how long a group without a majority waits before its survivors dissolve it; also the length of a member's lease, and the wait for unreachable members before a membership change is forced or a restart counts as acknowledged. Must be the same on all members, and cannot be disabled with 0"),
     key("group.migrationCooldown", up_to(DAY), "minimum time in a newly joined group before a node may migrate to the group of its cell"),

@@ -23,6 +23,7 @@ mod unit;
 mod validate;
 mod value_type;
 mod yaml_alias_limit;
+mod yaml_depth_limit;
 mod yaml_lines;
 
 pub use env::{Env, ProcessEnv};

@@ -140,6 +140,9 @@ pub struct GroupConfig {
     /// Maximum Raft voters on the group table, 1 to 9. An even number tolerates no more failures
     /// than the odd one below it.
     pub voters: usize,
+    /// The longest round trip between two members, up to 2 s. Raft's timeouts follow from it.
+    #[serde(with = "unit::duration")]
+    pub max_round_trip: Duration,
     /// How long a member may be unreachable before it is removed, 1 s to 30 days.
     #[serde(with = "unit::duration")]
     pub remove_after: Duration,
@@ -161,6 +164,7 @@ impl Default for GroupConfig {
     fn default() -> Self {
         Self {
             voters: 5,
+            max_round_trip: Duration::from_secs(1),
             remove_after: Duration::from_secs(300),
             quorum_loss_grace: Duration::from_secs(300),
             migration_cooldown: Duration::from_secs(60),

@@ -32,7 +32,7 @@ pub(super) fn line_number(lines: &[(usize, String)], path: &str) -> Option<usize
 fn parse_key(line: &str) -> Option<(usize, &str)> {
     let text = line.trim_start_matches(' ');
     let (name, rest) = text.split_once(':')?;
-    let ends = rest.is_empty() || rest.starts_with([' ', '\t', '\r']);
+    let ends = rest.is_empty() || rest.starts_with([' ', '\t']);
     let plain = !name.is_empty() && !name.starts_with(['#', '-', '{', '[']);
     let name = name.trim_end().trim_matches(['"', '\'']);
     (ends && plain).then_some((line.len() - text.len(), name))

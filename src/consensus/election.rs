@@ -1,11 +1,12 @@
 //! Election timer and pre-vote.
 //!
 //! Once the leader's lease expires, voters campaign one after another in Raft id order, each after
-//! a successful pre-vote. Also resumes paused heartbeats.
+//! a successful pre-vote. Also sends the leader's heartbeats, and resumes paused ones.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::MissedTickBehavior;
 use tracing::{debug, info};
 
 use super::{
@@ -41,7 +42,10 @@ pub async fn run(context: Arc<RaftContext>) {
             }
             ElectionDue::In(wait) => wait,
             ElectionDue::Now => {
-                if context.wins_pre_vote(&reading).await {
+                // Another voter may have begun an election during the pre-vote.
+                if context.wins_pre_vote(&reading).await
+                    && context.read_state().await.is_some_and(|now| now.vote == reading.vote)
+                {
                     info!(group = context.group(), "starting an election");
                     let _ = context.raft.trigger().elect().await;
                 }
@@ -138,7 +142,7 @@ impl RaftContext {
             .map(async |(voter, participant)| {
                 let rpc = Rpc::PreVote { last_log_id };
                 let reply =
-                    self.caller.ask(participant, &reading.vote, rpc, self.times.heartbeat).await;
+                    self.caller.ask(participant, &reading.vote, rpc, self.times.rpc_limit).await;
                 matches!(reply, Ok(RaftResponse::PreVote(true))).then_some(voter)
             })
             .collect();
@@ -166,6 +170,20 @@ fn is_majority(membership: &RaftMembership, voters: &[u64]) -> bool {
         2 * config.iter().filter(|voter| voters.contains(voter)).count() > config.len()
     };
     membership.get_joint_config().iter().all(has_majority)
+}
+
+/// Sends the leader's heartbeats until Raft stops. Openraft skips one for a member whose last append
+/// is still in flight.
+pub async fn send_heartbeats(context: Arc<RaftContext>) {
+    let mut interval = tokio::time::interval(context.times.heartbeat);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        let is_due = !*context.paused.borrow() && context.raft.metrics().borrow().state.is_leader();
+        if is_due && context.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Resumes paused heartbeats when leadership is lost or the transfer times out.

@@ -61,7 +61,7 @@ impl RaftContext {
     ) {
         for _ in 0..NOTIFY_ATTEMPTS_MAX {
             let (rpc, limit) =
-                (Rpc::TransferLeader { vote, target: target.raft_id() }, self.times.heartbeat);
+                (Rpc::TransferLeader { vote, target: target.raft_id() }, self.times.rpc_limit);
             match self.caller.ask(voter, &vote, rpc, limit).await {
                 Ok(RaftResponse::TransferLeader) => return,
                 response => {

@@ -16,8 +16,11 @@ use openraft::{
     },
 };
 
+use tracing::warn;
+
 use super::{
     codec::{self, WIRE},
+    options::APPEND_MARGIN,
     rpc::{self, CHUNK_BYTES, ChunkResponse, RaftRequest, RaftResponse, Rpc, SnapshotChunk},
     types::{Participant, RaftVote, Types},
 };
@@ -94,18 +97,36 @@ impl RaftNetworkFactory<Types> for RaftClient {
     type Network = PeerClient;
 
     async fn new_client(&mut self, _: u64, participant: &Participant) -> PeerClient {
-        PeerClient { caller: self.clone(), to: *participant }
+        PeerClient { caller: self.clone(), to: *participant, timeouts: 0 }
     }
 }
+
+/// Number of timeouts in a row that are reported.
+const TIMEOUTS_BEFORE_WARNING: u32 = 3;
 
 /// Raft client for one member.
 #[derive(Debug)]
 pub struct PeerClient {
     caller: RaftClient,
     to: Participant,
+    /// Number of appends in a row that have timed out.
+    timeouts: u32,
 }
 
 impl PeerClient {
+    /// Warns once per series of timeouts, which would otherwise keep a member out silently.
+    fn count_timeout(&mut self, response: &Result<RaftResponse, CallError>, limit: Duration) {
+        let is_timeout = matches!(response, Err(CallError::Link(LinkError::TimedOut { .. })));
+        self.timeouts = if is_timeout { self.timeouts.saturating_add(1) } else { 0 };
+        if self.timeouts == TIMEOUTS_BEFORE_WARNING {
+            warn!(
+                member = %self.to.node,
+                ?limit,
+                "a member does not respond to Raft appends in time; if it is far away, raise group.maxRoundTrip"
+            );
+        }
+    }
+
     async fn send_chunks(
         &self,
         vote: RaftVote,
@@ -142,7 +163,10 @@ impl RaftNetwork<Types> for PeerClient {
     ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let (vote, is_first) = (request.vote, request.prev_log_id.is_none());
         let rpc = Rpc::Append(request);
-        match self.caller.ask(self.to, &vote, rpc, option.hard_ttl()).await? {
+        let limit = option.hard_ttl().saturating_sub(APPEND_MARGIN);
+        let response = self.caller.ask(self.to, &vote, rpc, limit).await;
+        self.count_timeout(&response, limit);
+        match response? {
             // An append without a previous entry cannot conflict.
             RaftResponse::Append(AppendEntriesResponse::Conflict) if is_first => {
                 Err(unexpected(self.to).into())

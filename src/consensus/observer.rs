@@ -127,13 +127,14 @@ impl RaftContext {
     }
 
     /// Returns the time since the last quorum acknowledgement, or since the election if there was
-    /// none. Below two heartbeats it is 0, so that a healthy group publishes no changes.
+    /// none. Below two round trips it is 0, so that a healthy group publishes no changes.
     fn quorum_silent_ms(&self, metrics: &RaftMetrics, since: Option<Instant>) -> u64 {
         let silent = metrics.millis_since_quorum_ack.unwrap_or_else(|| {
             let silent = since.map_or(Duration::ZERO, |since| since.elapsed());
             silent.as_millis().try_into().unwrap_or(u64::MAX)
         });
-        let is_recent = u128::from(silent) < 2 * self.times.heartbeat.as_millis();
+        let is_recent =
+            u128::from(silent) < 2 * self.times.heartbeat.max(self.times.rpc_limit).as_millis();
         if is_recent { 0 } else { silent }
     }
 }

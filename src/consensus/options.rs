@@ -14,6 +14,8 @@ const SNAPSHOT_EVERY: u64 = 1_000;
 const RETAINED_ENTRIES: u64 = 200;
 /// Maximum entries per message; `log_store` limits their size.
 const ENTRIES_MAX: u64 = 256;
+/// An append times out this long before openraft would drop it, so that the timeout can be counted.
+pub(super) const APPEND_MARGIN: Duration = Duration::from_millis(50);
 
 /// Raft timing parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,28 +27,38 @@ pub struct RaftTimes {
     pub election_min: Duration,
     /// End of the campaign window: the voters' turns are spread between `election_min` and this.
     pub election_max: Duration,
+    /// Timeout of an append, a pre-vote or a leadership transfer request.
+    pub rpc_limit: Duration,
     /// Timeout for a proposal or a membership change.
     pub propose_limit: Duration,
 }
 
 impl Default for RaftTimes {
-    /// Heartbeat 500 ms, election 1.5 to 2.5 s, proposal 5 s.
     fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(500),
-            election_min: Duration::from_millis(1_500),
-            election_max: Duration::from_millis(2_500),
-            propose_limit: Duration::from_secs(5),
-        }
+        Self::for_round_trip(Duration::from_secs(1))
     }
 }
 
 impl RaftTimes {
+    /// Returns the timing for members that are up to `round_trip` apart. Up to a second, that is a
+    /// heartbeat of 500 ms, an election after 1.5 to 2.5 s, and 5 s for a proposal.
+    pub fn for_round_trip(round_trip: Duration) -> Self {
+        let election_min = (round_trip * 3 / 2).max(Duration::from_millis(1_500));
+        Self {
+            heartbeat: Duration::from_millis(500),
+            election_min,
+            election_max: election_min + Duration::from_secs(1),
+            rpc_limit: (round_trip * 5 / 4).max(Duration::from_millis(333)),
+            propose_limit: (round_trip * 5).max(Duration::from_secs(5)),
+        }
+    }
+
     /// Builds the openraft configuration.
     pub(super) fn config(&self, group: &str) -> Config {
         let ms = |duration: Duration| duration.as_millis().try_into().unwrap_or(u64::MAX / 4);
-        // Openraft ticks, and sends heartbeats, every 1.5 heartbeat intervals.
-        let heartbeat = (ms(self.heartbeat) * 2 / 3).max(1);
+        // Openraft uses `heartbeat_interval` as the timeout of an append. So its own heartbeats are
+        // disabled, and `election::send_heartbeats` sends them.
+        let heartbeat = ms(self.rpc_limit + APPEND_MARGIN);
         // Openraft uses `election_timeout_max` as the lease; its own elections are disabled.
         let lease = ms(self.election_min).max(heartbeat + 2);
         Config {
@@ -55,6 +67,7 @@ impl RaftTimes {
             election_timeout_min: lease - 1,
             election_timeout_max: lease,
             enable_elect: false,
+            enable_heartbeat: false,
             install_snapshot_timeout: 10_000,
             max_payload_entries: ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
@@ -131,8 +144,8 @@ pub enum LogOpenError {
     WrongOwner { dir: PathBuf, owner: NodeId, node: NodeId },
     /// The stored data is corrupt.
     #[error(
-        "the group's log in {} is damaged: {what}. Move it away and the node discovers a group \
-         again; do not restore an older copy, which would undo votes that other members rely on",
+        "the group's log in {} is damaged: {what}. Start the node with --rejoin-as-new, or move \
+         the log away; do not restore an older copy, which would undo votes that other members rely on",
         dir.display()
     )]
     Damaged { dir: PathBuf, what: String },

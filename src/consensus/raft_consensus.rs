@@ -163,7 +163,6 @@ impl RaftContext {
     }
 
     pub fn pause(&self, paused: bool) {
-        self.raft.runtime_config().heartbeat(!paused);
         self.paused.send_replace(paused);
     }
 
@@ -338,6 +337,11 @@ impl RaftInner {
             spawn_supervised(&context, &self.log_state, observer),
             spawn_supervised(&context, &self.log_state, election::run(Arc::clone(&context))),
             spawn_supervised(&context, &self.log_state, election::end_pauses(Arc::clone(&context))),
+            spawn_supervised(
+                &context,
+                &self.log_state,
+                election::send_heartbeats(Arc::clone(&context)),
+            ),
         ];
         self.set_running(Some(RunningLog { context, tasks }));
         Ok(())

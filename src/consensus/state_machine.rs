@@ -16,6 +16,7 @@ use super::{
         RaftEntry, RaftLogId, RaftRecord, SnapshotMeta, StorageError, StoredMembership, Types,
     },
 };
+use nomad_core::group::released::ReleasedTable;
 use nomad_core::group::table::{Applied, GroupTable};
 
 /// State after the last applied entry.
@@ -42,7 +43,10 @@ pub fn encode_table(table: Option<&GroupTable>) -> Result<Vec<u8>, String> {
 
 /// Decodes snapshot data.
 pub fn decode_table(bytes: &[u8]) -> Result<Option<GroupTable>, String> {
-    codec::decode_persisted(bytes)
+    codec::decode_persisted(bytes).or_else(|why| {
+        let released = codec::decode::<Option<ReleasedTable>>(DISK, bytes).map_err(|_| why)?;
+        Ok(released.map(Into::into))
+    })
 }
 
 fn decode_state(meta: &SnapshotMeta, bytes: &[u8]) -> Result<AppliedState, String> {

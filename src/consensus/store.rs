@@ -26,11 +26,14 @@ use super::{
     options::{LogOpenError, RaftOptions},
     types::{RaftEntry, RaftLogId, RaftVote, SnapshotMeta, Types},
 };
+use crate::{state_machine::decode_table, types::RaftRecord};
+use nomad_core::group::table::TableCommand;
 use nomad_core::{
     group::{credentials::GroupCredentials, table::GroupIncarnation},
     model::node_id::NodeId,
 };
 use nomad_storage::{self as storage, Engine, EngineOptions, FaultInjector, FaultPoint};
+use openraft::EntryPayload;
 
 const KEY_FORMAT: &[u8] = b"\x01format";
 const KEY_NODE: &[u8] = b"\x01node";
@@ -185,6 +188,9 @@ impl RaftStore {
                     dir: dir.clone(),
                     what: format!("{} at byte {at} ({reason})", journal.display()),
                 },
+                storage::StoreOpenError::Corrupt { dir, reason } => {
+                    LogOpenError::Damaged { dir, what: reason }
+                }
                 error => LogOpenError::Engine(error),
             })?;
         let persisted = load(&engine, options)?;
@@ -465,6 +471,10 @@ impl Loader {
             log: BTreeMap::new(),
             snapshot: self.take_metadata(KEY_SNAPSHOT)?,
         };
+        if let Some(snapshot) = &persisted.snapshot {
+            decode_table(&snapshot.data)
+                .map_err(|why| format!("the snapshot is corrupt: {why}"))?;
+        }
         let first = persisted.purged.map_or(0, |purged| purged.index.saturating_add(1));
         for (next, (key, value)) in (first..).zip(&self.records) {
             let index = match key.split_first() {
@@ -475,7 +485,8 @@ impl Loader {
             if index != next {
                 return Err(LoadError::Damaged(format!("entry {next} of the log is missing")));
             }
-            let entry: RaftEntry = codec::decode_persisted(value)
+            let entry = codec::decode_persisted(value)
+                .or_else(|why| decode_released_force(value).ok_or(why))
                 .map_err(|why| format!("entry {index} of the log is corrupt: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
@@ -498,6 +509,13 @@ impl Loader {
             format!("the record {} is corrupt: {why}", String::from_utf8_lossy(name))
         })
     }
+}
+
+/// Decodes a `Force` of release af6396f, which ends before the set of lost members and the leader.
+fn decode_released_force(value: &[u8]) -> Option<RaftEntry> {
+    let entry: RaftEntry = codec::decode(DISK, &[value, &[0; 1 + 32]].concat()).ok()?;
+    let EntryPayload::Normal(RaftRecord::Command(command)) = &entry.payload else { return None };
+    matches!(command, TableCommand::Force { lost, .. } if lost.is_empty()).then_some(entry)
 }
 
 #[cfg(test)]

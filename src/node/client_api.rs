@@ -94,8 +94,9 @@ impl Node {
         self.write_value("update", id, value.into(), (Condition::Present, options)).await
     }
 
-    /// Moves an object; `None` removes its position. Its value and version are unchanged. The
-    /// receipt holds the version of the position.
+    /// Moves an object; `None` removes its position. The receipt holds the version of the position.
+    /// The value's version is unchanged, unless the options have an expiry: setting that is a safe
+    /// write of the same value.
     ///
     /// # Errors
     /// [`ErrorKind::Missing`] if the object does not exist. See [`ServiceError`] for the others.
@@ -226,7 +227,10 @@ impl Node {
     ) -> Result<WriteReceipt, ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
-        let written = call.write(Tier::Group, &id, change, options.mode).await;
+        let written = match (change, options.expires_at) {
+            (Change::Move { spot, .. }, at @ Some(_)) => call.move_with_expiry(&id, spot, at).await,
+            (change, _) => call.write(Tier::Group, &id, change, options.mode).await,
+        };
         let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
         let written = match written {
             Ok(Ok(Written::Stored { version, created })) => {

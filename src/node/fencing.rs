@@ -1,15 +1,19 @@
 //! The `fencing` actor: ends a node's participation in its group once it is superseded, that is,
-//! once the other members know a later state of it (rule 16). A fenced node reports its status and
+//! once the other members know a later state of it (rule 16), or once its store is
+//! corrupt. A fenced node reports its status and
 //! refuses everything else.
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tracing::error;
 
 use crate::{boot::RefusalFile, resources::Resources, tree};
+use nomad_actors::{shared::group_view::GroupView, starts::SharedBootRegistry};
 use nomad_api::{backend::NodePhase, server::admission::Admission};
 use nomad_consensus::RaftConsensus;
+use nomad_core::group::view::View;
 use nomad_network::Links;
 use nomad_runtime::{
     ActorContext, ActorMessage, HandlerResult, Outcome, TaskScope, Traceable, Worker,
@@ -32,6 +36,10 @@ impl ActorMessage for FencingMsg {}
 #[derive(Clone)]
 pub struct FencingArgs {
     superseded: watch::Receiver<Option<Arc<str>>>,
+    /// The cause and its remedy, once a table of the store is corrupt.
+    corruption: watch::Receiver<Option<String>>,
+    boots: Arc<SharedBootRegistry>,
+    view: GroupView,
     links: Arc<Links>,
     log: RaftConsensus,
     phase: watch::Sender<NodePhase>,
@@ -41,14 +49,33 @@ pub struct FencingArgs {
 
 impl FencingArgs {
     pub fn new(node: &Resources, phase: watch::Sender<NodePhase>) -> Self {
+        let (report, corruption) = watch::channel(None);
+        node.store.on_corruption(move |reason| drop(report.send_replace(Some(reason))));
         Self {
             superseded: node.boots.superseded(),
+            corruption,
+            boots: Arc::clone(&node.boots),
+            view: Arc::clone(&node.view),
             links: Arc::clone(&node.links),
             log: node.log.clone(),
             phase,
             admission: Arc::clone(&node.limits.clients.admission),
             refusal_file: node.boot.refusal.clone(),
         }
+    }
+
+    /// Supersedes the node once its store is corrupt, so that `--rejoin-as-new` rebuilds it. A node
+    /// that has the only replicas goes on serving what it can read.
+    async fn supersede_if_corrupt(mut self) -> Option<()> {
+        let reason = self.corruption.wait_for(Option::is_some).await.ok()?.clone()?;
+        let has_other_replicas =
+            |view: &View| !view.is_single_member() && view.settings().replication_factor > 1;
+        let mut changed = self.view.watch();
+        while !has_other_replicas(&self.view.load()) {
+            changed.changed().await.ok()?;
+        }
+        self.boots.supersede(&reason);
+        Some(())
     }
 
     /// Every step is idempotent: a restarted actor runs all of them again.
@@ -85,6 +112,7 @@ impl Worker for Fencing {
                 None => std::future::pending().await,
             }
         });
+        cx.tasks.spawn(args.clone().supersede_if_corrupt().map(drop));
         Ok(Self(args.clone()))
     }
 

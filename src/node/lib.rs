@@ -132,7 +132,7 @@ impl StartError {
         match self {
             Self::DataDir(Dir::Io { source, .. }) => source.kind() == ErrorKind::InvalidData,
             Self::DataDir(Dir::Mixed { .. } | Dir::Key { .. }) => true,
-            Self::Store(error) => matches!(error, Store::Damaged { .. }),
+            Self::Store(error) => matches!(error, Store::Damaged { .. } | Store::Corrupt { .. }),
             Self::Log(error) => matches!(error, Log::Damaged { .. } | Log::WrongOwner { .. }),
             _ => false,
         }

@@ -74,6 +74,7 @@ pub fn membership_config(
         provisional_poll_us: us(config.bootstrap.provisional_poll_interval),
         election_timeout_us: us(config.bootstrap.election_timeout),
         leader_lease_us: us(times.election_min),
+        quorum_silent_us: us(2 * times.election_min),
         health_check_us: us(config.schedule.health_check),
         remove_after_us: us(config.group.remove_after),
         quorum_loss_grace_us: us(config.group.quorum_loss_grace),

@@ -105,7 +105,7 @@ impl Resources {
 
         // The log comes last, because it rejoins the group at once: a node that is still replaying a
         // long journal must not count as a voter.
-        let raft_options = raft_options(&identity, &sequences, dir);
+        let raft_options = raft_options(&config, &identity, &sequences, dir);
         let raft_times = raft_options.times;
         let log = RaftConsensus::open(raft_options, peer_links.clone()).await?;
         let incarnation = current_incarnation(dir, &log).await?;
@@ -229,10 +229,15 @@ fn store_options(
     }
 }
 
-fn raft_options(identity: &Identity, sequences: &Sequences, dir: &Path) -> RaftOptions {
+fn raft_options(
+    config: &Config,
+    identity: &Identity,
+    sequences: &Sequences,
+    dir: &Path,
+) -> RaftOptions {
     let founder = identity.clone();
     RaftOptions {
-        times: RaftTimes::default(),
+        times: RaftTimes::for_round_trip(config.group.max_round_trip),
         sequence: Arc::clone(&sequences.log),
         credentials_factory: Some(Arc::new(move |incarnation| {
             founder.create_group_credentials(incarnation)
@@ -250,10 +255,7 @@ fn open_boot_registry(
     dir: &Path,
     accept_restored: bool,
 ) -> Result<Arc<SharedBootRegistry>, StoreOpenError> {
-    let unreadable = |error: StoreError| StoreOpenError::Engine {
-        dir: dir.to_owned(),
-        reason: error.to_string(),
-    };
+    let unreadable = |error: StoreError| StoreOpenError::from_read(dir, &error);
     if accept_restored {
         error!("--accept-restored: discarding the recorded progress of the other members");
         store.clear_boot_records().map_err(unreadable)?;

@@ -266,6 +266,8 @@ pub struct StoreStats {
     pub damaged: u64,
     /// Corrupt objects that have not been rewritten yet.
     pub damaged_left: u64,
+    /// Whether a table of the engine is corrupt, so that the store must be rebuilt.
+    pub is_corrupt: bool,
     /// Entries in the outbox.
     pub outbox_entries: u64,
     /// Total size of the outbox entries.
@@ -293,6 +295,14 @@ pub enum StoreError {
     /// A record is corrupt.
     #[error("the record of object {id:?} is damaged: {reason}")]
     Damaged { id: String, reason: String },
+    /// A table of the storage engine is corrupt; nothing was changed. The store must be rebuilt.
+    #[error("{reason}")]
+    Corrupt {
+        /// The engine's error.
+        cause: String,
+        /// The cause with its remedy.
+        reason: String,
+    },
     /// The storage engine failed to read.
     #[error("the storage engine failed: {0}")]
     Engine(String),
@@ -317,6 +327,7 @@ impl StoreError {
             Self::ReadOnly { .. }
             | Self::Full { .. }
             | Self::Reopening
+            | Self::Corrupt { .. }
             | Self::Closed
             | Self::Replicated { .. }
             | Self::Abandoned => true,

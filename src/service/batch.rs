@@ -8,14 +8,22 @@ use std::{
     sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed},
 };
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use bytes::Bytes;
+use futures::{
+    StreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 
-use super::{DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError};
+use super::{
+    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome,
+};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
         change::{Change, Written},
         object::{Object, ObjectId, Tier},
+        position::Spot,
+        time::Expiry,
     },
 };
 
@@ -24,12 +32,19 @@ pub const BATCH_MAX: usize = 1_000;
 
 /// The number of objects processed concurrently, so that one client cannot monopolise the node.
 const CONCURRENCY: usize = 128;
+/// The number of values of a page that are read concurrently.
+const VALUE_READS_MAX: usize = 16;
+/// The allowance for a hit's versions, position and home. With it, a page stays within the default
+/// message limit of gRPC clients.
+const HIT_OVERHEAD_BYTES: usize = 256;
 
 /// One operation of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BatchOperation {
     Get,
     Change(Change),
+    /// Moves the object and replaces its expiry. That is a new version of its value.
+    MoveAndExpire(Option<Spot>, Option<Expiry>),
 }
 
 /// The output of a successful operation.
@@ -119,30 +134,55 @@ impl ServiceCall {
     ) -> Vec<(usize, Result<BatchOutput, ServiceError>, DurabilityScope)> {
         let mut done = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
-            let (result, scope) = match operation {
-                BatchOperation::Get => match self.get_one(&id, mode, budget).await {
-                    Ok((object, scope)) => (Ok(BatchOutput::Read(object)), scope),
-                    Err(error) => (Err(error), DurabilityScope::Local),
-                },
+            // Each operation derives its own idempotency key, which is the same in a retry of the
+            // batch.
+            let mut cx = self.cx;
+            cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
+            let written = |((written, provenance), scope): (WriteOutcome, DurabilityScope)| {
+                if written.is_ok() {
+                    replicas.fetch_min(self.count_replicas(&id, provenance.as_ref()), Relaxed);
+                }
+                (written.map(BatchOutput::Written).map_err(Into::into), scope)
+            };
+            let ended = match operation {
+                BatchOperation::Get => {
+                    let read = self.get_one(&id, mode, budget).await;
+                    read.map(|(object, scope)| (Ok(BatchOutput::Read(object)), scope))
+                }
                 BatchOperation::Change(change) => {
-                    // Each operation derives its own idempotency key, which is the same in a retry
-                    // of the batch.
-                    let mut cx = self.cx;
-                    cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
-                    match self.change(cx, Tier::Group, &id, change, mode).await {
-                        Ok(((Ok(written), provenance), scope)) => {
-                            let count = self.count_replicas(&id, provenance.as_ref());
-                            replicas.fetch_min(count, Relaxed);
-                            (Ok(BatchOutput::Written(written)), scope)
-                        }
-                        Ok(((Err(refusal), _), scope)) => (Err(refusal.into()), scope),
-                        Err(error) => (Err(error), DurabilityScope::Local),
-                    }
+                    self.change(cx, Tier::Group, &id, change, mode).await.map(written)
+                }
+                BatchOperation::MoveAndExpire(spot, expires_at) => {
+                    Box::pin(self.move_and_expire(cx, &id, spot, expires_at)).await.map(written)
                 }
             };
+            let (result, scope) =
+                ended.unwrap_or_else(|error| (Err(error), DurabilityScope::Local));
             done.push((index, result, scope));
         }
         done
+    }
+
+    /// Reads the values of the objects in order, until the next one would not fit into a response.
+    /// The first always fits. `None` stands for an object that no longer exists.
+    pub async fn read_values(
+        &self,
+        ids: Vec<ObjectId>,
+        mode: Option<RetrievalMode>,
+    ) -> Result<Vec<Option<Bytes>>, ServiceError> {
+        let read = |id: ObjectId| async move { self.fetch(Tier::Group, &id, mode).await };
+        let mut reads = stream::iter(ids).map(read).buffered(VALUE_READS_MAX);
+        let (mut values, mut size_bytes) = (Vec::new(), 0);
+        while let Some(read) = reads.next().await {
+            let ((object, _), _) = read?;
+            size_bytes += object.as_ref().map_or(0, |it| it.value.len() + it.id.as_str().len());
+            size_bytes += HIT_OVERHEAD_BYTES;
+            if size_bytes as u64 > self.service.limits.object_bytes_max && !values.is_empty() {
+                break;
+            }
+            values.push(object.map(|object| object.value));
+        }
+        Ok(values)
     }
 
     async fn get_one(

@@ -199,6 +199,13 @@ impl ServiceCall {
         Ok(object)
     }
 
+    /// Returns whether an object exists; `None` if that is unknown. The response's durability and
+    /// provenance are unaffected.
+    pub async fn exists(&self, id: &ObjectId, mode: Option<RetrievalMode>) -> Option<bool> {
+        let ((object, _), _) = self.fetch(Tier::Group, id, mode).await.ok()?;
+        Some(object.is_some())
+    }
+
     /// Reads an object with its current position. A published copy has the position as of its
     /// publication, so in that case the home is asked too, with a short timeout.
     pub async fn get_with_position(
@@ -264,10 +271,19 @@ impl ServiceCall {
     ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        let ((written, provenance), scope) = self.change(self.cx, tier, id, change, mode).await?;
+        let ended = self.change(self.cx, tier, id, change, mode).await?;
+        Ok(self.record_write(id, ended))
+    }
+
+    /// Takes the response's durability, provenance and number of replicas from a write.
+    pub(super) fn record_write(
+        &mut self,
+        id: &ObjectId,
+        ((written, provenance), scope): (WriteOutcome, DurabilityScope),
+    ) -> Result<Written, WriteRefusal> {
         self.replicas = written.is_ok().then(|| self.count_replicas(id, provenance.as_ref()));
         (self.scope, self.provenance) = (scope, provenance);
-        Ok(written)
+        written
     }
 
     /// Returns the number of replicas in an object's home. A fast write does not wait for its home,
@@ -311,7 +327,6 @@ impl ServiceCall {
         };
         let system = &service.system;
         if let Change::Write { content, .. } = &change {
-            id.check_new()?;
             content.check(system.clock.wall(), service.limits.object_bytes_max)?;
             if let (Some(_), Some(trouble)) = (content.expires_at, system.clock.fault()) {
                 return Err(ServiceError::Clock(trouble));

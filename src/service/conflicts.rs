@@ -41,7 +41,9 @@ use nomad_core::{
         conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
         listing::ListingQuery,
     },
-    register::{GroupVersionVector, RegisterOutcome, SalvagedValue, Tombstone, Value},
+    register::{
+        GroupVersionVector, RegisterOutcome, SHARDS, SalvagedValue, Tombstone, Value, shard_of,
+    },
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
@@ -67,12 +69,18 @@ const READ_CONCURRENCY: usize = 16;
 pub struct ConflictCounts {
     found: AtomicU64,
     dropped: AtomicU64,
+    outdated: AtomicU64,
 }
 
 impl ConflictCounts {
     /// Returns the number of conflicts.
     pub fn found(&self) -> u64 {
         self.found.load(Relaxed)
+    }
+
+    /// Returns the number of fast writes that were too old to create their object.
+    pub fn outdated(&self) -> u64 {
+        self.outdated.load(Relaxed)
     }
 
     /// Returns the number of losers that were discarded because the lost-and-found was full.
@@ -104,6 +112,8 @@ pub struct ConflictResolver {
     outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     counts: Arc<ConflictCounts>,
     usage: Arc<Mutex<Usage>>,
+    /// For each shard, the last incarnation in which it was found to be current.
+    current_shards: Arc<[AtomicU64; SHARDS as usize]>,
     from: Arc<str>,
 }
 
@@ -119,11 +129,18 @@ impl MergeSink for ConflictResolver {
         let resolver = self.clone();
         // The rare paths are boxed, because each of their futures takes kilobytes.
         let merged = async move {
+            if !resolver.is_shard_current(&id) {
+                return MergeOutcome::NotReady;
+            }
             match resolver.store.outbox_version_vector(&id) {
                 Ok(version_vector) if version_vector.is_empty() || id.is_hidden() => {
-                    match resolver.homes.merge(cx, &id, value).await {
-                        Ok(end) => end,
-                        Err(value) => Box::pin(resolver.record_outdated(cx, &id, &value)).await,
+                    resolver.merge_write(cx, &id, value).await
+                }
+                Ok(version_vector) if version_vector.removed_upto().is_some() => {
+                    // A later write of this node inherits the mark.
+                    match value.version() <= version_vector.removed_upto() {
+                        true => Box::pin(resolver.merge_if_present(cx, &id, value)).await,
+                        false => Box::pin(resolver.merge_write(cx, &id, value)).await,
                     }
                 }
                 Ok(version_vector) => {
@@ -154,8 +171,56 @@ impl ConflictResolver {
         homes: HomePath,
         (outbox, counts): (Arc<OnceLock<Address<OutboxMsg>>>, Arc<ConflictCounts>),
     ) -> Self {
-        let (usage, from) = (Arc::default(), "outbox".into());
-        Self { system, store, view, homes, outbox, counts, usage, from }
+        let (usage, current_shards, from) = (Arc::default(), Arc::default(), "outbox".into());
+        Self { system, store, view, homes, outbox, counts, usage, current_shards, from }
+    }
+
+    /// Returns whether an object's shard has cleared the node's former membership, and so has marked
+    /// or salvaged its outbox entries.
+    fn is_shard_current(&self, id: &ObjectId) -> bool {
+        let (view, shard) = (self.view.load(), shard_of(id));
+        let entry = view.group().and_then(|table| table.entries.get(&view.this.node));
+        let Some((entry, known)) = entry.zip(self.current_shards.get(usize::from(shard))) else {
+            return false;
+        };
+        if known.load(Relaxed) == entry.incarnation {
+            return true;
+        }
+        let state = self.store.shard_state(shard);
+        let is_current =
+            state.is_ok_and(|it| it.is_none_or(|it| it.incarnation == entry.incarnation));
+        if is_current {
+            known.store(entry.incarnation, Relaxed);
+        }
+        is_current
+    }
+
+    async fn merge_write(&self, cx: RequestContext, id: &ObjectId, value: Value) -> MergeOutcome {
+        match self.homes.merge(cx, id, value).await {
+            Ok(end) => end,
+            Err(value) => Box::pin(self.record_outdated(cx, id, &value)).await,
+        }
+    }
+
+    /// Merges a write from before this node's removal, unless it would create its object: that may
+    /// have been deleted, and its tombstone purged (rule 12). No purge can pass the write now, since
+    /// this node's watermark counts again.
+    async fn merge_if_present(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        value: Value,
+    ) -> MergeOutcome {
+        if value.object().is_none() {
+            return self.merge_write(cx, id, value).await;
+        }
+        match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
+            Ok((RegisterOutcome::Read(None), _)) => self.record_outdated(cx, id, &value).await,
+            Ok((RegisterOutcome::Read(Some(_)) | RegisterOutcome::Unrecoverable, _)) => {
+                self.merge_write(cx, id, value).await
+            }
+            _ => MergeOutcome::NoQuorum,
+        }
     }
 
     /// Merges a former group's value into the object's home. In a conflict, the loser is retained
@@ -217,6 +282,25 @@ impl ConflictResolver {
                 tracing::debug!(%id, reason, "cannot record an outdated write; will retry");
                 MergeOutcome::NoQuorum
             }
+        }
+    }
+
+    /// Retains an object of the legacy overlay tier whose id the group has too. Fails if the
+    /// lost-and-found is full.
+    pub(super) async fn retain_legacy(
+        &self,
+        cx: RequestContext,
+        loser: Object,
+        winner: Object,
+    ) -> Result<(), String> {
+        let (id, here) = (loser.id.clone(), self.group());
+        let report = ConflictKey::new(&id, loser.version).report_id();
+        let (loser, winner) = (Value::Live(loser), Value::Live(winner));
+        let sides = (("the overlay tier".into(), &loser), (here, &winner));
+        self.record_conflict(cx, &id, sides, ConflictCause::Forked).await?;
+        match local_read::find(&*self.store, &report, self.system.clock.wall()) {
+            Ok(Fetched::Nothing) => Err("the lost-and-found is full".into()),
+            found => found.map(drop).map_err(|error| error.to_string()),
         }
     }
 
@@ -339,6 +423,9 @@ impl ConflictResolver {
 
     fn report(&self, conflict: &Conflict, key: &ConflictKey, is_retained: bool) {
         self.counts.found.fetch_add(1, Relaxed);
+        self.counts
+            .outdated
+            .fetch_add(u64::from(conflict.cause == ConflictCause::Outdated), Relaxed);
         self.counts.dropped.fetch_add(u64::from(!is_retained), Relaxed);
         let mut usage = self.usage.lock();
         usage.logged += 1;

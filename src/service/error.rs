@@ -205,6 +205,7 @@ impl ServiceError {
             Self::Store(error) => match error {
                 StoreError::ReadOnly { .. }
                 | StoreError::Reopening
+                | StoreError::Corrupt { .. }
                 | StoreError::Closed
                 | StoreError::Abandoned => Kind::Unavailable,
                 StoreError::OutcomeUnknown { .. } => Kind::OutcomeUnknown,

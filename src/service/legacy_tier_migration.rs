@@ -2,12 +2,11 @@
 //! that received them.
 //!
 //! Each is rewritten as a group object in mode `fast`, and deleted from the legacy tier once that
-//! write is durable.
+//! write is durable. One whose id the group has too goes to the lost-and-found.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use tracing::warn;
 
 use super::{Frontend, NodeService, ServiceCall, ServiceError};
 use nomad_actors::local_store::LocalStoreMsg;
@@ -20,6 +19,7 @@ use nomad_core::{
     },
     read::listing::ListingQuery,
 };
+use nomad_ports::object_store::StoreError;
 use nomad_runtime::{
     ActorContext, ActorMessage, HandlerResult, Outcome, RequestContext, Traceable, Worker,
 };
@@ -32,7 +32,7 @@ const BACKOFF_S_MAX: u64 = 600;
 
 #[derive(Debug)]
 pub enum LegacyMigrationMsg {
-    /// Every object has been migrated, or cannot be.
+    /// Every object has been migrated.
     Finished,
 }
 
@@ -64,7 +64,7 @@ impl Worker for LegacyMigration {
 }
 
 impl NodeService {
-    /// Migrates all objects, retrying until each is migrated or can never be.
+    /// Migrates all objects, retrying until each is migrated.
     pub async fn migrate_legacy_tier(self: Arc<Self>) {
         for tries in 0.. {
             if let Ok(0) = self.migrate_all().await {
@@ -96,27 +96,38 @@ impl NodeService {
     async fn migrate_object(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
         let kind = "MigrateLegacyObject";
         let mut call = ServiceCall::begin(self, Frontend::Embedded, kind, None, None);
+        let migrated = self.move_to_group(&mut call, id).await;
+        call.end(match &migrated {
+            Ok(()) => Outcome::Done("migrated"),
+            Err(error) => Outcome::Failed(error.to_string().into()),
+        });
+        migrated
+    }
+
+    async fn move_to_group(
+        &self,
+        call: &mut ServiceCall,
+        id: &ObjectId,
+    ) -> Result<(), ServiceError> {
         let (from, cx, tier) = (call.from, call.cx, Tier::Overlay);
         let found = self.reads.get(from, cx, tier, id, RetrievalMode::Fast).await?.0;
         let Some(object) = found else { return Ok(()) };
-        let Object { value, version, creation_time, expires_at, content_type, .. } = object;
+        let Object { value, version, creation_time, expires_at, content_type, .. } = object.clone();
         let creation_time = Some(creation_time);
-        let content =
-            Content { value: value.clone(), creation_time, expires_at, content_type, spot: None };
+        let content = Content { value, creation_time, expires_at, content_type, spot: None };
         let change = Change::Write { content, condition: Condition::Absent };
-        let written = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await?;
-        if let Err(refusal) = written {
+        if let Err(refusal) = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await? {
             let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
+            let existing = existing.ok_or(refusal)?;
             // An equal value means that the object was migrated before the node was last stopped.
-            if existing.is_none_or(|existing| existing.value != value) {
-                warn!(%id, %refusal, "cannot migrate an object of the legacy overlay tier: its id is taken, so it stays there, inaccessible");
-                return Ok(());
+            if existing.value != object.value {
+                let retained = self.writes.conflicts.retain_legacy(cx, object, existing).await;
+                retained.map_err(|reason| StoreError::ReadOnly { reason })?;
             }
         }
         let change = Change::Delete { condition: Condition::Version(version) };
         let make = |reply| LocalStoreMsg::Write { tier, id: id.clone(), change, reply };
         let _ = self.store.ask(from, cx, make).await??;
-        call.end(Outcome::Done("migrated"));
         Ok(())
     }
 }

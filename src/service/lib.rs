@@ -16,6 +16,7 @@ mod conflicts;
 mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
 mod error;
+mod expiring_move;
 mod group_switch;
 mod homes;
 mod idempotency;

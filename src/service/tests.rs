@@ -47,7 +47,8 @@ fn homes(member: &TestMember) -> HomePath {
 
 fn reads(member: &TestMember) -> ReadPath {
     let of_group = (Arc::clone(&member.view), member.links.clone() as _, homes(member));
-    ReadPath::new(member.system.clone(), member.reader.clone(), member.store.clone(), of_group)
+    let replicas = (member.store.clone() as _, Arc::clone(&member.repair_status_cell));
+    ReadPath::new(member.system.clone(), member.reader.clone(), replicas, of_group)
 }
 
 /// A node may leave its group during a remote read. It must not report the object as absent then.

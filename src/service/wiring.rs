@@ -186,7 +186,7 @@ impl Storage {
         let save_fork_loser = resolver.fork_loser_sink();
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
-            merge_sink: Arc::new(resolver),
+            merge_sink: Arc::new(resolver.clone()),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
             status_cell: Arc::clone(&stats.outbox),
@@ -236,14 +236,15 @@ impl Storage {
         children.extend(shard_specs);
         children.extend([outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
-        let reads = ReadPath::new(system.clone(), reader, Arc::clone(store), of_group);
+        let replicas = (Arc::clone(store), Arc::clone(&stats.repair));
+        let reads = ReadPath::new(system.clone(), reader, replicas, of_group);
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),
             homes,
             outbox,
             reads: reads.clone(),
-            repair: Arc::clone(&stats.repair),
+            conflicts: resolver,
             idempotency: IdempotencyCache::default(),
         };
         Self {

@@ -7,12 +7,10 @@ use tokio::time::timeout;
 
 use super::{
     ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
+    conflicts::ConflictResolver,
     idempotency::{IdempotencyCache, IdempotencyState},
 };
-use nomad_actors::{
-    outbox::OutboxMsg, repair_sweeper::RepairStatusCell, settler::TransferFn,
-    shared::group_view::GroupView,
-};
+use nomad_actors::{outbox::OutboxMsg, settler::TransferFn, shared::group_view::GroupView};
 use nomad_core::{
     group::StorageMode,
     home::group_message::ObjectOp,
@@ -43,8 +41,7 @@ pub struct WritePath {
     pub(super) outbox: Address<OutboxMsg>,
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
-    /// Tells whether this node's replicas are up to date.
-    pub(super) repair: Arc<RepairStatusCell>,
+    pub(super) conflicts: ConflictResolver,
     pub(super) idempotency: IdempotencyCache,
 }
 
@@ -144,7 +141,9 @@ impl WritePath {
         let must_confirm = match change {
             Change::Write { condition: Condition::Any, .. } => false,
             // An up-to-date replica knows by itself whether an object exists.
-            Change::Write { condition: Condition::Absent, .. } => !self.repair.read().is_current,
+            Change::Write { condition: Condition::Absent, .. } => {
+                !self.reads.repair.read().is_current
+            }
             _ => true,
         };
         // Repeated moves of an object skip the lookup.

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::fjall_store::StoreShared;
+use super::{engine::Engine, fjall_store::StoreShared};
 use nomad_core::model::time::MonotonicUs;
 use nomad_ports::object_store::StoreHealth;
 
@@ -14,6 +14,9 @@ use nomad_ports::object_store::StoreHealth;
 const ENGINE_RESERVE_BYTES: u64 = 2 << 20;
 /// Cap on the space reserved for unflushed data; early flushes free space for later ones.
 const UNFLUSHED_BYTES_MAX: u64 = 32 << 20;
+/// Cap on the space reserved for the output of a compaction. The engine's own compactions of a larger
+/// store rewrite less than this at a time.
+const REWRITE_RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// Maximum age of a cached result for health queries.
 const AGE_US_MAX: u64 = 10_000;
 
@@ -34,17 +37,31 @@ impl StoreShared {
         ENGINE_RESERVE_BYTES + unflushed.unwrap_or(0).min(UNFLUSHED_BYTES_MAX)
     }
 
-    /// Checks the free space for `wanted_bytes` more. Deletions may use the reserve, except for
-    /// what the engine needs.
+    /// Estimates the size of all tables after a compaction.
+    pub fn rewrite_bytes(&self) -> u64 {
+        let slot = self.engine.try_read();
+        let stored = slot.as_ref().and_then(|slot| slot.as_ref().map(Engine::stored_bytes));
+        stored.unwrap_or(0).min(self.metadata.lock().live_bytes)
+    }
+
+    /// Whether not even deletions fit.
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self.check_space(0), DiskSpace::None(_))
+    }
+
+    /// Checks the free space for `wanted_bytes` more. Deletions may use the reserves, except for
+    /// what the engine needs. The engine's compactions cannot be held back, so one reserve is theirs.
     pub fn check_space(&self, wanted_bytes: u64) -> DiskSpace {
         self.space_checked_at_us.store(self.options.clock.monotonic().0, Relaxed);
         let (min_free, needed) = (self.options.min_free_bytes, self.needed_bytes());
+        let rewrite = self.rewrite_bytes().min(REWRITE_RESERVE_BYTES_MAX);
+        let reserved = min_free.max(needed).saturating_add(rewrite);
         let space = match self.free_bytes() {
             Some(free) if free < needed => DiskSpace::None(self.shortage_message(
                 free,
                 &format!("the store needs {needed} to go on; free some disk space"),
             )),
-            Some(free) if free < min_free.max(needed).saturating_add(wanted_bytes) => {
+            Some(free) if free < reserved.saturating_add(wanted_bytes) => {
                 let why = if min_free > needed {
                     format!("node.storage.minFreeBytes keeps {min_free} free")
                 } else {
@@ -52,7 +69,7 @@ impl StoreShared {
                 };
                 DiskSpace::ForDeletions(self.shortage_message(
                     free,
-                    &format!("{why}; free some disk space, or delete objects"),
+                    &format!("{why}, besides {rewrite} for compaction; free some disk space, or delete objects"),
                 ))
             }
             _ => DiskSpace::Enough,
@@ -85,7 +102,7 @@ impl StoreShared {
         self.shortage.read().clone()
     }
 
-    fn free_bytes(&self) -> Option<u64> {
+    pub fn free_bytes(&self) -> Option<u64> {
         let stat = rustix::fs::statvfs(&self.options.dir).ok()?;
         Some(stat.f_bavail.saturating_mul(stat.f_frsize))
     }

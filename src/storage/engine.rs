@@ -2,12 +2,21 @@
 //! commit.
 
 use std::{
-    collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, thread,
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    thread,
     time::Duration,
 };
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode};
+use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode, Snapshot};
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::{
@@ -15,6 +24,7 @@ use super::{
     batch::StagedBatch,
     format::{self, encode_clock},
     journal_check::journals,
+    table_check::TableDamage,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
@@ -55,6 +65,11 @@ pub struct Engine {
     pub objects: Keyspace,
     /// Numbers the batches.
     pub sequence: Arc<Sequence>,
+    pub(super) damage: Arc<TableDamage>,
+    /// The state before the batch that is being committed, if any.
+    pub(super) before_batch: Mutex<Option<Snapshot>>,
+    /// Whether the stored format is an older one, which the first write raises.
+    pub(super) is_format_old: AtomicBool,
 }
 
 impl std::fmt::Debug for Engine {
@@ -64,6 +79,24 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
+    /// Returns a view that has only whole batches. The engine's own does not: a flush or compaction
+    /// that ends makes the applied part of a batch visible.
+    pub fn snapshot(&self) -> Snapshot {
+        let before_batch = self.before_batch.lock();
+        before_batch.clone().unwrap_or_else(|| self.db.snapshot())
+    }
+
+    /// Commits a batch. Only one thread at a time may call this.
+    fn apply(&self, mut batch: OwnedWriteBatch) -> fjall::Result<()> {
+        if self.is_format_old.load(Relaxed) {
+            batch.insert(&self.objects, format::KEY_FORMAT, [format::FORMAT]);
+        }
+        *self.before_batch.lock() = Some(self.db.snapshot());
+        let committed = batch.commit();
+        *self.before_batch.lock() = None;
+        committed.inspect(|()| self.is_format_old.store(false, Relaxed))
+    }
+
     /// Waits until at most `sealed_max` memtables await flushing.
     ///
     /// The engine's own waits do not detect a failed flush, and would block forever.
@@ -82,6 +115,11 @@ impl Engine {
             thread::park_timeout(FLUSH_POLL_INTERVAL);
         }
         Ok(())
+    }
+
+    /// Size of the tables, and of the write buffer, which will become one.
+    pub fn stored_bytes(&self) -> u64 {
+        self.objects.disk_space() + self.db.write_buffer_size()
     }
 
     /// Disk space used by the database. Journals are sparse files, so only their allocated blocks
@@ -103,7 +141,7 @@ impl Engine {
         let mut batch = self.db.batch();
         self.put_all(&mut batch, records);
         let mode = if sync { PersistMode::SyncData } else { PersistMode::Buffer };
-        batch.durability(Some(mode)).commit().map_err(|error| error.to_string())
+        self.apply(batch.durability(Some(mode))).map_err(|error| error.to_string())
     }
 
     fn put_all(&self, batch: &mut OwnedWriteBatch, records: BTreeMap<Vec<u8>, Option<Bytes>>) {
@@ -144,12 +182,12 @@ impl Engine {
             faults(FaultPoint::Write).map_err(failed)?;
             if sync && let Err(error) = faults(FaultPoint::Fsync) {
                 // As with a real fsync failure, the journal may or may not hold the batch.
-                let _ = batch.commit();
+                let _ = self.apply(batch);
                 return Err(failed(error));
             }
         }
         let mode = if sync { PersistMode::SyncData } else { PersistMode::Buffer };
-        batch.durability(Some(mode)).commit()?;
+        self.apply(batch.durability(Some(mode)))?;
         self.mark_written(number);
         Ok(true)
     }

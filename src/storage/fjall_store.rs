@@ -28,6 +28,7 @@ use super::{
     recovery,
     spatial_index::SpatialIndex,
     table::RecordSnapshot,
+    table_check::TableDamage,
     writer::{Writer, value_bytes},
 };
 use nomad_core::{
@@ -37,7 +38,7 @@ use nomad_core::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
-        time::{UnixMs, UnixSecs},
+        time::{MonotonicUs, UnixMs, UnixSecs},
     },
     register::{GroupVersionVector, Register, ShardState, Value},
     spatial::{Density, SpatialQuery, SpatialResponse},
@@ -82,6 +83,7 @@ pub(super) struct StoreShared {
     pub opened: DirIdentity,
     /// Monotonic time of the last free space check.
     pub space_checked_at_us: AtomicU64,
+    pub compaction_failed_at: Mutex<Option<MonotonicUs>>,
     pub writer_failed: AtomicBool,
     /// The latest wall time seen, so that a clock that is set back does not revive expired objects.
     latest_ms: AtomicU64,
@@ -92,6 +94,7 @@ pub(super) struct StoreShared {
     /// The writer's counters.
     pub counts: Mutex<StoreStats>,
     corruption: CorruptionTracker,
+    pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
     pub queue_depth: QueueDepth,
     /// Source of boot records to persist; set when the registry is attached.
@@ -115,11 +118,13 @@ impl FjallStore {
         let shared = Arc::new(StoreShared {
             cache: RecordCache::new(options.record_cache_bytes()),
             options,
+            damage: Arc::clone(&engine.damage),
             engine: RwLock::new(Some(engine)),
             health: RwLock::new(StoreHealth::Up),
             shortage: RwLock::new(StoreHealth::Up),
             opened,
             space_checked_at_us: AtomicU64::new(0),
+            compaction_failed_at: Mutex::default(),
             writer_failed: AtomicBool::new(false),
             latest_ms: AtomicU64::new(found.latest.0),
             latest_version: AtomicU64::new(clock.last().time),
@@ -159,6 +164,11 @@ impl FjallStore {
             let forgotten = known.into_iter().map(|known| (boots::key(known.node), None));
             engine.write_unnumbered(forgotten.collect(), true).map_err(StoreError::Engine)
         })
+    }
+
+    /// Calls `listener` with the cause and its remedy once a table is found to be corrupt.
+    pub fn on_corruption(&self, listener: impl FnOnce(String) + Send + 'static) {
+        self.shared.damage.set_listener(Box::new(listener));
     }
 
     /// Persists the registry's changes with subsequent batches.
@@ -332,8 +342,7 @@ impl ObjectStore for FjallStore {
         if self.shared.writer_failed.load(Relaxed) {
             return StoreHealth::Failed { reason: WRITER_FAILED.into() };
         }
-        let health = self.shared.health.read().clone();
-        match health {
+        match self.shared.failure() {
             StoreHealth::Up => self.shared.shortage(),
             failing => failing,
         }
@@ -345,13 +354,15 @@ impl ObjectStore for FjallStore {
         let waiting = self.shared.queue_depth.jobs.load(Relaxed);
         let (damaged, damaged_left) = self.shared.corruption.counts();
         let counts = *self.shared.counts.lock();
+        let is_corrupt = self.shared.damage.reason().is_some();
         StoreStats {
+            is_corrupt,
             waiting,
             live_bytes,
             outbox_entries,
             outbox_bytes,
-            damaged,
-            damaged_left,
+            damaged: damaged + u64::from(is_corrupt),
+            damaged_left: damaged_left + u64::from(is_corrupt),
             ..counts
         }
     }
@@ -387,6 +398,14 @@ impl StoreShared {
     ) -> Result<T, StoreError> {
         let slot = self.engine.try_read().ok_or(StoreError::Reopening)?;
         slot.as_ref().map_or(Err(StoreError::Reopening), read)
+    }
+
+    /// Returns the health, regardless of the free space.
+    pub fn failure(&self) -> StoreHealth {
+        match self.damage.reason() {
+            Some(reason) => StoreHealth::ReadOnly { reason: reason.clone() },
+            None => self.health.read().clone(),
+        }
     }
 
     pub fn set_health(&self, health: StoreHealth) {

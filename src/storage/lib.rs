@@ -33,9 +33,15 @@ mod recovery;
 mod sequence;
 mod spatial_index;
 mod table;
+mod table_check;
 mod writer;
 
-use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 pub use compaction::SPACE_OVERHEAD_BYTES;
 pub use embedded::{Store, StoreWriteError};
@@ -47,7 +53,7 @@ pub use sequence::{BatchNumber, Sequence};
 use thiserror::Error;
 
 use nomad_core::model::durability::Durability;
-use nomad_ports::{Clock, SystemClock};
+use nomad_ports::{Clock, SystemClock, object_store::StoreError};
 
 /// A step of the writer at which a test can inject a disk failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -171,6 +177,18 @@ pub enum StoreOpenError {
         /// Description of the corruption.
         reason: String,
     },
+    /// A table or a manifest of the storage engine is corrupt.
+    #[error(
+        "the store in {} is corrupt ({reason}). Start the node with --rejoin-as-new to rebuild it \
+         from its group; without other replicas, restore a snapshot into an empty directory",
+        dir.display()
+    )]
+    Corrupt {
+        /// The directory.
+        dir: PathBuf,
+        /// Description of the corruption.
+        reason: String,
+    },
     /// The storage engine cannot open it.
     #[error("the store in {} does not open: {reason}", dir.display())]
     Engine {
@@ -179,6 +197,18 @@ pub enum StoreOpenError {
         /// The engine's error message.
         reason: String,
     },
+}
+
+impl StoreOpenError {
+    /// Converts the failure of a read while the store in `dir` is being opened.
+    #[doc(hidden)]
+    pub fn from_read(dir: &Path, error: &StoreError) -> Self {
+        let dir = dir.to_owned();
+        match error {
+            StoreError::Corrupt { cause, .. } => Self::Corrupt { dir, reason: cause.clone() },
+            error => Self::Engine { dir, reason: error.to_string() },
+        }
+    }
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use super::format::{
     self, decode_version, encode_object, encode_version, put_position, take_position,
 };
 use nomad_core::{
+    group::released::ReleasedConfiguration,
     home::HomeEpoch,
     model::{
         checksum::Checksum,
@@ -452,13 +453,39 @@ pub fn decode_shard(shard: u8, record: &[u8]) -> Result<ShardState, StoreError> 
         StoreError::Engine(format!("the state of shard {shard} is corrupt: {reason}"))
     };
     match record.split_first() {
-        Some((&RECORD_FORMAT, rest)) => match postcard::take_from_bytes(rest) {
-            Ok((state, [])) => Ok(state),
-            Ok((_, left)) => Err(failed(format!("{} bytes too many", left.len()))),
-            Err(error) => Err(failed(error.to_string())),
-        },
+        Some((&RECORD_FORMAT, rest)) => decode_exactly(rest)
+            .or_else(|why| decode_exactly(rest).map(ReleasedShard::into_state).map_err(|_| why))
+            .map_err(failed),
         Some((other, _)) => Err(failed(format!("unknown record format {other}"))),
         None => Err(failed("empty record".into())),
+    }
+}
+
+/// A shard's state as release af6396f wrote it.
+#[derive(serde::Deserialize)]
+struct ReleasedShard(String, u64, ReleasedConfiguration, u64, u64, Ballot, Ballot);
+
+impl ReleasedShard {
+    fn into_state(self) -> ShardState {
+        let Self(group, incarnation, released, counter_limit, version_limit, floor, ceiling) = self;
+        let configuration = released.into();
+        ShardState {
+            group,
+            incarnation,
+            configuration,
+            counter_limit,
+            version_limit,
+            floor,
+            ceiling,
+        }
+    }
+}
+
+fn decode_exactly<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        Ok((_, left)) => Err(format!("{} bytes too many", left.len())),
+        Err(error) => Err(error.to_string()),
     }
 }
 

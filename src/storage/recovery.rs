@@ -5,12 +5,16 @@ use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Write as _},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::Duration,
 };
 
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::{
@@ -21,6 +25,7 @@ use super::{
     reader::StoreMetadata,
     records::register_key,
     table::RecordTable as _,
+    table_check::{self, TableDamage},
 };
 use nomad_core::model::{
     durability::Durability,
@@ -73,7 +78,9 @@ fn engine_options(options: &StoreOptions) -> EngineOptions {
         durable: options.durability == Durability::Always,
         cache_bytes: options.cache_bytes - options.record_cache_bytes(),
         memtable_bytes: MEMTABLE_BYTES,
-        worker_threads: 2,
+        // The engine's first worker never compacts, but requeues the request. With only one other,
+        // it would spin for as long as that one is busy.
+        worker_threads: 3,
         sequence: Arc::clone(&options.sequence),
     }
 }
@@ -92,10 +99,8 @@ pub struct RecoveredState {
 pub fn open(options: &StoreOptions) -> Result<(Engine, RecoveredState), StoreOpenError> {
     let engine = open_engine(&engine_options(options))?;
     check_format(&engine, &options.dir)?;
-    let opened = load_state(&engine).map_err(|error| StoreOpenError::Engine {
-        dir: options.dir.clone(),
-        reason: error.to_string(),
-    })?;
+    let opened =
+        load_state(&engine).map_err(|error| StoreOpenError::from_read(&options.dir, &error))?;
     Ok((engine, opened))
 }
 
@@ -130,6 +135,9 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
     fs::create_dir_all(dir).map_err(|source| StoreOpenError::Dir { dir: dir.clone(), source })?;
     let engine_error = |error: fjall::Error| match error {
         fjall::Error::Locked => StoreOpenError::Locked { dir: dir.clone() },
+        error if table_check::is_corruption(&error) => {
+            StoreOpenError::Corrupt { dir: dir.clone(), reason: error.to_string() }
+        }
         error => StoreOpenError::Engine { dir: dir.clone(), reason: error.to_string() },
     };
     let unusable = |source| StoreOpenError::Dir { dir: dir.clone(), source };
@@ -139,6 +147,7 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
         let _lock = lock(dir)?;
         journal_check::clear_incomplete_init(dir).map_err(unusable)?;
         journal_check::check(dir, engine_options.durable)?;
+        table_check::check(dir)?;
     }
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let open = || {
@@ -168,9 +177,15 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
                 .manual_journal_persist(true)
         })
         .map_err(engine_error)?;
-    let engine = Engine { db, objects, sequence: Arc::clone(&engine_options.sequence) };
-    let unreadable = |reason| StoreOpenError::Engine { dir: dir.clone(), reason };
-    engine.load_sequence().map_err(unreadable)?;
+    let engine = Engine {
+        db,
+        objects,
+        sequence: Arc::clone(&engine_options.sequence),
+        damage: Arc::new(TableDamage::new(dir)),
+        before_batch: Mutex::default(),
+        is_format_old: AtomicBool::new(false),
+    };
+    engine.load_sequence().map_err(|error| StoreOpenError::from_read(dir, &error))?;
     Ok(engine)
 }
 
@@ -261,19 +276,23 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Checks the format, and upgrades a readable older one.
+/// Checks the format. An older one is raised by the first write, so that after a start that fails the
+/// older release still opens the directory.
 fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
     let failed = |error: fjall::Error| StoreOpenError::Engine {
         dir: dir.to_owned(),
         reason: error.to_string(),
     };
-    let found = engine.objects.get(KEY_FORMAT).map_err(failed)?;
+    let found = engine.get(KEY_FORMAT).map_err(|error| StoreOpenError::from_read(dir, &error))?;
     let mut batch = engine.db.batch();
     match found.as_deref() {
         Some([FORMAT]) => return Ok(()),
         // Objects of format 1 have no registers.
         Some([FORMAT_MIN]) => batch.insert(&engine.objects, KEY_LOOSE, []),
-        Some([FORMAT_MIN..FORMAT]) => {}
+        Some([FORMAT_MIN..FORMAT]) => {
+            engine.is_format_old.store(true, Relaxed);
+            return Ok(());
+        }
         Some(other) => {
             return Err(StoreOpenError::Format {
                 dir: dir.to_owned(),

@@ -12,6 +12,8 @@ use std::sync::{
 use fjall::OwnedWriteBatch;
 
 use super::Engine;
+use super::table::RecordTable as _;
+use nomad_ports::object_store::StoreError;
 
 /// Key of the last batch's boot and number.
 const KEY_BATCH: &[u8] = b"\x01batch";
@@ -76,14 +78,13 @@ pub struct BatchNumber(u64);
 
 impl Engine {
     /// Loads the boot and number of the last batch. Fails if the record is corrupt.
-    pub(super) fn load_sequence(&self) -> Result<(), String> {
-        let Some(record) = self.objects.get(KEY_BATCH).map_err(|error| error.to_string())? else {
-            return Ok(());
-        };
+    pub(super) fn load_sequence(&self) -> Result<(), StoreError> {
+        let Some(record) = self.get(KEY_BATCH)? else { return Ok(()) };
         let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
         let halves = record.split_at_checked(8);
         let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
-        let (boot, batch) = read.ok_or("the number of its last batch is corrupt")?;
+        let (boot, batch) = read
+            .ok_or_else(|| StoreError::Engine("the number of its last batch is corrupt".into()))?;
         self.sequence.restore(boot, batch);
         Ok(())
     }

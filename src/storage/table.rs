@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fjall::{Keyspace, Readable as _, Snapshot};
+use fjall::{Readable as _, Snapshot};
 
 use super::engine::Engine;
 use nomad_ports::object_store::StoreError;
@@ -40,51 +40,51 @@ impl RecordTable for Map {
 /// Each read sees the latest commit; a batch may commit between two reads.
 impl RecordTable for Engine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let record = self.objects.get(key).map_err(failed)?;
+        let record = self.objects.get(key).map_err(|error| self.damage.classify(&error))?;
         Ok(record.map(Bytes::from_owner))
     }
 
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
-        scan(&self.db.snapshot(), &self.objects, start, end)
+        scan(&self.snapshot(), self, start, end)
     }
 }
 
 /// A point-in-time view of a database: no batch commits between two reads.
 pub struct RecordSnapshot<'a> {
     snapshot: Snapshot,
-    objects: &'a Keyspace,
+    engine: &'a Engine,
 }
 
 impl<'a> RecordSnapshot<'a> {
     pub fn of(engine: &'a Engine) -> Self {
-        Self { snapshot: engine.db.snapshot(), objects: &engine.objects }
+        Self { snapshot: engine.snapshot(), engine }
     }
 }
 
 impl RecordTable for RecordSnapshot<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let record = self.snapshot.get(self.objects, key).map_err(failed)?;
+        let record = self.snapshot.get(&self.engine.objects, key);
+        let record = record.map_err(|error| self.engine.damage.classify(&error))?;
         Ok(record.map(Bytes::from_owner))
     }
 
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
-        scan(&self.snapshot, self.objects, start, end)
+        scan(&self.snapshot, self.engine, start, end)
     }
 }
 
-fn scan(
+fn scan<'a>(
     snapshot: &Snapshot,
-    objects: &Keyspace,
+    engine: &'a Engine,
     start: Vec<u8>,
     end: Vec<u8>,
-) -> impl Iterator<Item = RecordResult> + use<> {
-    let found = (start < end).then(|| snapshot.range(objects, start..end));
+) -> impl Iterator<Item = RecordResult> + use<'a> {
+    let found = (start < end).then(|| snapshot.range(&engine.objects, start..end));
     found.into_iter().flatten().map(|guard| {
-        let (key, record) = guard.into_inner().map_err(failed)?;
+        let (key, record) = guard.into_inner().map_err(|error| engine.damage.classify(&error))?;
         Ok((Bytes::from_owner(key), Bytes::from_owner(record)))
     })
 }
 
-fn failed(error: fjall::Error) -> StoreError {
-    StoreError::Engine(error.to_string())
-}
+#[cfg(test)]
+mod tests;

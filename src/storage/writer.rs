@@ -140,6 +140,9 @@ impl Writer {
     /// Time to wait for a job before periodic work is due.
     fn idle_timeout(&self) -> Duration {
         let now = self.shared.options.clock.monotonic();
+        if self.shared.damage.reason().is_some() {
+            return self.shared.options.health_check;
+        }
         if self.is_read_only() {
             return Duration::from_micros(self.attempt_at.since(now));
         }
@@ -166,7 +169,7 @@ impl Writer {
     }
 
     fn is_read_only(&self) -> bool {
-        matches!(*self.shared.health.read(), StoreHealth::ReadOnly { .. })
+        matches!(self.shared.failure(), StoreHealth::ReadOnly { .. })
     }
 
     /// Collects queued jobs up to the batch limits. A batch of only background jobs lingers to
@@ -195,8 +198,7 @@ impl Writer {
         let bytes = batch.iter().map(|queued| value_bytes(&queued.job) as u64).sum();
         shared.queue_depth.jobs.fetch_sub(batch.len() as u64, Relaxed);
         shared.queue_depth.bytes.fetch_sub(bytes, Relaxed);
-        let health = shared.health.read().clone();
-        if let StoreHealth::ReadOnly { reason } = health {
+        if let StoreHealth::ReadOnly { reason } = shared.failure() {
             return refuse_all(batch, &StoreError::ReadOnly { reason });
         }
         let no_space_reason = match shared.check_space(bytes) {
@@ -372,6 +374,9 @@ impl Writer {
             return self.shared.set_health(StoreHealth::ReadOnly { reason });
         }
         self.shared.check_space(0);
+        if self.shared.is_low_on_space() {
+            self.start_compaction();
+        }
     }
 
     fn sync_when_due(&mut self) {
@@ -408,7 +413,7 @@ impl Writer {
 
     fn recover_when_needed(&mut self) {
         let now = self.shared.options.clock.monotonic();
-        if !self.is_read_only() || now < self.attempt_at {
+        if !self.is_read_only() || now < self.attempt_at || self.shared.damage.reason().is_some() {
             return;
         }
         let shared = Arc::clone(&self.shared);
@@ -416,15 +421,27 @@ impl Writer {
         // again.
         let needed = shared.needed_bytes();
         let dir_check = shared.opened.check();
-        if let Err(reason) = dir_check.and_then(|()| recovery::probe(&shared.options, needed)) {
+        // The output of a failed compaction may be what fills the disk. Opening removes it.
+        let probe = || match shared.unused_table_bytes() > needed && shared.is_out_of_space() {
+            true => Ok(()),
+            false => recovery::probe(&shared.options, needed),
+        };
+        if let Err(reason) = dir_check.and_then(|()| probe()) {
             return self.postpone_recovery(&reason);
+        }
+        if let Some(engine) = shared.engine.read().as_ref() {
+            shared.damage.verify(&engine.objects);
+        }
+        if shared.damage.reason().is_some() {
+            return;
         }
         let mut slot = shared.engine.write();
         // The directory stays locked until the last handle is gone.
         *slot = None;
         shared.cache.clear();
         match recovery::reopen(&shared.options) {
-            Ok((engine, opened)) => {
+            Ok((mut engine, opened)) => {
+                engine.damage = Arc::clone(&shared.damage);
                 *slot = Some(engine);
                 *shared.metadata.lock() = opened.metadata;
                 drop(slot);

@@ -10,11 +10,14 @@ mod cli;
 mod config;
 mod contract;
 mod data;
+mod dot_ids;
+mod failed_start;
 mod fixture;
 #[allow(deprecated, reason = "released programs use the names of their release")]
 mod library;
 mod metrics;
 mod openapi;
+mod overlay_tier;
 mod protos;
 #[path = "../support/mod.rs"]
 mod support;

@@ -35,7 +35,23 @@ fn flatten(path: &str, value: &Value, contract: &mut Contract) {
                 flatten(&format!("{path} {key}"), item, contract);
             }
         }
+        // A pattern may gain alternatives, as an enumeration may gain values.
+        Value::String(pattern) if path.ends_with(" pattern") => {
+            for alternative in alternatives(pattern) {
+                contract.insert(format!("{path} {alternative}"), String::new());
+            }
+        }
         _ => drop(contract.insert(path.to_owned(), value.to_string())),
+    }
+}
+
+/// Splits `^(a|b)$` into `^a$` and `^b$`. Any other pattern is its only alternative.
+fn alternatives(pattern: &str) -> Vec<String> {
+    match pattern.strip_prefix("^(").and_then(|rest| rest.strip_suffix(")$")) {
+        Some(inner) if !inner.contains(['(', ')']) => {
+            inner.split('|').map(|alternative| format!("^{alternative}$")).collect()
+        }
+        _ => vec![pattern.to_owned()],
     }
 }
 

@@ -231,7 +231,13 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("outbox_merging", Exactly(0.0)),
         ("outbox_drained", Exactly(fast)),
         ("outbox_retried", TestedBy(OUTBOX, "merge_is_retried_after_worker_is_killed")),
-        ("outbox_discarded", TestedBy(OUTBOX, "discarded_entries_are_not_merged")),
+        (
+            "outbox_discarded",
+            TestedBy(
+                "tests/it/removed_outbox.rs",
+                "long_fast_write_of_removed_member_goes_to_lost_and_found",
+            ),
+        ),
         ("rounds_prepares", AtLeast(created)),
         ("rounds_accepts", AtLeast(safe + fast)),
         ("rounds_piggybacks", TestedBy(SHARD, "consecutive_safe_write_skips_prepare")),

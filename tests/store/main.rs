@@ -7,9 +7,12 @@
 )]
 
 mod corruption;
+mod damaged_tables;
+mod disk_space;
 mod holders;
 mod objects;
 mod outbox;
 mod registers;
 mod registers_corruption;
+mod released_shards;
 mod stores;

@@ -15,6 +15,10 @@ use nomad_config::{
 };
 use tempfile::TempDir;
 
+mod depth;
+mod escapes;
+mod line_ends;
+mod nul;
 mod problems;
 mod values;
 

@@ -5,8 +5,10 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
+mod compose;
 mod config;
 mod documents;
+mod platforms;
 mod protocols;
 mod tidy;
 mod vocabulary;

@@ -81,13 +81,6 @@ pub enum OutboxMsg {
         /// The watermark is durable and holds across restarts.
         reply: Reply<Result<Version, OutboxError>>,
     },
-    /// Ask: drops the entries not newer than `up_to`, which the group has moved on without (rule
-    /// 12).
-    Discard {
-        up_to: Version,
-        /// Sent once none of them is left.
-        reply: Reply<Result<(), OutboxError>>,
-    },
     /// Tell: merges may succeed again, so their backoff is skipped.
     RetryNow,
     /// Tell: a completion or tick.
@@ -155,7 +148,6 @@ impl Traceable for OutboxMsg {
                 let bytes = change.value_bytes();
                 format!("{bytes} bytes, condition {condition:?}, seen {:?}", current.version())
             }
-            Self::Discard { up_to, .. } => format!("up to {up_to}"),
             Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
@@ -167,7 +159,6 @@ impl ActorMessage for OutboxMsg {
         match self {
             Self::Put { reply, .. } | Self::Salvage { reply, .. } => reply.is_closed(),
             Self::Watermark { reply } => reply.is_closed(),
-            // A discard is executed even if its caller has gone.
             _ => false,
         }
     }
@@ -200,7 +191,6 @@ pub type OutboxStatusCell = StatusCell<OutboxStats>;
 enum Caller {
     Put(Reply<PutResult>, RequestContext),
     Watermark(Reply<Result<Version, OutboxError>>),
-    Discard(Reply<Result<(), OutboxError>>),
 }
 
 pub struct OutboxActor {
@@ -264,10 +254,6 @@ impl Worker for OutboxActor {
             OutboxMsg::Watermark { reply } => {
                 OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
             }
-            OutboxMsg::Discard { up_to, reply } => OutboxEvent::Discard {
-                op: self.register_caller(Caller::Discard(reply)),
-                upto: up_to,
-            },
             OutboxMsg::RetryNow => OutboxEvent::RetryNow,
             OutboxMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
@@ -295,7 +281,6 @@ impl OutboxActor {
         let mut stats = self.driver.machine().stats();
         stats.drained += self.stats_before.drained;
         stats.retried += self.stats_before.retried;
-        stats.discarded += self.stats_before.discarded;
         self.args.status_cell.set(stats);
     }
 
@@ -339,11 +324,6 @@ impl OutboxActor {
                     reply.send(Ok(watermark));
                 }
             }
-            OutboxEffect::Discarded { op } => {
-                if let Some(Caller::Discard(reply)) = self.callers.remove(&op) {
-                    reply.send(Ok(()));
-                }
-            }
         }
     }
 
@@ -361,9 +341,6 @@ impl OutboxActor {
             }
             (Some(Caller::Watermark(reply)), refused) => {
                 reply.send(Err(OutboxError::Refused(refused)))
-            }
-            (Some(Caller::Discard(reply)), refused) => {
-                reply.send(Err(OutboxError::Refused(refused)));
             }
             (None, _) => {}
         }

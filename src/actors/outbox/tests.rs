@@ -321,19 +321,3 @@ async fn persisted_entries_are_merged_after_restart() {
     assert_eq!(harness.store.stats().outbox_entries, 0);
     root.stop().await;
 }
-
-#[tokio::test(start_paused = true)]
-async fn discarded_entries_are_not_merged() {
-    let harness = Harness::start(Some(MergeOutcome::NotReady), LIMITS).await;
-    version(harness.put("a").await);
-    let up_to = version(harness.put("b").await);
-    let retained = version(harness.put("c").await);
-    let make = |reply| OutboxMsg::Discard { up_to, reply };
-    harness.outbox.ask(&harness.from, harness.context(), make).await.unwrap().unwrap();
-    assert_eq!(harness.status_cell.read().discarded, 2);
-    harness.registers.with(|state| state.end = Some(MergeOutcome::Done));
-    harness.wait_for_entries(0).await;
-    assert_eq!(harness.registers.with(|state| state.held.len()), 1);
-    assert_eq!(harness.registers.version(&object("c")), Some(retained));
-    harness.root.stop().await;
-}

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use super::{
     ReconfigurationPlan, ReplicaWriter, STORE_RETRY_DELAY_US, ShardCommit, WriterCompletion,
     WriterCx, WriterState,
-    salvage::{forced_configurations, salvage},
+    salvage::{forced_configurations, mark_removed, salvage},
 };
 use nomad_core::{
     group::{
@@ -140,7 +140,8 @@ impl ReplicaWriter {
 
     /// Removes the registers of a former membership. If that group has ended, they are first
     /// salvaged into the outbox. If it continues without this node, its members have the data, and
-    /// only objects affected by a forced change are salvaged.
+    /// only objects affected by a forced change are salvaged. A standalone group has no directory that
+    /// remembers its deletes, so the fast writes in the outbox are marked.
     fn clear_former_membership(
         &mut self,
         cx: &WriterCx<'_>,
@@ -155,7 +156,11 @@ impl ReplicaWriter {
             true => forced_configurations(this, state.configuration.epoch, table),
             false => Vec::new(),
         };
-        if !has_ended && forced.is_empty() {
+        let is_salvaged = has_ended || !forced.is_empty();
+        let is_marked = !has_ended
+            && !table.configuration().is_federated()
+            && self.args.store.stats().outbox_entries > 0;
+        if !is_salvaged && !is_marked {
             info!(shard = self.args.shard, group, "removing the registers of a former membership");
             return self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
         }
@@ -165,22 +170,21 @@ impl ReplicaWriter {
             (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Salvaged"));
         let group = group.clone();
         cx.tasks.spawn_to_completion(async move {
-            let result = match outbox.get() {
-                Some(outbox) => {
-                    let should_salvage =
-                        |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
-                    salvage(
-                        store,
-                        (shard, &group, !has_ended),
-                        outbox,
-                        &from,
-                        trace,
-                        should_salvage,
-                    )
-                    .await
+            let clear = async {
+                let outbox = outbox.get().ok_or(StoreError::Closed)?;
+                let should_salvage =
+                    |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
+                let (of, source) = ((shard, &*group, !has_ended), Arc::clone(&store));
+                let count = match is_salvaged {
+                    true => salvage(source, of, outbox, &from, trace, should_salvage).await?,
+                    false => 0,
+                };
+                if is_marked {
+                    mark_removed(store, shard, outbox, &from, trace).await?;
                 }
-                None => Err(StoreError::Closed),
+                Ok(count)
             };
+            let result = clear.await;
             guard.complete(WriterCompletion::from_result(
                 "Salvaged",
                 result,

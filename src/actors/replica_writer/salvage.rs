@@ -97,26 +97,62 @@ pub async fn salvage(
     let (mut next, mut count) = (Some(Cursor::Queued(None)), 0);
     while let Some(cursor) = next {
         let (page, next_cursor) = read_page(&store, shard, cursor).await?;
-        let cx = RequestContext { trace, deadline: None };
-        let asks = page.into_iter().filter(|(id, ..)| should_salvage(id)).map(|item| {
-            let (id, value, mut version_vector) = item;
+        let mut page: SalvagePage =
+            page.into_iter().filter(|(id, ..)| should_salvage(id)).collect();
+        for (_, value, version_vector) in &mut page {
             let version = value.version().unwrap_or_default();
             match is_lost {
                 true => version_vector.observe_lost_member(group, version),
                 false => version_vector.observe(group, version),
             }
-            outbox.ask(from, cx, |reply| OutboxMsg::Salvage { id, value, version_vector, reply })
-        });
-        for response in join_all(asks).await {
-            let failed = |error: String| StoreError::ReadOnly { reason: error };
-            match response {
-                Ok(Ok(_)) => count += 1,
-                Ok(Err(OutboxError::Store(error))) => return Err(error),
-                Ok(Err(refused)) => return Err(failed(refused.to_string())),
-                Err(gone) => return Err(failed(gone.to_string())),
-            }
         }
+        count += enqueue(outbox, from, trace, page).await?;
         next = next_cursor;
+    }
+    Ok(count)
+}
+
+/// Marks the shard's fast writes in the outbox as those of a removed member. Its group has not waited
+/// for them before purging tombstones (rule 12).
+pub async fn mark_removed(
+    store: Arc<dyn ObjectStore>,
+    shard: u8,
+    outbox: &Address<OutboxMsg>,
+    from: &Arc<str>,
+    trace: TraceContext,
+) -> Result<(), StoreError> {
+    let mut next = Some(Cursor::Queued(None));
+    while let Some(cursor @ Cursor::Queued(_)) = next {
+        let (mut page, next_cursor) = read_page(&store, shard, cursor).await?;
+        page.retain(|(id, ..)| !id.is_hidden());
+        for (_, value, version_vector) in &mut page {
+            version_vector.observe_removed_member(value.version().unwrap_or_default());
+        }
+        enqueue(outbox, from, trace, page).await?;
+        next = next_cursor;
+    }
+    Ok(())
+}
+
+/// Puts a page into the outbox, and returns its length.
+async fn enqueue(
+    outbox: &Address<OutboxMsg>,
+    from: &Arc<str>,
+    trace: TraceContext,
+    page: SalvagePage,
+) -> Result<usize, StoreError> {
+    let (cx, count) = (RequestContext { trace, deadline: None }, page.len());
+    let asks = page.into_iter().map(|(id, value, version_vector)| {
+        outbox.ask(from, cx, |reply| OutboxMsg::Salvage { id, value, version_vector, reply })
+    });
+    for response in join_all(asks).await {
+        let failed = |error: String| StoreError::ReadOnly { reason: error };
+        match response {
+            Ok(Ok(_)) => {}
+            Ok(Err(OutboxError::Store(error))) => return Err(error),
+            Ok(Err(refused)) => return Err(failed(refused.to_string())),
+            Err(gone) => return Err(failed(gone.to_string())),
+        }
     }
     Ok(count)
 }

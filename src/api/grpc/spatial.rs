@@ -107,6 +107,7 @@ async fn find(
         complete: found.is_complete,
         groups: found.groups.into_iter().map(group).collect(),
         directory_age_ms: found.directory_age_ms,
+        warnings: found.warnings,
     })
 }
 

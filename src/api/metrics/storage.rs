@@ -77,7 +77,11 @@ impl Collector for StorageCollector {
         let counters = [
             ("outbox_drained", "Fast writes that were replicated", outbox.drained),
             ("outbox_retried", "Retries of fast write replication", outbox.retried),
-            ("outbox_discarded", "Fast writes dropped as too old", outbox.discarded),
+            (
+                "outbox_discarded",
+                "Fast writes that were too old to create their object, and became conflict losers",
+                conflicts.outdated(),
+            ),
             ("rounds_prepares", "Prepare phases started", rounds.prepares),
             ("rounds_accepts", "Accept phases started", rounds.accepts),
             ("rounds_piggybacks", "Accept phases that skipped prepare", rounds.piggybacks),

@@ -17,7 +17,7 @@ use warp::reply::Response;
 
 use super::{
     body::is_ndjson,
-    json::Members,
+    json::{self, Members},
     object_json::{AsText, GameObject, RestObject},
     openapi_parts::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
     request::{RestRequest, RestResult},
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     backend::Call,
-    batch::{self, BatchItem, OperationResult},
+    batch::{self, BatchItem, OperationResult, WarnedItem},
     error::ApiError,
 };
 use nomad_core::model::object::{ObjectId, Version};
@@ -54,7 +54,37 @@ enum RawOperation<'a> {
     Delete(Members<'a>),
 }
 
+/// The members of a put: those of an object that was read, and `create`.
+const PUT_MEMBERS: [&str; 11] = [
+    "id",
+    "value",
+    "creationTime",
+    "ttl",
+    "lastModified",
+    "contentType",
+    "version",
+    "position",
+    "positionDetail",
+    "positionVersion",
+    "create",
+];
+
 impl RawOperation<'_> {
+    fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
+        let warnings = match self {
+            Self::Put(members) => {
+                let mut warnings = members.check_names(&PUT_MEMBERS)?;
+                if let Some(point) = members.object("position")? {
+                    warnings.extend(point.check_names(&["x", "y", "z"])?);
+                }
+                warnings
+            }
+            Self::Get(members) => members.check_names(&["id"])?,
+            Self::Delete(members) => members.check_names(&["id", "version"])?,
+        };
+        Ok((self.read()?, warnings))
+    }
+
     fn read(&self) -> Result<BatchItem, ApiError> {
         let id = |members: &Members<'_>| -> Result<ObjectId, ApiError> {
             Ok(ObjectId::parse(members.text("id")?.unwrap_or_default())?)
@@ -113,10 +143,7 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError>
         return Ok(document.operations);
     }
     let mut found = Vec::new();
-    for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
-        if line.trim_ascii().is_empty() {
-            continue;
-        }
+    for (number, line) in json::lines(body) {
         if found.len() == BATCH_MAX {
             batch::check_count(BATCH_MAX + 1)?;
         }
@@ -159,10 +186,13 @@ pub struct ShownResult<'a> {
     /// The offending field of the operation, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
+    /// The members of the operation that were ignored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl<'a> ShownResult<'a> {
-    fn of(result: &'a OperationResult) -> Self {
+    fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
         let OperationResult { status, version, object, error, durability } = result;
         Self {
             status: status.as_u16(),
@@ -172,6 +202,7 @@ impl<'a> ShownResult<'a> {
             code: error.as_ref().map(|error| error.code.as_str()),
             detail: error.as_ref().map(|error| &*error.detail),
             field: error.as_ref().and_then(|error| error.field),
+            warnings,
         }
     }
 }
@@ -261,9 +292,11 @@ pub async fn batch(request: RestRequest) -> Response {
 async fn execute_batch(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());
-    let items = read(&body, use_ndjson)?.iter().map(RawOperation::read).collect();
+    let operations = read(&body, use_ndjson)?;
+    let (items, warnings) =
+        batch::split_warnings(operations.iter().map(RawOperation::check_and_read));
     let results = batch::run(call, items, mode).await?;
-    let shown = results.iter().map(ShownResult::of);
+    let shown = results.iter().zip(warnings).map(ShownResult::of);
     Ok(match use_ndjson {
         true => response::ndjson(shown),
         false => response::ok(&BatchResults { results: shown.collect() }),

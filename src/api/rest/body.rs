@@ -6,12 +6,14 @@ use http::{HeaderMap, header};
 
 use super::route::BodyKind;
 use crate::error::{ApiError, ErrorCode};
+use nomad_core::model::byte_order_mark;
 
 /// Allowance for the escaped members of a JSON body other than the value.
 const JSON_OVERHEAD_BYTES: u64 = 16 << 10;
 
 /// Maximum size of a [`BodyKind::Small`] body.
 const SMALL_BYTES: u64 = 16 << 10;
+const SMALL_LIMIT_NAME: &str = "a call without a value";
 
 /// Maximum chunks of a rejected body that are read and discarded, so that a client that writes
 /// before it reads still gets its response. A chunk is one socket read, typically 16 KiB.
@@ -45,13 +47,11 @@ where
             object_bytes_max(value_bytes_max),
             "a batch, the size of one value of node.storage.maxObjectBytes in base64",
         ),
-        BodyKind::Small => (SMALL_BYTES, "a call without a value"),
+        BodyKind::Small => (SMALL_BYTES, SMALL_LIMIT_NAME),
+        BodyKind::SmallOrRaw => (value_bytes_max.max(SMALL_BYTES), "node.storage.maxObjectBytes"),
         BodyKind::Raw => (value_bytes_max, "node.storage.maxObjectBytes"),
     };
-    let too_large = || {
-        let detail = format!("the body has more than the {max} bytes allowed for {limit_name}");
-        ApiError { field: Some("body"), ..ApiError::new(ErrorCode::TooLarge, detail) }
-    };
+    let too_large = || too_large(max, limit_name);
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     let declared = declared.and_then(|text| text.parse::<u64>().ok());
     let refused = match check_types(kind, headers) {
@@ -70,7 +70,28 @@ where
     if collected.is_err() {
         discard(&mut parts).await;
     }
-    collected
+    if kind.is_raw() { collected } else { without_mark(&collected?) }
+}
+
+/// Checks a body that was buffered as [`BodyKind::SmallOrRaw`] as a [`BodyKind::Small`] one.
+pub fn small(headers: &HeaderMap, body: Result<Bytes, ApiError>) -> Result<Bytes, ApiError> {
+    check_types(BodyKind::Small, headers)?;
+    match body {
+        Ok(body) if body.len() as u64 <= SMALL_BYTES => without_mark(&body),
+        Err(error) if error.code != ErrorCode::TooLarge => Err(error),
+        _ => Err(too_large(SMALL_BYTES, SMALL_LIMIT_NAME)),
+    }
+}
+
+fn without_mark(body: &Bytes) -> Result<Bytes, ApiError> {
+    let text = byte_order_mark::strip(body)
+        .map_err(|error| ApiError::invalid("body", format!("the body cannot be read: {error}")))?;
+    Ok(body.slice_ref(text))
+}
+
+fn too_large(max: u64, limit_name: &str) -> ApiError {
+    let detail = format!("the body has more than the {max} bytes allowed for {limit_name}");
+    ApiError { field: Some("body"), ..ApiError::new(ErrorCode::TooLarge, detail) }
 }
 
 async fn read<S, B>(
@@ -137,7 +158,7 @@ fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
         ));
     }
     let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
-    if kind == BodyKind::Raw {
+    if kind.is_raw() {
         return Ok(());
     }
     let text = String::from_utf8_lossy(given.as_bytes());

@@ -12,9 +12,10 @@ use super::response;
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
 /// Response headers that a page may read, in addition to the CORS-safelisted ones.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
-    "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Durability, Nomad-Expires, \
-     Nomad-Home, Nomad-Next-Cursor, Nomad-Position, Nomad-Position-Detail, \
-     Nomad-Position-Version, Nomad-Replicas, Nomad-Request-Id, Nomad-Source, Retry-After",
+    "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Complete, \
+     Nomad-Creation-Time, Nomad-Durability, Nomad-Expires, Nomad-Home, Nomad-Next-Cursor, \
+     Nomad-Position, Nomad-Position-Detail, Nomad-Position-Version, Nomad-Replicas, \
+     Nomad-Request-Id, Nomad-Source, Nomad-Warning, Retry-After",
 );
 /// Lifetime of a cached preflight, in seconds.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");

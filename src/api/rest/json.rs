@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::error::ApiError;
-use nomad_core::model::truncate;
+use nomad_core::model::{byte_order_mark, truncate};
 
 /// Maximum members of an object, known or not.
 const MEMBERS_MAX: usize = 64;
@@ -55,6 +55,25 @@ impl<'a> Members<'a> {
     fn get(&self, name: &str) -> Option<&JsonValue<'a>> {
         let found = self.0.iter().find(|(key, _)| key == name).map(|(_, given)| given);
         found.filter(|given| **given != JsonValue::Null)
+    }
+
+    /// Refuses a member that plainly means one of the `known` ones, and returns a warning for each
+    /// other unknown member.
+    pub fn check_names(&self, known: &[&'static str]) -> Result<Vec<String>, ApiError> {
+        let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
+        let check = |name: &str| {
+            let given = plain(name);
+            let is_axis = ["x", "y", "z"].contains(&&*given);
+            let meant = known.iter().find(|it| plain(it) == given || is_axis && **it == "position");
+            let name = shorten(name);
+            let Some(meant) = meant else {
+                return Ok(format!("the member {name:?} is unknown and was ignored"));
+            };
+            let detail = format!("there is no member {name:?} here; did you mean {meant}?");
+            Err(ApiError::invalid(meant, detail))
+        };
+        let names = self.0.iter().map(|(name, _)| &**name);
+        names.filter(|name| !known.contains(name)).map(check).collect()
     }
 
     /// Returns a string member, if present.
@@ -143,6 +162,14 @@ impl<'a> Members<'a> {
     }
 }
 
+/// Returns the lines of NDJSON that are not blank, with their numbers. Each of several concatenated
+/// files may have a byte order mark.
+pub fn lines(body: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let lines = body.split(|byte| *byte == b'\n');
+    let lines = lines.map(|line| byte_order_mark::strip(line).unwrap_or(line));
+    (1..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty())
+}
+
 /// Parses a JSON array or NDJSON body of 1 to `max` objects.
 pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>>, ApiError> {
     let failed = |location: &str, error: serde_json::Error| {
@@ -151,11 +178,9 @@ pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>
     };
     let mut found = Vec::new();
     if is_ndjson {
-        for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
-            if !line.trim_ascii().is_empty() && found.len() <= max {
-                let members = serde_json::from_slice(line);
-                found.push(members.map_err(|error| failed(&format!("line {number}"), error))?);
-            }
+        for (number, line) in lines(body).take(max + 1) {
+            let members = serde_json::from_slice(line);
+            found.push(members.map_err(|error| failed(&format!("line {number}"), error))?);
         }
     } else {
         let BoundedArray(members) =

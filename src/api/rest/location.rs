@@ -183,9 +183,12 @@ impl From<Location> for ObjectLocation {
 )]
 pub async fn location(request: RestRequest) -> Response {
     request
-        .respond(async |call, request| {
-            let id = request.id()?;
-            Ok(response::ok(&ObjectLocation::from(call.locate(&id).await?)))
+        .respond_or_serve_object(async |call, request| {
+            let location: Result<_, ApiError> =
+                async { Ok(call.locate(&request.id()?).await?) }.await;
+            let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
+            let may_be_object = location.as_ref().is_ok_and(is_absent);
+            (location.map(|it| response::ok(&ObjectLocation::from(it))), may_be_object)
         })
         .await
 }

@@ -32,6 +32,7 @@ mod openapi;
 mod openapi_parts;
 mod origin;
 mod positions;
+mod preconditions;
 mod range;
 mod repair;
 mod request;
@@ -220,6 +221,9 @@ impl RestEdge {
         }
         if let Some(query) = request.uri().query().map(str::to_owned) {
             request.extensions_mut().insert(RawQuery(query));
+        }
+        if let Some(uri) = objects::escaped_uri(request.method(), request.uri()) {
+            *request.uri_mut() = uri;
         }
         let mut service = warp::service(self.routes.clone());
         let Ok(response) = service.call(request).await;

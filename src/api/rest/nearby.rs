@@ -53,6 +53,9 @@ pub struct PlacePage<'a> {
     /// Age in milliseconds of the oldest group advertisement, whose extent a fast query uses to
     /// skip groups; 0 if there is none.
     directory_age_ms: u64,
+    /// Probable errors in the query, such as an area outside the world.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// An object and its position.
@@ -302,6 +305,7 @@ impl<'a> PlacePage<'a> {
             complete: found.is_complete,
             groups: found.groups.iter().map(group).collect(),
             directory_age_ms: found.directory_age_ms,
+            warnings: found.warnings.clone(),
         }
     }
 }

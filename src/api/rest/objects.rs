@@ -7,19 +7,20 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use headers::{
     ContentRange, Header as _, HeaderMapExt as _, IfModifiedSince, IfUnmodifiedSince, LastModified,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use warp::reply::Response;
 
 use super::{
-    compat::{missing, refused},
+    compat::missing,
     etag::{self, Tags},
     json,
     object_json::{self, RawBytes},
     openapi_parts::{
-        BadInput, IdPath, IfMatch, Missing, PreconditionFailed, RangeNotSatisfiable,
-        ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
+        BadInput, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, Missing, PreconditionFailed,
+        RangeNotSatisfiable, ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
     },
+    preconditions::{Preconditions, precondition_failed},
     range::{self, ResolvedRange},
     request::{RestRequest, RestResult},
     response,
@@ -29,14 +30,11 @@ use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
 };
-use nomad_core::{
-    group::StorageMode,
-    model::{
-        change::{Change, Condition, Content, WriteRefusal, Written},
-        object::{Object, ObjectId, Tier, Version},
-        position::Spot,
-        time::{Expiry, UnixSecs},
-    },
+use nomad_core::model::{
+    change::{Change, Content, WriteRefusal, Written},
+    object::{Object, ObjectId, Tier, Version},
+    position::Spot,
+    time::{Expiry, UnixSecs},
 };
 use nomad_service::ServiceError;
 
@@ -54,6 +52,8 @@ pub static OBJECT: RestRoute = RestRoute::new(
 
 /// Expiry time, in Unix seconds.
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
+/// Creation time, in Unix seconds.
+const CREATION_TIME: HeaderName = HeaderName::from_static("nomad-creation-time");
 const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
 const POSITION_VERSION: HeaderName = HeaderName::from_static("nomad-position-version");
@@ -65,18 +65,29 @@ const SEGMENT: &AsciiSet =
 /// Maximum `Nomad-Ttl`. The minimum is 1.
 const TTL_SECS_MAX: u64 = 4_000_000_000;
 
-/// Maximum attempts of a write whose `If-Match` lists several versions.
-const ATTEMPTS_MAX: usize = 3;
-
 /// Dispatches the methods of an object's URL.
 pub async fn object(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| match *request.method() {
-            Method::PUT => put(call, request).await,
-            Method::DELETE => delete(call, request).await,
-            _ => get(call, request).await,
-        })
-        .await
+    request.respond(async |call, request| dispatch(call, request).await).await
+}
+
+pub async fn dispatch(call: &mut Call, request: &RestRequest) -> RestResult {
+    match *request.method() {
+        Method::PUT => put(call, request).await,
+        Method::DELETE => delete(call, request).await,
+        _ => get(call, request).await,
+    }
+}
+
+/// Returns the URI with its last slash escaped if it ends like a sub-resource that lacks the method.
+/// It can then only be the URI of an object.
+pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
+    let (parent, name) = uri.path().strip_prefix("/nomad/v1/objects/")?.rsplit_once('/')?;
+    let is_object = match *method {
+        Method::GET | Method::HEAD => name == "home",
+        Method::PUT | Method::DELETE => name == "home" || name == "location",
+        _ => false,
+    };
+    is_object.then(|| format!("/nomad/v1/objects/{parent}%2F{name}").parse().ok())?
 }
 
 /// Reads an object's value.
@@ -95,6 +106,7 @@ pub async fn object(request: RestRequest) -> Response {
          body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("ETag" = String, description = "The version, in quotes"), ("Last-Modified" = String),
                  ("Nomad-Expires" = i64, description = "Expiry time, in Unix seconds"),
+                 ("Nomad-Creation-Time" = i64, description = "Creation time, in Unix seconds"),
                  ("Nomad-Position" = String, description = "The position: x,y or x,y,z"),
                  ("Nomad-Position-Detail" = String, description = "The payload attached to the position, in standard base64"),
                  ("Nomad-Position-Version" = String, description = "The version of its last move. A move does not change the ETag"))),
@@ -268,7 +280,7 @@ pub fn full_response(object: &Object) -> Response {
 
 fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastModified) {
     // Capacity for these headers and the ones common to all responses.
-    headers.reserve(12);
+    headers.reserve(13);
     // A problem document has already set its content type.
     if !headers.contains_key(header::CONTENT_TYPE) {
         let stored =
@@ -283,6 +295,7 @@ fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastMo
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     set(headers, header::ETAG, etag::from_version(object.version));
     headers.typed_insert(modified);
+    headers.insert(CREATION_TIME, HeaderValue::from(object.creation_time.0));
     if let Some(at) = object.expires_at {
         headers.insert(EXPIRES, HeaderValue::from(at.secs));
     }
@@ -311,10 +324,8 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}", operation_id = "putObject", tag = "objects",
     params(
-        IdPath, WriteHeaders, IfMatch,
-        ("If-None-Match" = Option<String>, Header, description = "* = only if there is no such object", min_length = 1, pattern = "^[*]$"),
-        ("Nomad-Ttl" = Option<u64>, Header, description = "Seconds from now until it expires", minimum = 1, maximum = 4_000_000_000_u64),
-        ("Nomad-Expires" = Option<u64>, Header, description = "The Unix time in seconds at which it expires; 0 = never"),
+        IdPath, WriteHeaders, IfMatch, IfNoneMatch, ExpiryHeaders,
+        ("Nomad-Creation-Time" = Option<u64>, Header, description = "The creation time of a new object, in Unix seconds; 0 = now"),
         ("Nomad-Position" = Option<String>, Header, example = "0.5,0.25",
          pattern = r"^[0-9.]+,[0-9.]+(,-?[0-9.]+)?$",
          description = "The position: x,y or x,y,z. If absent, an existing object retains its position"),
@@ -341,12 +352,13 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     let expires_at = expiry(request)?;
     let content_type = object_json::content_type(request.header("content-type")?)?;
-    let expected = precondition(request)?;
+    let expected = Preconditions::read(request)?;
     let spot = spot(request)?;
     let value = request.body()?;
-    let content = Content { value, creation_time: None, expires_at, content_type, spot };
+    let creation_time = seconds(request, "nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
+    let content = Content { value, creation_time, expires_at, content_type, spot };
     let make = |condition| Change::Write { content: content.clone(), condition };
-    Ok(match write(call, &id, expected, mode, make).await? {
+    Ok(match expected.write(call, &id, mode, make).await? {
         Written::Stored { version, created } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
             let mut response = response::empty(status);
@@ -388,114 +400,19 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
 /// Deletes an object.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
-    params(IdPath, WriteHeaders, IfMatch),
+    params(IdPath, WriteHeaders, IfMatch, IfNoneMatch),
     responses((status = 204, description = "The object was deleted"), BadInput, Missing, PreconditionFailed, RequestIdReused)
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let expected = precondition(request)?;
-    write(call, &id, expected, mode, |condition| Change::Delete { condition }).await?;
+    let expected = Preconditions::read(request)?;
+    expected.write(call, &id, mode, |condition| Change::Delete { condition }).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// The state in which a write requires the object to be.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Precondition {
-    Any,
-    Absent,
-    Present,
-    /// Any of the listed versions; the first field is the one to try first.
-    OneOf(Version, Vec<Version>),
-}
-
-fn precondition(request: &RestRequest) -> Result<Precondition, ApiError> {
-    if request.headers().contains_key(header::IF_UNMODIFIED_SINCE) {
-        let given = etag::header_text(request.headers(), &header::IF_UNMODIFIED_SINCE);
-        let detail = format!(
-            "If-Unmodified-Since is {given:?}, but writes take none, since it is too coarse; use \
-             If-Match"
-        );
-        return Err(ApiError::invalid("If-Unmodified-Since", detail));
-    }
-    let if_match = tags(request, &header::IF_MATCH)?.map(|tags| tags.versions());
-    match (if_match, tags(request, &header::IF_NONE_MATCH)?) {
-        (None, None) => Ok(Precondition::Any),
-        (Some(None), None) => Ok(Precondition::Present),
-        (Some(Some(versions)), None) => match versions.first() {
-            Some(first) => Ok(Precondition::OneOf(*first, versions)),
-            None => Err(etag::no_match_error(request.headers())),
-        },
-        (None, Some(Tags::Any)) if request.method() == Method::PUT => Ok(Precondition::Absent),
-        (Some(_), Some(_)) => {
-            let detail = format!(
-                "If-Match is {} and If-None-Match is {}, which cannot both hold here; give one of \
-                 them",
-                etag::header_text(request.headers(), &header::IF_MATCH),
-                etag::header_text(request.headers(), &header::IF_NONE_MATCH)
-            );
-            Err(ApiError::invalid("If-None-Match", detail))
-        }
-        (None, Some(_)) => {
-            let detail = format!(
-                "If-None-Match is {}, but a write takes it only as * and only with PUT; use \
-                 If-Match",
-                etag::header_text(request.headers(), &header::IF_NONE_MATCH)
-            );
-            Err(ApiError::invalid("If-None-Match", detail))
-        }
-    }
-}
-
-/// Executes a conditional write. A failed precondition is 412, even if the object is missing.
-async fn write(
-    call: &mut Call,
-    id: &ObjectId,
-    precondition: Precondition,
-    mode: Option<StorageMode>,
-    make: impl Fn(Condition) -> Change,
-) -> Result<Written, ApiError> {
-    let (mut condition, versions) = match precondition {
-        Precondition::Any => (Condition::Any, Vec::new()),
-        Precondition::Absent => (Condition::Absent, Vec::new()),
-        Precondition::Present => (Condition::Present, Vec::new()),
-        Precondition::OneOf(first, versions) => (Condition::Version(first), versions),
-    };
-    for _ in 0..ATTEMPTS_MAX {
-        let refusal = match call.write(Tier::Group, id, make(condition), mode).await? {
-            Ok(written) => return Ok(written),
-            Err(refusal) => refusal,
-        };
-        match refusal {
-            WriteRefusal::VersionMismatch { current, .. } if versions.contains(&current) => {
-                condition = Condition::Version(current);
-            }
-            WriteRefusal::Missing if condition == Condition::Any => return Err(missing(id)),
-            refusal @ WriteRefusal::IdempotencyKeyReused { .. } => return Err(refusal.into()),
-            refusal => return Err(precondition_failed(id, refusal)),
-        }
-    }
-    let detail = format!("object {:?} changes faster than If-Match can be checked", id.as_str());
-    Err(ApiError::new(ErrorCode::FailedPrecondition, detail))
-}
-
-fn precondition_failed(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
-    ApiError { code: ErrorCode::FailedPrecondition, ..refused(id, refusal) }
-}
-
 /// Parses the expiry from `Nomad-Expires` (absolute) or `Nomad-Ttl` (relative).
-fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
-    let number = |name: &'static str| {
-        let Some(text) = request.header(name)? else { return Ok(None) };
-        let number = json::decimal(text).and_then(|number| u64::try_from(number).ok());
-        number.map(Some).ok_or_else(|| {
-            let text = json::shorten(text);
-            ApiError::invalid(
-                name,
-                format!("{name} is {text:?}, but must be a whole number of seconds"),
-            )
-        })
-    };
-    match (number("nomad-ttl")?, number("nomad-expires")?) {
+pub fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
+    match (seconds(request, "nomad-ttl")?, seconds(request, "nomad-expires")?) {
         (None, expires) => Ok(expires.filter(|at| *at > 0).map(|at| UnixSecs(at).into())),
         (Some(_), Some(_)) => {
             let detail = "Nomad-Ttl and Nomad-Expires are mutually exclusive; give one of them";
@@ -512,6 +429,18 @@ fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
             Ok(Some(Expiry::after(request.backend().service.system.clock.wall(), seconds)))
         }
     }
+}
+
+fn seconds(request: &RestRequest, name: &'static str) -> Result<Option<u64>, ApiError> {
+    let Some(text) = request.header(name)? else { return Ok(None) };
+    let number = json::decimal(text).and_then(|number| u64::try_from(number).ok());
+    number.map(Some).ok_or_else(|| {
+        let text = json::shorten(text);
+        ApiError::invalid(
+            name,
+            format!("{name} is {text:?}, but must be a whole number of seconds"),
+        )
+    })
 }
 
 fn location(id: &ObjectId) -> String {

@@ -64,6 +64,33 @@ pub struct IfMatch {
     if_match: Option<String>,
 }
 
+/// The other precondition of a write.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct IfNoneMatch {
+    /// Only if the object does not have this version; `*` = only if there is no such object.
+    #[param(
+        rename = "If-None-Match",
+        min_length = 1,
+        pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#
+    )]
+    if_none_match: Option<String>,
+}
+
+/// The expiry that a write sets.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct ExpiryHeaders {
+    /// Seconds from now until it expires.
+    #[param(rename = "Nomad-Ttl", minimum = 1, maximum = 4_000_000_000_u64)]
+    ttl: Option<u64>,
+    /// The Unix time in seconds at which it expires; 0 = never.
+    #[param(rename = "Nomad-Expires")]
+    expires: Option<u64>,
+}
+
 /// Defines an OpenAPI response type for each problem status.
 macro_rules! problems {
     ($($(#[$doc:meta])* $name:ident: $status:tt;)+) => {$(

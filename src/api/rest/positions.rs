@@ -1,23 +1,23 @@
-//! Endpoints that read and set object positions, singly or in bulk. A move changes neither the
-//! value nor its `ETag`.
+//! Endpoints that read and set object positions, singly or in bulk. A move does not change
+//! the value, nor its `ETag` unless it sets an expiry.
 
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{Method, StatusCode};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    body::is_ndjson,
+    body::{self, is_ndjson},
     compat::missing,
     json::{Members, array},
     object_json::{AsText, PointJson, read_spot},
-    objects::set_position_version,
+    objects::{expiry, set_position_version},
     openapi_parts::{
-        BadInput, IdPath, MediaType, Missing, ReadModeHeader, RequestIdReused, TooLarge,
-        WriteHeaders,
+        BadInput, ExpiryHeaders, IdPath, MediaType, Missing, ReadModeHeader, RequestIdReused,
+        TooLarge, WriteHeaders,
     },
     request::{RestRequest, RestResult},
     response,
@@ -25,13 +25,14 @@ use super::{
 };
 use crate::{
     backend::Call,
-    batch::{self, BatchItem},
+    batch::{self, WarnedItem},
     error::{ApiError, ErrorCode},
 };
 use nomad_core::model::{
     change::{Change, Written},
     object::{ObjectId, Tier, Version},
     position::Spot,
+    time::Expiry,
 };
 use nomad_service::BatchOperation;
 
@@ -42,12 +43,16 @@ pub static POSITION: RestRoute = RestRoute::new(
         "PUT /nomad/v1/objects/{id}/position",
         "DELETE /nomad/v1/objects/{id}/position",
     ],
-    BodyKind::Small,
+    BodyKind::SmallOrRaw,
 );
 pub static POSITIONS: RestRoute = RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
 
 /// Maximum moves per request.
 const MOVES_MAX: usize = 10_000;
+/// The members of a move in bulk. A single move has no id.
+const MOVE_MEMBERS: [&str; 6] = ["id", "x", "y", "z", "detail", "positionVersion"];
+
+const WARNING: HeaderName = HeaderName::from_static("nomad-warning");
 
 /// The position of an object.
 #[derive(Debug, Serialize, ToSchema)]
@@ -123,15 +128,26 @@ pub struct MoveResult<'a> {
     /// What failed, with which value, and how to fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
+    /// The members of the move that were ignored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Dispatches the methods of an object's position.
 pub async fn position(request: RestRequest) -> Response {
     request
-        .respond(async |call, request| match *request.method() {
-            Method::PUT => put(call, request).await,
-            Method::DELETE => delete(call, request).await,
-            _ => get(call, request).await,
+        .respond_or_serve_object(async |call, request| {
+            let result = match *request.method() {
+                Method::PUT => put(call, request).await,
+                Method::DELETE => delete(call, request).await,
+                _ => get(call, request).await,
+            };
+            let is_misfit = |error: &ApiError| {
+                use ErrorCode::{InvalidArgument, NotFound, TooLarge, UnsupportedMediaType};
+                matches!(error.code, InvalidArgument | NotFound | TooLarge | UnsupportedMediaType)
+            };
+            let may_be_object = result.as_ref().is_err_and(is_misfit);
+            (result, may_be_object)
         })
         .await
 }
@@ -158,19 +174,29 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     }))
 }
 
-/// Moves an object. Its value and `ETag` do not change.
+/// Moves an object.
+///
+/// Its value and `ETag` do not change. With `Nomad-Ttl` or `Nomad-Expires`, the move is a safe write
+/// of the same value, which gives it a new `ETag`.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
-    params(IdPath, WriteHeaders), request_body = NewPosition,
+    params(IdPath, WriteHeaders, ExpiryHeaders), request_body = NewPosition,
     responses(
-        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String))),
+        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
+         ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
         BadInput, Missing, MediaType, TooLarge, RequestIdReused
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
-    let body = request.body()?;
-    let spot = read(&Members::read(&body)?)?;
-    apply_move(call, request, Some(spot)).await
+    let body = body::small(request.headers(), request.body())?;
+    let members = Members::read(&body)?;
+    let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
+    let mut response = apply_move(call, request, Some(read(&members)?)).await?;
+    let text = warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
+    if let Some(text) = HeaderValue::try_from(text).ok().filter(|text| !text.is_empty()) {
+        response.headers_mut().insert(WARNING, text);
+    }
+    Ok(response)
 }
 
 /// Removes an object's position. The object itself is not deleted.
@@ -187,10 +213,19 @@ fn read(members: &Members<'_>) -> Result<Spot, ApiError> {
     read_spot(members, members.base64("detail")?)
 }
 
+/// Returns the expiry that a move sets, if it has a header for that.
+fn new_expiry(request: &RestRequest) -> Result<Option<Option<Expiry>>, ApiError> {
+    let is_given =
+        ["nomad-ttl", "nomad-expires"].iter().any(|it| request.headers().contains_key(*it));
+    is_given.then(|| expiry(request)).transpose()
+}
+
 async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let change = Change::Move { spot, version: None };
-    let written = call.write(Tier::Group, &id, change, mode).await?;
+    let written = match new_expiry(request)? {
+        Some(expires_at) => call.move_with_expiry(&id, spot, expires_at).await?,
+        None => call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?,
+    };
     let mut response = response::empty(StatusCode::NO_CONTENT);
     if let Written::Stored { version, .. } = written? {
         set_position_version(response.headers_mut(), version);
@@ -204,7 +239,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
-    params(WriteHeaders), request_body = Vec<NewMove>,
+    params(WriteHeaders, ExpiryHeaders), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
         BadInput, TooLarge, MediaType, RequestIdReused
@@ -214,18 +249,28 @@ pub async fn positions(request: RestRequest) -> Response {
     request.respond(async |call, request| move_many(call, request).await).await
 }
 
-fn read_move(members: &Members<'_>) -> Result<BatchItem, ApiError> {
+fn read_move(
+    members: &Members<'_>,
+    expiry: Option<Option<Expiry>>,
+) -> Result<WarnedItem, ApiError> {
+    let warnings = members.check_names(&MOVE_MEMBERS)?;
     let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
-    let change = Change::Move { spot: Some(read(members)?), version: None };
-    Ok((id, BatchOperation::Change(change)))
+    let spot = Some(read(members)?);
+    let operation = match expiry {
+        Some(expires_at) => BatchOperation::MoveAndExpire(spot, expires_at),
+        None => BatchOperation::Change(Change::Move { spot, version: None }),
+    };
+    Ok(((id, operation), warnings))
 }
 
 async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());
-    let items: Vec<_> = array(&body, use_ndjson, MOVES_MAX)?.iter().map(read_move).collect();
+    let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, new_expiry(request)?);
+    let (items, warnings) = batch::split_warnings(moves.iter().map(|it| read_move(it, expiry)));
     let results = batch::run_all(call, items, mode).await?;
-    let shown = results.iter().map(|result| MoveResult {
+    let shown = results.iter().zip(warnings).map(|(result, warnings)| MoveResult {
+        warnings,
         status: result.status.as_u16(),
         position_version: result.version.map(AsText),
         durability: result.durability.text(),

@@ -12,7 +12,7 @@ use warp::reply::Response;
 use super::{
     body,
     json::{decimal, shorten},
-    response,
+    objects, response,
     route::{BodyKind, MatchedPath, RequestHead},
 };
 use crate::{
@@ -242,10 +242,36 @@ impl RestRequest {
             self.record_fingerprint(&mut call);
         }
         let result = work(&mut call, &self).await;
-        let mut response = finish(call.durability(), call.request_id(), result);
-        set_placement_headers(response.headers_mut(), &call);
-        call.finish(response.status().as_u16());
-        response
+        end(call, result)
+    }
+
+    /// Like [`respond`](Self::respond), for a sub-resource of an object. If `work` finds no such
+    /// resource or no valid request, the object does not exist, and the whole path is the id of one
+    /// that does, then that object is served.
+    pub async fn respond_or_serve_object(
+        mut self,
+        work: impl AsyncFnOnce(&mut Call, &Self) -> (RestResult, bool),
+    ) -> Response {
+        let mut call = self.begin();
+        if call.has_idempotency_key() {
+            self.record_fingerprint(&mut call);
+        }
+        let (mut result, may_be_object) = work(&mut call, &self).await;
+        if may_be_object && Box::pin(self.is_object_path(&mut call)).await {
+            self.matched_path.extend_parameter();
+            result = Box::pin(objects::dispatch(&mut call, &self)).await;
+        }
+        end(call, result)
+    }
+
+    async fn is_object_path(&self, call: &mut Call) -> bool {
+        let Ok(parent) = self.id() else { return false };
+        let Ok(whole) = ObjectId::parse(&format!("{parent}{}", self.matched_path.suffix())) else {
+            return false;
+        };
+        let mode = self.retrieval_mode().unwrap_or_default();
+        call.exists(&whole, mode).await == Some(true)
+            && call.exists(&parent, mode).await == Some(false)
     }
 
     /// Records the fingerprint that detects reuse of an idempotency key. Preconditions are
@@ -255,7 +281,12 @@ impl RestRequest {
         let headers = ["content-type", "nomad-ttl", "nomad-expires"].map(header);
         let body = self.body.as_deref().unwrap_or_default();
         let [kind, ttl, expires] = headers;
-        call.set_fingerprint(&[self.matched_path.parameter().as_bytes(), kind, ttl, expires, body]);
+        let mut parts = vec![self.matched_path.parameter().as_bytes(), kind, ttl, expires, body];
+        // Only if present, since stored fingerprints of other requests must still match.
+        if self.headers().contains_key("nomad-position") {
+            parts.extend(["nomad-position", "nomad-position-detail"].map(header));
+        }
+        call.set_fingerprint(&parts);
     }
 
     /// Responds without recording the request, so that monitoring does not show up in traces.
@@ -263,6 +294,13 @@ impl RestRequest {
         let trace_id = request_id(self.backend(), request_id::trace(&self.head.headers));
         finish(self.backend().service.durability(DurabilityScope::Local), trace_id, result)
     }
+}
+
+fn end(call: Call, result: RestResult) -> Response {
+    let mut response = finish(call.durability(), call.request_id(), result);
+    set_placement_headers(response.headers_mut(), &call);
+    call.finish(response.status().as_u16());
+    response
 }
 
 /// Completes a response: turns an error into a problem document, and sets the request id and

@@ -23,6 +23,14 @@ pub enum BodyKind {
     Small,
     /// The raw bytes of a value.
     Raw,
+    /// Either of those two. The handler decides which.
+    SmallOrRaw,
+}
+
+impl BodyKind {
+    pub fn is_raw(self) -> bool {
+        matches!(self, Self::Raw | Self::SmallOrRaw)
+    }
 }
 
 /// One path with all its methods.
@@ -160,6 +168,16 @@ impl MatchedPath {
     /// Returns the parameter, still percent-encoded.
     pub fn parameter(&self) -> &str {
         self.path.as_str().get(self.parameter.clone()).unwrap_or_default()
+    }
+
+    /// Makes the rest of the path a part of the parameter.
+    pub fn extend_parameter(&mut self) {
+        self.parameter.end = self.path.as_str().len();
+    }
+
+    /// Returns the path after the parameter.
+    pub fn suffix(&self) -> &str {
+        self.path.as_str().get(self.parameter.end..).unwrap_or_default()
     }
 }
 

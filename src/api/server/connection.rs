@@ -163,6 +163,9 @@ pub(crate) async fn serve<E: Edge>(
             let connection =
                 hyper::server::conn::http2::Builder::new(StreamExecutor(task.spawner()))
                     .max_concurrent_streams(streams_max(limits.requests))
+                    // Every call that times out during a stall is reset before it is accepted, and
+                    // by default the 21st would close the connection.
+                    .max_pending_accept_reset_streams(streams_max(limits.requests).max(20) as usize)
                     .max_header_list_size((limits.header_bytes * HEADER_READ_FACTOR) as u32)
                     .initial_stream_window_size(1 << 20)
                     .initial_connection_window_size(4 << 20)

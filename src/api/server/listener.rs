@@ -13,6 +13,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
+#[cfg(target_os = "linux")]
 use socket2::SockRef;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -36,6 +37,7 @@ use nomad_runtime::{ActorContext, ActorMessage, Outcome, Reply, Traceable, Worke
 
 /// The limit on unsent bytes in a socket's kernel buffer. Bytes in flight do not count, so it
 /// sustains full throughput at any round-trip time.
+#[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// The request handler of a listener.
@@ -256,6 +258,10 @@ impl<E: Edge> AcceptLoop<E> {
 
 /// Limits the kernel's send buffer for a peer that does not read, which would otherwise take
 /// megabytes per connection.
+#[cfg_attr(
+    not(target_os = "linux"),
+    expect(unused_variables, reason = "only Linux has the option")
+)]
 fn cap_unsent(stream: &TcpStream) {
     // If this fails, `limits.bodyTimeout` still ends the connection.
     #[cfg(target_os = "linux")]

@@ -3,5 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod hostile;
 pub(crate) mod incarnations;
+mod latency;
+mod released_log;
 pub(crate) mod rpc;
 pub(crate) mod store;

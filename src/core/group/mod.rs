@@ -9,6 +9,7 @@ pub mod control;
 pub mod credentials;
 pub mod log_state;
 pub mod rejected_peers;
+pub mod released;
 #[deny(missing_docs, reason = "part of the library API")]
 mod settings;
 pub mod table;

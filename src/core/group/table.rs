@@ -183,7 +183,7 @@ pub enum TableCommand {
         epoch: u64,
         /// The lost nodes, among both old and new members.
         lost: BTreeSet<NodeId>,
-        /// The leader, which must remain a member.
+        /// The leader, which must remain a member. Logs of release af6396f name none.
         by: NodeId,
     },
     /// Changes a setting for the whole group.
@@ -324,6 +324,9 @@ impl Configuration {
     /// every survivor must have finished (rule 14).
     fn can_leave_joint(&self, acknowledged: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
+        if old.is_released_force() {
+            return self.pending_rescans(acknowledged).is_empty();
+        }
         let missing = self.pending_rescans(acknowledged).len() + old.lost.len();
         missing <= replica_count(&old.members, old.replication_factor) / 2
             || (self.is_forced() && self.pending_rescans(acknowledged).is_empty())
@@ -533,6 +536,9 @@ impl GroupTable {
         let done = match command {
             TableCommand::Change { add, remove } => self.change(add, remove),
             TableCommand::Acknowledge { node, epoch } => self.acknowledge(*node, *epoch),
+            TableCommand::Force { epoch, by, .. } if *by == super::released::no_node() => {
+                self.force_unacknowledged(*epoch)
+            }
             TableCommand::Force { epoch, lost, by } => self.force(*epoch, lost, *by),
             TableCommand::Set(change) => self.set(*change),
             TableCommand::UpdateMember { member, incarnation } => {
@@ -691,7 +697,7 @@ impl GroupTable {
         Ok(true)
     }
 
-    fn leave_joint(&mut self) {
+    pub(super) fn leave_joint(&mut self) {
         let next =
             Configuration { epoch: self.epoch() + 1, old: None, ..self.configuration().clone() };
         self.entries.retain(|node, _| next.members.contains(node));
@@ -717,7 +723,7 @@ impl GroupTable {
         Ok(before != self.unreachable)
     }
 
-    fn push(&mut self, next: Configuration) {
+    pub(super) fn push(&mut self, next: Configuration) {
         self.acknowledged.clear();
         let participants = next.participants();
         self.unreachable.retain(|node, _| next.is_joint() && participants.contains(node));

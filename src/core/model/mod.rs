@@ -4,6 +4,7 @@
 
 pub mod address;
 pub mod backoff;
+pub mod byte_order_mark;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod change;
 pub mod checksum;

@@ -182,8 +182,7 @@ impl ObjectId {
         }
     }
 
-    /// Checks that an object may be created under this id. Objects that an earlier release stored
-    /// under a rejected id can still be read and deleted.
+    /// Checks that browsers can address this id in a URL. Nodes accept the others too.
     ///
     /// # Errors
     /// [`ObjectIdError::Dots`] for the dot segments that RFC 3986, section 5.2.4, removes from a

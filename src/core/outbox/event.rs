@@ -53,12 +53,6 @@ pub enum OutboxEvent {
     Watermark {
         op: OpId,
     },
-    /// Drops all entries up to a version, because the group has moved on without this node (rule
-    /// 12).
-    Discard {
-        op: OpId,
-        upto: Version,
-    },
     /// Cancels all backoff, because merges may succeed again.
     RetryNow,
     Tick,
@@ -183,8 +177,6 @@ pub enum OutboxEffect {
     Refuse { op: OpId, refused: OutboxRefusal },
     /// Respond with a watermark: every entry and every future version is above it.
     Promised { op: OpId, watermark: Version },
-    /// Respond that the discard is complete.
-    Discarded { op: OpId },
 }
 
 /// Outbox size and counters.
@@ -200,8 +192,6 @@ pub struct OutboxStats {
     pub drained: u64,
     /// Merges that had to be retried.
     pub retried: u64,
-    /// Entries dropped because the group had moved on without this node.
-    pub discarded: u64,
 }
 
 /// Read access to the store during a step.

@@ -116,12 +116,10 @@ pub struct Outbox {
     last_ticket: Ticket,
     /// The highest watermark known to be durable.
     watermark: Version,
-    discarding: Option<(Version, Vec<OpId>)>,
     /// Recently persisted values, cached to save their merges a store read.
     fresh: BTreeMap<ObjectId, Value>,
     drained: u64,
     retried: u64,
-    discarded: u64,
     out: Vec<OutboxEffect>,
 }
 
@@ -138,10 +136,8 @@ impl StateMachine for Outbox {
     ) -> Vec<OutboxEffect> {
         self.begin_loading(now);
         self.handle_event(now, event, env);
-        self.discard();
         self.begin_merges(now, env);
         self.begin_removal();
-        self.end_discard();
         std::mem::take(&mut self.out)
     }
 
@@ -181,11 +177,9 @@ impl Outbox {
             tasks: BTreeMap::new(),
             last_ticket: Ticket::default(),
             watermark: Version::default(),
-            discarding: None,
             fresh: BTreeMap::new(),
             drained: 0,
             retried: 0,
-            discarded: 0,
             out: Vec::new(),
         }
     }
@@ -205,7 +199,6 @@ impl Outbox {
             in_flight: self.in_flight as u64,
             drained: self.drained,
             retried: self.retried,
-            discarded: self.discarded,
         }
     }
 
@@ -214,7 +207,6 @@ impl Outbox {
             OutboxEvent::Put { .. }
             | OutboxEvent::Salvage { .. }
             | OutboxEvent::Watermark { .. }
-            | OutboxEvent::Discard { .. }
                 if !matches!(self.phase, LoadPhase::Ready) =>
             {
                 self.hold(event);
@@ -237,12 +229,6 @@ impl Outbox {
                 }
             }
             OutboxEvent::Watermark { op } => self.raise_watermark(now, op),
-            OutboxEvent::Discard { op, upto } => {
-                self.clock.observe(upto);
-                let (max_version, ops) = self.discarding.get_or_insert_default();
-                *max_version = upto.max(*max_version);
-                ops.push(op);
-            }
             OutboxEvent::Stored { ticket, is_durable } => {
                 self.on_stored(now, ticket, is_durable, env);
             }

@@ -68,8 +68,8 @@ impl ConflictCause {
                  changed since: their version wins"
             }
             Self::Outdated => {
-                "a write is more than a day old and its object does not exist: it may have been \
-                 deleted since"
+                "a write is more than a day old, or from before its node's removal, and its object \
+                 does not exist: it may have been deleted since"
             }
             Self::Forked => {
                 "two groups that did not know of each other both had an object: the other \

@@ -19,6 +19,8 @@ use crate::{
 const GROUPS_MAX: usize = 8;
 /// Maximum length of a group name accepted from a peer.
 const NAME_BYTES_MAX: usize = 255;
+/// Stands for a group in the mark of a removed member. No group name has a space.
+const REMOVED_MEMBER: &str = "a removed member";
 
 /// For each other group, the highest version that a value's lineage includes. Sorted by version;
 /// ties are in insertion order. Group names are never reused.
@@ -51,6 +53,17 @@ impl GroupVersionVector {
     pub fn observe_lost_member(&mut self, group: &str, version: Version) {
         self.observe(group, Version { node: version.node.saturating_sub(1), ..version });
         self.observe(&format!("{group}, as a lost member had it"), version);
+    }
+
+    /// Marks a fast write that was still in the outbox when its node was removed from the group (rule
+    /// 12).
+    pub fn observe_removed_member(&mut self, version: Version) {
+        self.observe(REMOVED_MEMBER, version);
+    }
+
+    /// Returns the newest version with that mark.
+    pub fn removed_upto(&self) -> Option<Version> {
+        self.upto(REMOVED_MEMBER)
     }
 
     fn upto(&self, group: &str) -> Option<Version> {

@@ -89,7 +89,6 @@ struct Node {
     responses: BTreeMap<OpId, Result<Written, OutboxRefusal>>,
     pending_replies: BTreeMap<Ticket, (OpId, Written)>,
     promised: Vec<(OpId, Version)>,
-    discarded: Vec<OpId>,
     next_op: OpId,
     steps: u64,
 }
@@ -106,7 +105,6 @@ impl Node {
             responses: BTreeMap::new(),
             pending_replies: BTreeMap::new(),
             promised: Vec::new(),
-            discarded: Vec::new(),
             next_op: 0,
             steps: 0,
         }
@@ -154,7 +152,6 @@ impl Node {
                 }
                 OutboxEffect::Refuse { op, refused } => self.respond(op, Err(refused)),
                 OutboxEffect::Promised { op, watermark } => self.promised.push((op, watermark)),
-                OutboxEffect::Discarded { op } => self.discarded.push(op),
             }
         }
     }
@@ -664,30 +661,6 @@ fn future_version_is_replaced_after_clock_correction() {
         node.store_all();
         assert!(node.promised.pop().is_some_and(|(_, watermark)| !is_late(watermark)));
     }
-}
-
-#[test]
-fn discard_drops_entries_up_to_version() {
-    let mut node = Node::ready();
-    let old: Vec<_> = (0..5).map(|index| node.put(&format!("k{index}"), "x")).collect();
-    node.end("k0", MergeOutcome::NoQuorum);
-    let op = node.op();
-    node.step(OutboxEvent::Discard { op, upto: old[3] });
-    node.store_all();
-    assert!(node.discarded.is_empty(), "merges in flight must finish first");
-    for id in ["k1", "k2", "k3"] {
-        node.end(id, MergeOutcome::NoQuorum);
-    }
-    node.store_all();
-    assert_eq!(node.discarded, [op]);
-    assert_eq!(node.disk.entries.len(), 1);
-    assert_eq!(node.outbox.stats().discarded, 4);
-    let future = Version { time: old[4].time + (1 << 40), node: 0 };
-    node.step(OutboxEvent::Discard { op, upto: future });
-    node.end("k4", MergeOutcome::NotReady);
-    node.store_all();
-    assert_eq!((node.discarded.len(), node.disk.entries.len()), (2, 0));
-    assert!(node.put("k4", "y") > future);
 }
 
 /// Goal: no sequence of failures loses an acknowledged write or submits one below the watermark,

@@ -333,7 +333,7 @@ impl PositionIndex {
 /// Returns an upper bound on the squared distance from `from` to any point of the area.
 fn max_distance_squared(area: &Area, from: Position) -> f64 {
     match area.shape() {
-        Shape::Circle(circle) if circle.centre == from => circle.radius * circle.radius,
+        Shape::Circle(circle) if circle.centre == from => circle.reach() * circle.reach(),
         _ => area
             .bounds()
             .corners()

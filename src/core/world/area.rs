@@ -73,7 +73,7 @@ pub enum AreaError {
         given: f64,
     },
     /// A polygon has too few or too many corners.
-    #[error("a polygon has 3 to {CORNERS_MAX} corners, this one has {given}")]
+    #[error("a polygon has 3 to {CORNERS_MAX} distinct corners, this one has {given}")]
     Corners {
         /// The number of corners given.
         given: usize,
@@ -171,19 +171,21 @@ impl Area {
                     return Err(AreaError::Radius { given: radius });
                 }
                 let corner = |by: f64| Position { x: centre.x + by, y: centre.y + by };
-                let bounds = Bounds { min: corner(-radius), max: corner(radius) };
+                let reach = Circle { centre, radius }.reach();
+                let bounds = Bounds { min: corner(-reach), max: corner(reach) };
                 Ok(Self { shape, bounds })
             }
-            Shape::Polygon(mut corners) => {
-                if corners.len() > 3 && corners.first() == corners.last() {
-                    corners.pop();
-                }
+            Shape::Polygon(corners) => {
+                check(corners.iter().copied())?;
+                // A repeated corner adds no side. The others retain their numbers, for errors.
+                let sides = (1..).zip(sides(corners.iter().copied()));
+                let sides: Vec<_> = sides.filter(|(_, (from, to))| from != to).collect();
+                let corners: Vec<_> = sides.iter().map(|(_, (from, _))| *from).collect();
                 let given = corners.len();
                 let bounds = Bounds::around(corners.iter().copied());
                 let bounds = bounds.filter(|_| (3..=CORNERS_MAX).contains(&given));
                 let bounds = bounds.ok_or(AreaError::Corners { given })?;
-                check(corners.iter().copied())?;
-                check_simple(&corners)?;
+                check_simple(&sides)?;
                 Ok(Self { shape: Shape::Polygon(corners), bounds })
             }
         }
@@ -215,7 +217,7 @@ impl Area {
         match &self.shape {
             Shape::Box(own) => own.touches(bounds),
             Shape::Circle(Circle { centre, radius }) => {
-                bounds.distance_squared(*centre) <= radius * radius
+                bounds.distance_squared(*centre).sqrt() <= *radius
             }
             Shape::Polygon(_) => self.touches_polygon(&bounds.corners()),
         }
@@ -239,8 +241,15 @@ impl Area {
 }
 
 impl Circle {
+    /// Compares the distance as it is reported, so that a hit's distance works as a radius.
     fn contains(&self, point: Position) -> bool {
-        self.centre.distance_squared(point) <= self.radius * self.radius
+        self.centre.distance_squared(point).sqrt() <= self.radius
+    }
+
+    /// Returns an upper bound on the exact distance of a contained point, despite rounding and
+    /// underflow.
+    pub(crate) fn reach(&self) -> f64 {
+        self.radius * (1.0 + 4.0 * f64::EPSILON) + 1e-150
     }
 
     /// Returns whether the circle has a point in common with a line segment.
@@ -316,12 +325,11 @@ fn check(points: impl IntoIterator<Item = Position>) -> Result<(), AreaError> {
 }
 
 /// Checks that a polygon is simple: only adjacent sides meet, and only at their shared corner.
-fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
-    let sides = || sides(corners.iter().copied()).enumerate();
-    for (one, side) in sides() {
-        for (other, next) in sides().skip(one + 1) {
-            let is_next = other == one + 1;
-            let is_last = one == 0 && other + 1 == corners.len();
+fn check_simple(sides: &[(usize, Side)]) -> Result<(), AreaError> {
+    for (index, &(one, side)) in sides.iter().enumerate() {
+        for (other_index, &(other, next)) in sides.iter().enumerate().skip(index + 1) {
+            let is_next = other_index == index + 1;
+            let is_last = index == 0 && other_index + 1 == sides.len();
             let is_crossed = match (is_next, is_last) {
                 (false, false) => segments_intersect(side, next),
                 // Adjacent sides share a corner, but must not overlap.
@@ -329,17 +337,17 @@ fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
                 (false, true) => doubles_back(next.0, side.0, side.1),
             };
             if is_crossed {
-                return Err(AreaError::Crossed { one: one + 1, other: other + 1 });
+                return Err(AreaError::Crossed { one, other });
             }
         }
     }
     Ok(())
 }
 
-/// Returns whether the path `a`, `b`, `c` reverses onto itself or has a zero-length side.
+/// Returns whether the path `a`, `b`, `c` reverses onto itself.
 fn doubles_back(a: Position, b: Position, c: Position) -> bool {
     let turns_back = (a.x - b.x) * (c.x - b.x) + (a.y - b.y) * (c.y - b.y) > 0.0;
-    a == b || b == c || (turns_back && orientation(a, b, c) == 0.0)
+    turns_back && orientation(a, b, c) == 0.0
 }
 
 #[cfg(test)]
@@ -381,7 +389,6 @@ mod tests {
         for (name, corners) in [
             ("flat", vec![(0.0, 0.0), (1.0, 1.0), (2.0, 2.0)]),
             ("a spike", vec![(0.0, 0.0), (4.0, 0.0), (2.0, 0.0), (2.0, 3.0)]),
-            ("a corner twice", vec![(0.0, 0.0), (0.0, 0.0), (4.0, 0.0), (2.0, 3.0)]),
             (
                 "a corner on a side",
                 vec![(0.0, 0.0), (4.0, 0.0), (4.0, 4.0), (2.0, 0.0), (0.0, 4.0)],

@@ -29,6 +29,7 @@ use nomad_proto::link::{Frames, link_client::LinkClient};
 /// TCP keep-alive: idle time before the first probe, probe interval, and user timeout.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
+#[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// HTTP/2 flow-control window of a link.

@@ -14,15 +14,13 @@ use libp2p::{
         self, IdentTopic, IdentityTransform, MessageAuthenticity, MessageId, ValidationMode,
         WhitelistSubscriptionFilter,
     },
-    identify,
-    identity::Keypair,
-    kad, mdns, noise, ping,
+    identify, kad, mdns, noise, ping,
     request_response::{self, ProtocolSupport, cbor},
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     tcp, yamux,
 };
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use sha2::{Digest as _, Sha256};
 
 use super::{OverlayOptions, codec::PacketCodec};
 use nomad_core::{
@@ -65,8 +63,8 @@ pub struct OverlayRequest {
     pub near: Position,
     /// Set if the requester is itself looking for a group.
     pub seeker: Option<Seeker>,
-    /// Digest of the announcements that the requester has.
-    pub digest: u64,
+    /// Digest of the announcements that the requester has; `None` if it wants no relayed ones.
+    pub digest: Option<u64>,
 }
 
 /// Gossip that uses one topic and stores no messages of others.
@@ -214,7 +212,7 @@ fn behaviour(
         identify: identify::Behaviour::new(identify),
         // Its messages are libp2p's own, and all releases must share one routing table.
         kad: kad(me, names.protocol("kad", FIRST_NEGOTIATED)?),
-        gossip: gossip(keypair, names)?,
+        gossip: gossip(names)?,
         ask,
         hold,
         sync: packets(names.protocols("adverts")?),
@@ -255,7 +253,7 @@ fn kad(me: libp2p::PeerId, protocol: StreamProtocol) -> kad::Behaviour<kad::stor
     kad
 }
 
-fn gossip(keypair: &Keypair, names: &ProtocolNames) -> Result<Gossip, BuildError> {
+fn gossip(names: &ProtocolNames) -> Result<Gossip, BuildError> {
     let mut config = gossipsub::ConfigBuilder::default();
     config
         .protocol_id_prefix(format!("/nomad/{}/gossip/{WIRE_VERSION}", names.network))
@@ -266,19 +264,17 @@ fn gossip(keypair: &Keypair, names: &ProtocolNames) -> Result<Gossip, BuildError
         .gossip_lazy(3)
         .gossip_factor(0.1)
         .duplicate_cache_time(Duration::from_secs(120))
-        .validation_mode(ValidationMode::Strict)
+        // An announcement is signed by itself. Gossipsub would verify its own signature on every
+        // duplicate too.
+        .validation_mode(ValidationMode::Anonymous)
         .validate_messages()
         .max_publish_messages(64)
         .max_control_messages_sent(256)
         .connection_handler_queue_len(256)
-        .message_id_fn(|message| {
-            let mut whole = message.source.map(|peer| peer.to_bytes()).unwrap_or_default();
-            whole.extend(message.sequence_number.unwrap_or_default().to_be_bytes());
-            MessageId::from(xxh3_128(&whole).to_be_bytes().to_vec())
-        });
+        .message_id_fn(|message| MessageId::from(Sha256::digest(&message.data).to_vec()));
     let filter = WhitelistSubscriptionFilter([names.topic.hash()].into());
     let mut gossip = Gossip::new_with_subscription_filter(
-        MessageAuthenticity::Signed(keypair.clone()),
+        MessageAuthenticity::Anonymous,
         config.build()?,
         filter,
     )?;

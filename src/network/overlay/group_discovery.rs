@@ -28,6 +28,9 @@ const ANNOUNCE_GAP_US: u64 = 400_000;
 /// Limits on outbound discovery requests: per second and per search.
 pub(super) const REQUESTS_PER_S: f64 = 32.0;
 const ASKED_MAX: usize = 20;
+/// Number of peers per search that are asked for their cached adverts too. While many groups change,
+/// no two caches are equal, and each response would have them all.
+const RELAYS_MAX: usize = 3;
 /// Maximum number of requests served per peer in [`REQUEST_WINDOW_US`].
 const REQUESTS_MAX: u32 = 50;
 const REQUEST_WINDOW_US: u64 = 10_000_000;
@@ -89,18 +92,11 @@ impl SwarmLoop {
         from: &PeerId,
         message: &gossipsub::Message,
     ) -> MessageAcceptance {
-        let source = message.source.and_then(|source| to_node_id(&source));
-        let Some((source, from)) = source.zip(to_node_id(from)) else {
+        let decoded = postcard::take_from_bytes::<Announcement>(&message.data);
+        let (Some(from), Ok((decoded, []))) = (to_node_id(from), decoded) else {
             return MessageAcceptance::Reject;
         };
-        let Ok(decoded) = postcard::from_bytes::<Announcement>(&message.data) else {
-            return MessageAcceptance::Reject;
-        };
-        if decoded.super_peer() != source {
-            tracing::debug!(%source, "an announcement for another node was rejected");
-            return MessageAcceptance::Reject;
-        }
-        if source == self.shared.node {
+        if decoded.super_peer() == self.shared.node {
             return MessageAcceptance::Ignore;
         }
         if self.shared.verify(from, &decoded)
@@ -132,7 +128,8 @@ impl SwarmLoop {
                     continue;
                 }
                 self.requests_left -= 1.0;
-                let request = self.shared.build_request(search.near);
+                let mut request = self.shared.build_request(search.near);
+                request.digest.take_if(|_| search.asked.lock().len() > RELAYS_MAX);
                 let id = self.swarm.behaviour_mut().ask.send_request(&peer, request);
                 self.asks.insert(id, Arc::clone(&search));
             }

@@ -36,14 +36,17 @@ const ABSENCE_GRACE_US: u64 = 10_000_000;
 /// Time a possibly partitioned node keeps redialing its absent peers, before it forgets them and
 /// hands their copies off.
 const PARTITION_GRACE_US: u64 = 300_000_000;
-/// A peer counts as reachable if it responded this recently. The connection alone detects a silent
-/// peer only after a minute.
-const LIVENESS_WINDOW_US: u64 = 5_000_000;
+/// A peer counts as reachable if it responded within the interval of probes plus this. The connection
+/// alone detects a silent peer only after a minute.
+const PROBE_TIMEOUT_US: u64 = 3_000_000;
 /// Warm-up after the first contact, unless the Kademlia bootstrap ends earlier. Until then the node
 /// names no holders, because it may know the wrong ones.
 const WARMUP_US: u64 = 5_000_000;
 /// Interval for redialing absent peers and probing connected ones.
 const PROBE_INTERVAL_US: u64 = 2_000_000;
+/// With many connections, the interval of probes is this much per peer. Overload makes peers absent,
+/// so the probes must not add to it.
+const PROBE_GAP_US: u64 = 250_000;
 
 type HolderRpcEvent = request_response::Event<Vec<u8>, Vec<u8>>;
 
@@ -211,8 +214,9 @@ impl SwarmLoop {
         }
         self.probe_connected(now);
         let ours = self.peers.values().filter(|peer| peer.node.is_some());
+        let window_us = self.probe_interval_us() + PROBE_TIMEOUT_US;
         let (reachable, silent): (Vec<_>, Vec<_>) =
-            ours.partition(|peer| now.since(peer.responded_at) < LIVENESS_WINDOW_US);
+            ours.partition(|peer| now.since(peer.responded_at) < window_us);
         let may_be_partitioned =
             is_partitioned(reachable.len(), silent.len() + self.holder_state.absent.len());
         let absence_us = if may_be_partitioned { PARTITION_GRACE_US } else { ABSENCE_GRACE_US };
@@ -235,13 +239,17 @@ impl SwarmLoop {
         }
     }
 
+    fn probe_interval_us(&self) -> u64 {
+        PROBE_INTERVAL_US.max(self.peers.len() as u64 * PROBE_GAP_US)
+    }
+
     /// Probes all connected peers: while some are absent, partition detection needs to know whether
     /// the others respond.
     fn probe_connected(&mut self, now: MonotonicUs) {
         if now < self.holder_state.next_probe {
             return;
         }
-        self.holder_state.next_probe = now.plus_us(PROBE_INTERVAL_US);
+        self.holder_state.next_probe = now.plus_us(self.probe_interval_us());
         let Ok(ping) = postcard::to_allocvec(&HolderRequest::Ping) else { return };
         for peer in self.connected() {
             self.swarm.behaviour_mut().hold.send_request(&peer, ping.clone());

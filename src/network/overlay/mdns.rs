@@ -154,6 +154,8 @@ fn sockets(ip: Ipv4Addr) -> io::Result<Sockets> {
         Ok(socket)
     };
     let receive = new(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, GROUP.port()))?;
+    // Other systems deliver only the groups that a socket has joined.
+    #[cfg(target_os = "linux")]
     receive.set_multicast_all_v4(false)?;
     receive.join_multicast_v4(GROUP.ip(), &ip)?;
     let send = new(SocketAddrV4::new(ip, 0))?;

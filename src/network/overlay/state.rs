@@ -191,7 +191,8 @@ impl SharedOverlayState {
     pub fn build_response(&self, from: NodeId, request: &OverlayRequest) -> OverlayResponse {
         let Position { x, y } = request.near;
         let near = if x.is_finite() && y.is_finite() { request.near } else { Position::default() };
-        let (now, is_behind) = (self.clock.monotonic(), request.digest != self.digest(from));
+        let is_behind = request.digest.is_some_and(|digest| digest != self.digest(from));
+        let now = self.clock.monotonic();
         let (own, seeker, whereabouts) = {
             let own = self.own();
             (own.advert().cloned(), own.seeker, own.whereabouts.clone())
@@ -211,7 +212,7 @@ impl SharedOverlayState {
 
     pub fn build_request(&self, near: Position) -> OverlayRequest {
         let seeker = self.own().seeker;
-        OverlayRequest { near, seeker, digest: self.digest(self.node) }
+        OverlayRequest { near, seeker, digest: Some(self.digest(self.node)) }
     }
 
     /// Starts a search. `None` if too many are in flight.

@@ -22,6 +22,7 @@ use std::{
 use self::group_read::{AbsenceQuorum, Hedge};
 use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
+    repair_sweeper::RepairStatusCell,
     replica_reader::{LocalRead, ReplicaReaderMsg},
     shared::{
         group_view::GroupView,
@@ -51,6 +52,8 @@ pub struct ReadPath {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) system: ActorSystem,
     pub(crate) view: GroupView,
+    /// Tells whether this node's replicas are up to date.
+    pub(crate) repair: Arc<RepairStatusCell>,
     transport: Arc<dyn PeerTransport>,
     homes: HomePath,
     hedge: Arc<Hedge>,
@@ -64,11 +67,23 @@ impl ReadPath {
     pub fn new(
         system: ActorSystem,
         actor: Address<ReplicaReaderMsg>,
-        store: Arc<dyn ObjectStore>,
+        (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
         let (hedge, home_hedge, hedges, session) = Default::default();
-        Self { actor, store, system, view, transport, homes, hedge, home_hedge, hedges, session }
+        Self {
+            actor,
+            store,
+            system,
+            view,
+            repair,
+            transport,
+            homes,
+            hedge,
+            home_hedge,
+            hedges,
+            session,
+        }
     }
 
     /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.

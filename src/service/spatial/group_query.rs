@@ -1,4 +1,5 @@
-//! Spatial queries within the group: served locally if this node replicates every object, and
+//! Spatial queries within the group: served locally if this node replicates every object and is up
+//! to date, and
 //! otherwise by merging the pages of all members.
 
 use std::{sync::Arc, time::Duration};
@@ -9,7 +10,7 @@ use crate::{ServiceError, reads::ReadPath};
 use nomad_actors::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     group::RetrievalMode,
-    model::time::MonotonicUs,
+    model::{object::Tier, time::MonotonicUs},
     read::listing::{ListingRequest, ListingResponse, covers},
     register::error::ReplicationError,
     spatial::{
@@ -54,7 +55,7 @@ impl ReadPath {
             let found =
                 self.query_spatial_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
             whole.missing = whole.missing.or(found.missing);
-            whole.page.items.extend(found.page.items);
+            Box::pin(self.add_live(from, cx, found.page.items, mode, &mut whole)).await;
             whole.page.next = found.page.next;
             if whole.page.next.is_none() || whole.page.items.len() >= query.limit {
                 break;
@@ -62,6 +63,37 @@ impl ReadPath {
             part.after.clone_from(&whole.page.next);
         }
         Ok(whole)
+    }
+
+    /// Adds the hits that have not expired. The index rounds an expiry up to a whole second, so in
+    /// its last second the object itself is read.
+    async fn add_live(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        hits: Vec<PlacedObject>,
+        mode: RetrievalMode,
+        to: &mut GroupSpatialResult,
+    ) {
+        let next_second = self.system.clock.wall().secs().0 + 1;
+        let is_due = |hit: &PlacedObject| hit.expires_at.is_some_and(|at| at.0 <= next_second);
+        if !hits.iter().any(is_due) {
+            return to.page.items.extend(hits);
+        }
+        let check = |hit: PlacedObject| async move {
+            if !is_due(&hit) {
+                return (hit, Ok(true));
+            }
+            let read = self.get(from, cx, Tier::Group, &hit.id, mode).await;
+            (hit, read.map(|(object, _)| object.is_some()))
+        };
+        let mut checks = stream::iter(hits).map(check).buffered(READS_MAX);
+        while let Some((hit, is_live)) = checks.next().await {
+            if !matches!(is_live, Ok(false)) {
+                to.page.items.push(hit);
+            }
+            to.missing = to.missing.take().or(is_live.err());
+        }
     }
 
     /// Queries a part of a page that fits into one response from each member.
@@ -78,7 +110,9 @@ impl ReadPath {
         let own = self.query_local_index(cx, query).await?;
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
-        if is_single_member || (!is_safe && covers(configuration, &[this].into())) {
+        // A replica that may have missed writes does not count by itself.
+        let needs_quorum = is_safe || !self.repair.read().is_current;
+        if is_single_member || (!needs_quorum && covers(configuration, &[this].into())) {
             return Ok(GroupSpatialResult { page: own, missing: None });
         }
         let mut merge = SpatialMerge::new(query.clone(), now);
@@ -97,7 +131,7 @@ impl ReadPath {
             }
         }
         drop(asks);
-        let is_complete = if is_safe {
+        let is_complete = if needs_quorum {
             covers_all_writes(configuration, merge.responded())
         } else {
             covers(configuration, merge.responded())

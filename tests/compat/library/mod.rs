@@ -2,4 +2,5 @@
 //! a rename: leave a deprecated alias in the library instead.
 #![allow(dead_code, reason = "these programs are compiled, not run")]
 
+mod af6396f;
 mod d81b4b0;

@@ -1,11 +1,21 @@
 //! Tests of the REST edge over real actors and an in-memory store.
 
 mod batch;
+mod byte_order_mark;
+mod cors;
+mod expiry;
+mod fingerprint;
 mod groups;
+mod if_none_match;
+mod large_pages;
+mod move_expiry;
 mod network;
 mod node;
 mod objects;
+mod read_only;
+mod slashed_ids;
 mod spatial;
+mod unknown_members;
 mod world;
 
 use bytes::Bytes;

@@ -190,15 +190,8 @@ async fn reused_request_id_is_rejected_with_first_use_time() {
 }
 
 #[tokio::test]
-async fn dot_ids_and_unknown_parameters_are_rejected() {
+async fn unknown_parameters_are_rejected() {
     let client = Client::start().await;
-    for id in [".", ".."] {
-        let value = json!({ "id": id, "value": "" });
-        let (status, field, detail) = client.post("/nomad/storage/put", &value).await.problem();
-        assert_eq!((status, &*field), (400, "id"));
-        assert!(detail.contains(&format!("{id:?}")) && detail.contains("URL"), "{detail}");
-        assert_eq!(client.get(&format!("/nomad/storage/get/{id}")).await.problem().0, 404);
-    }
     let (status, _, detail) = client.get(&format!("{OBJECT}?modee=safe")).await.problem();
     assert!(status == 400 && detail.contains("modee") && detail.contains("Nomad-Mode"), "{detail}");
     assert_eq!(client.get("/healthz?probe=7").await.status, 200);
@@ -252,8 +245,12 @@ async fn legacy_overlay_objects_are_migrated() {
     // Nothing is overwritten or discarded.
     let all = ListingQuery { prefix: String::new(), after: None, limit: 9 };
     let left = client.node.store.list(Tier::Overlay, &all, UnixMs(0)).unwrap();
-    let left: Vec<_> = left.items.iter().map(|item| item.id.as_str()).collect();
-    assert_eq!(left, ["b"]);
+    assert_eq!(left.items, []);
+    let lost = client.get("/nomad/v1/lost").await.json();
+    let [conflict] = &lost["items"].as_array().unwrap()[..] else { panic!("{lost}") };
+    assert_eq!(conflict["id"], "b");
+    let key = conflict["key"].as_str().unwrap();
+    assert_eq!(client.get(&format!("/nomad/v1/lost/{key}")).await.body, "old");
     client.node.stop().await;
 }
 
@@ -291,7 +288,7 @@ async fn writes_honour_conditional_headers() {
     for (name, value) in [
         ("if-match", "abc"),
         ("content-range", "bytes 0-0/10"),
-        ("if-none-match", "\"abc\""),
+        ("if-none-match", "abc"),
         ("if-unmodified-since", "Sat, 01 Jan 2000 00:00:00 GMT"),
         ("nomad-ttl", "0"),
         ("nomad-ttl", "-5"),

@@ -1,0 +1,232 @@
+//! `nomad snapshot` and `nomad restore`: export a network's objects, and import them into any
+//! network.
+//!
+//! The format is JSON lines: a header, one line per object, and a trailer with the object count,
+//! which reveals truncation.
+
+mod reader;
+mod restore;
+
+use std::{io::stdout, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures::{StreamExt as _, stream};
+use http::{HeaderName, HeaderValue, Method, header};
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::restore::restore;
+use super::{
+    args::SnapshotArgs,
+    bench::clock::now,
+    client::{ApiClient, CliRequest, CliResponse, encode},
+    error::CliError,
+    format::print_status,
+    list::{ObjectsPage, Scope},
+    objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
+    output::{self, FileMark},
+    progress::Progress,
+    status::{self, StatusPage},
+};
+use nomad_core::model::object::Version;
+
+/// The format that is written, and the only one that is read.
+const FORMAT: u32 = 1;
+/// Number of objects that are read concurrently.
+const READS_MAX: usize = 16;
+/// The time for which a request to a temporarily unavailable node is repeated, and the delay.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
+
+/// A line of the file.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum SnapshotLine {
+    /// The header.
+    Snapshot {
+        format: u32,
+        /// The group that `--group` named, or else that of the node.
+        group: Option<String>,
+        at: u64,
+    },
+    Object(SavedObject),
+    /// The trailer.
+    End {
+        objects: u64,
+    },
+}
+
+/// An object with all client-settable attributes.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SavedObject {
+    id: String,
+    /// Version in the source group. A restore assigns a new one.
+    version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
+    /// Unix seconds. Release d81b4b0 neither writes nor reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    creation_time: Option<u64>,
+    /// Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires: Option<u64>,
+    /// `x,y` or `x,y,z`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    position: Option<String>,
+    /// The position's payload, in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    position_detail: Option<String>,
+    /// In base64.
+    value: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedObject {
+    id: String,
+    version: String,
+    content_type: Option<String>,
+    creation_time: Option<u64>,
+}
+
+/// Writes all objects to standard output, each as of some moment during the call. After a failure,
+/// an output file is as it was before; other outputs lack the trailer.
+pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), CliError> {
+    let mark = FileMark::of(stdout());
+    let saved = write_all(client, args.group.as_deref()).await;
+    if saved.is_err()
+        && let Some(Err(error)) = mark.map(FileMark::roll_back)
+    {
+        print_status(&format!("the output is an incomplete snapshot: {error}"));
+    }
+    saved
+}
+
+async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
+    let StatusPage { group, at, .. } = client.send(status::status_request()).await?.json()?;
+    let list = async |cursor: Option<String>| -> Result<ObjectsPage<ListedObject>, CliError> {
+        let request = || Scope::network_or(only).request("", cursor.clone());
+        send_with_retry(client, request).await?.json()
+    };
+    // Nothing is written if a group is missing from the start.
+    let mut page = list(None).await?;
+    write(&SnapshotLine::Snapshot { format: FORMAT, group: only.map(Into::into).or(group), at })?;
+    let (mut objects, mut progress) = (0, Progress::new("saved", None));
+    loop {
+        let ObjectsPage { items, next, .. } = page;
+        let mut read = stream::iter(&items).map(|item| read(client, item)).buffered(READS_MAX);
+        while let Some(object) = read.next().await {
+            if let Some(object) = object? {
+                write(&SnapshotLine::Object(object))?;
+                objects += 1;
+                progress.add(1);
+            }
+        }
+        if next.is_none() {
+            write(&SnapshotLine::End { objects })?;
+            print_status(&format!("{objects} objects"));
+            return Ok(());
+        }
+        page = list(next).await?;
+    }
+}
+
+fn write(line: &SnapshotLine) -> Result<(), CliError> {
+    let mut text = serde_json::to_vec(line).map_err(CliError::setup("write the snapshot"))?;
+    text.push(b'\n');
+    output::write(&text)
+}
+
+/// Reads a listed object. `None` if it has been deleted since.
+///
+/// Takes the newer result of both modes: a safe read misses a fast write that only this node has, and
+/// a fast read may return a stale value or position. The value is fetched twice only if they differ.
+async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedObject>, CliError> {
+    let send = async |method: Method, mode: &'static str| {
+        let request = || {
+            let path = format!("/nomad/v1/objects/{}", encode(&listed.id));
+            let request = CliRequest::new(method.clone(), path, format!("get {:?}", listed.id));
+            request.header(MODE, HeaderValue::from_static(mode))
+        };
+        match send_with_retry(client, request).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            response => response.map(Some),
+        }
+    };
+    let mut found = send(Method::GET, "safe").await?;
+    if versions(send(Method::HEAD, "fast").await?.as_ref()) > versions(found.as_ref()) {
+        let fast = send(Method::GET, "fast").await?;
+        // A stale copy of a deleted object is older than the listing.
+        let is_listed = |(version, _)| version >= parse_version(&listed.version);
+        if versions(fast.as_ref()).is_some_and(is_listed) {
+            found = [found, fast].into_iter().flatten().max_by_key(|it| versions(Some(it)));
+        }
+    }
+    Ok(found.map(|response| SavedObject::of(listed, &response)))
+}
+
+/// Returns the versions of a response's value and position.
+fn versions(response: Option<&CliResponse>) -> Option<(Option<Version>, Option<Version>)> {
+    let response = response?;
+    let moved = response.header("nomad-position-version");
+    Some((response.version().and_then(parse_version), moved.and_then(parse_version)))
+}
+
+/// Parses a version for comparison; an invalid one sorts before all others.
+fn parse_version(version: &str) -> Option<Version> {
+    version.parse().ok()
+}
+
+impl SavedObject {
+    fn of(listed: &ListedObject, response: &CliResponse) -> Self {
+        // The response has a content type even if the object has none.
+        let of_bytes =
+            |kind: &&str| listed.content_type.is_some() || *kind != "application/octet-stream";
+        let kind = response.header(header::CONTENT_TYPE.as_str()).filter(of_bytes);
+        let seconds = |name: HeaderName| response.header(name.as_str())?.parse().ok();
+        Self {
+            id: listed.id.clone(),
+            version: response.version().unwrap_or_default().to_owned(),
+            content_type: kind.map(str::to_owned),
+            creation_time: seconds(CREATION_TIME).or(listed.creation_time),
+            expires: seconds(EXPIRES),
+            position: response.header(POSITION.as_str()).map(str::to_owned),
+            position_detail: response.header(POSITION_DETAIL.as_str()).map(str::to_owned),
+            value: STANDARD.encode(&response.body),
+        }
+    }
+}
+
+/// Retries transient errors, such as an election or overload, for a bounded time.
+async fn send_with_retry(
+    client: &ApiClient,
+    make_request: impl Fn() -> CliRequest,
+) -> Result<CliResponse, CliError> {
+    let until = now() + RETRY_TIMEOUT;
+    loop {
+        match client.send(make_request()).await {
+            Err(error) if error.is_transient() && now() < until => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            response => return response,
+        }
+    }
+}
+
+#[cfg(test)]
+mod golden {
+    use super::{FORMAT, SnapshotLine};
+    use nomad_doubles::golden::{all_versions, check_json, samples};
+
+    #[test]
+    fn snapshot_lines_match_and_decode() {
+        let lines = samples::<SnapshotLine>();
+        let texts = lines.iter().map(|line| serde_json::to_string(line).unwrap());
+        check_json("file-snapshot", FORMAT, texts);
+        for text in all_versions("file-snapshot") {
+            serde_json::from_slice::<SnapshotLine>(&text).unwrap();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! `nomad restore`: creates the objects of the snapshots on standard input.
+
+use std::{fmt, io::stdin, thread};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use http::{HeaderValue, Method, StatusCode, header};
+use tokio::sync::mpsc;
+
+use super::{
+    EXPIRES, SavedObject,
+    reader::{SnapshotItem, SnapshotReader},
+    send_with_retry,
+};
+use crate::{
+    client::{ApiClient, CliRequest, encode},
+    error::CliError,
+    format::print_status,
+    objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
+    progress::Progress,
+    status::{self, StatusPage},
+};
+
+/// Number of objects that are restored concurrently. Each waits for disks and for other groups.
+const RESTORES_MAX: usize = 64;
+/// Total size of their values in base64, above which no more are started.
+const RESTORE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+enum RestoreOutcome {
+    Restored,
+    AlreadyExists,
+    Expired,
+}
+
+#[derive(Default)]
+struct Counts {
+    restored: u64,
+    existing: u64,
+    expired: u64,
+}
+
+impl Counts {
+    fn add(&mut self, outcome: &RestoreOutcome) {
+        *match outcome {
+            RestoreOutcome::Restored => &mut self.restored,
+            RestoreOutcome::AlreadyExists => &mut self.existing,
+            RestoreOutcome::Expired => &mut self.expired,
+        } += 1;
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { restored, existing, expired } = self;
+        write!(
+            f,
+            "{restored} objects restored, {existing} were there already, {expired} have expired"
+        )
+    }
+}
+
+/// Restores the objects on standard input. Existing objects are left unchanged, so of several
+/// snapshots that have an id, the first wins. After a failure, the writes in flight are completed and
+/// counted.
+pub(crate) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
+    let mut input = read_input()?;
+    let (mut counts, mut progress) = (Counts::default(), Progress::new("restored", None));
+    let (mut writes, mut size_bytes) = (FuturesUnordered::new(), 0);
+    let (mut is_draining, mut result) = (false, None);
+    loop {
+        is_draining &= !writes.is_empty();
+        let has_capacity = writes.len() < RESTORES_MAX && size_bytes < RESTORE_BYTES_MAX;
+        tokio::select! {
+            item = input.recv(), if result.is_none() && !is_draining && has_capacity => {
+                match item.unwrap_or_else(|| Err(reader_stopped())) {
+                    Ok(Some(SnapshotItem::Object(object))) => {
+                        let object_bytes = object.value.len();
+                        size_bytes += object_bytes;
+                        let write = restore_object(client, object);
+                        writes.push(async move { (object_bytes, write.await) });
+                    }
+                    Ok(Some(SnapshotItem::End)) => is_draining = true,
+                    ended => result = Some(ended.map(drop)),
+                }
+            }
+            Some((object_bytes, outcome)) = writes.next() => {
+                size_bytes -= object_bytes;
+                progress.add(1);
+                match outcome {
+                    Ok(outcome) => counts.add(&outcome),
+                    Err(error) => result = result.filter(Result::is_err).or(Some(Err(error))),
+                }
+            }
+            else => break,
+        }
+    }
+    if let Some(Err(error)) = result {
+        print_status(&format!("stopped: {counts}; the same input can be restored again"));
+        return Err(error);
+    }
+    Ok(format!("{counts}\n").into_bytes())
+}
+
+/// Parses standard input on a thread of its own, which an open pipe may block until the exit.
+fn read_input() -> Result<mpsc::Receiver<Result<Option<SnapshotItem>, CliError>>, CliError> {
+    let (send, receive) = mpsc::channel(1);
+    let read = move || {
+        let mut reader = SnapshotReader::new(stdin().lock());
+        loop {
+            let item = reader.next();
+            let is_last = !matches!(item, Ok(Some(_)));
+            if send.blocking_send(item).is_err() || is_last {
+                return;
+            }
+        }
+    };
+    thread::Builder::new().spawn(read).map_err(CliError::setup("read the snapshot"))?;
+    Ok(receive)
+}
+
+fn reader_stopped() -> CliError {
+    CliError::setup("read the snapshot")(std::io::Error::other("its reader has stopped"))
+}
+
+async fn restore_object(
+    client: &ApiClient,
+    object: SavedObject,
+) -> Result<RestoreOutcome, CliError> {
+    let unreadable = |what: &str| CliError::InvalidRequest {
+        what: "an object of the snapshot",
+        reason: format!("{:?}: {what}", object.id),
+    };
+    let value = STANDARD.decode(&object.value).map_err(|error| unreadable(&error.to_string()))?;
+    let value = Bytes::from(value);
+    let kind = object.content_type.as_deref().map(HeaderValue::from_str).transpose();
+    let kind = kind.map_err(|error| unreadable(&error.to_string()))?;
+    let position_headers =
+        [(POSITION, &object.position), (POSITION_DETAIL, &object.position_detail)];
+    let position_headers =
+        position_headers.into_iter().filter_map(|(name, text)| Some((name, text.as_deref()?)));
+    let position_headers: Result<Vec<_>, _> = position_headers
+        .map(|(name, text)| HeaderValue::from_str(text).map(|text| (name, text)))
+        .collect();
+    let position_headers = position_headers.map_err(|error| unreadable(&error.to_string()))?;
+    let request = || {
+        let path = format!("/nomad/v1/objects/{}", encode(&object.id));
+        let mut request = CliRequest::new(Method::PUT, path, format!("restore {:?}", object.id))
+            .body(value.clone())
+            .header(MODE, HeaderValue::from_static("safe"))
+            .header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        if let Some(kind) = &kind {
+            request = request.header(header::CONTENT_TYPE, kind.clone());
+        }
+        for (name, text) in &position_headers {
+            request = request.header(name.clone(), text.clone());
+        }
+        for (name, at) in [(CREATION_TIME, object.creation_time), (EXPIRES, object.expires)] {
+            if let Some(at) = at {
+                request = request.header(name, at.into());
+            }
+        }
+        request
+    };
+    match send_with_retry(client, request).await {
+        Ok(_) => Ok(RestoreOutcome::Restored),
+        Err(CliError::Refused { refused, .. })
+            if refused.status == StatusCode::PRECONDITION_FAILED =>
+        {
+            Ok(RestoreOutcome::AlreadyExists)
+        }
+        Err(error) => match object.expires {
+            Some(at) if at <= node_time_secs(client).await? => Ok(RestoreOutcome::Expired),
+            _ => Err(error),
+        },
+    }
+}
+
+/// The node's time in Unix seconds.
+async fn node_time_secs(client: &ApiClient) -> Result<u64, CliError> {
+    let StatusPage { at, .. } = client.send(status::status_request()).await?.json()?;
+    Ok(at / 1000)
+}
