@@ -502,6 +502,10 @@ impl CoordinatorStep<'_> {
                 deadline,
             });
         }
+        let hops = match *request {
+            GroupRequest::ExecuteOrCreate { hops, .. } => hops,
+            _ => 0,
+        };
         let kind = match *request {
             GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
             GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
@@ -525,7 +529,7 @@ impl CoordinatorStep<'_> {
         let retry_until =
             self.now.monotonic.plus_us(self.coordinator.options.response_timeout_us / 2);
         let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline)
-            .with_host_chosen()
+            .with_host_chosen(hops)
             .with_retries_until(retry_until);
         self.start(home_op, Caller::Group(op), HomeOp::begin_or_claim);
     }

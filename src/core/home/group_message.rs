@@ -50,7 +50,13 @@ pub enum GroupRequest {
     /// Execute the operation wherever the object lives, and create the object in the receiving
     /// group if it does not exist. Sent when the sender is draining (home rule 19) or the object
     /// lies in the receiver's cell. Response: [`GroupResponse::Executed`].
-    ExecuteOrCreate { id: ObjectId, operation: ObjectOp, idempotency_key: Option<IdempotencyKey> },
+    ExecuteOrCreate {
+        id: ObjectId,
+        operation: ObjectOp,
+        idempotency_key: Option<IdempotencyKey>,
+        /// The number of times that the operation has been forwarded, including this one.
+        hops: u8,
+    },
     /// Report the register's ownership. A receiver that is not the home also promises never to
     /// become it at the epoch `refuse` (home rule 6). Response: [`GroupResponse::Ownership`].
     QueryOwnership {

@@ -17,6 +17,9 @@ use crate::{
 
 /// Number of attempts to find a group that creates an object for this one.
 const HOSTS_TRIED_MAX: u32 = 2;
+/// Number of times that a create may be forwarded. Groups with different views can each take the
+/// other for the host (home rule 19).
+const HOPS_MAX: u8 = 3;
 
 impl HomeOp {
     /// Claims an epoch above all known epochs and versions of the object, unless another group is
@@ -31,11 +34,15 @@ impl HomeOp {
         let is_required = required.is_some();
         let host = required.or_else(|| self.preferred_host(cx));
         if let Some((operation, group)) = operation.zip(host) {
+            if self.hops >= HOPS_MAX {
+                return self.fail(cx, HomeError::TransferRefused { group });
+            }
             self.may_have_applied = !operation.is_repeatable();
             let request = GroupRequest::ExecuteOrCreate {
                 id: self.id.clone(),
                 operation,
                 idempotency_key: self.idempotency_key,
+                hops: self.hops + 1,
             };
             let state = HomeOpState::Host { group: group.clone(), is_required };
             return self.ask_group(cx, state, group, request);

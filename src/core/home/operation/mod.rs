@@ -70,6 +70,8 @@ pub(super) struct HomeOp {
     /// Whether a host has been chosen by cell already. A create is forwarded for that reason at
     /// most once.
     is_host_chosen: bool,
+    /// The number of groups that have forwarded this operation to another host.
+    hops: u8,
     /// Start time of the first lookup, and the number of round trips since.
     lookup: Option<(MonotonicUs, u64)>,
     /// Until when a failure that may soon pass is retried.
@@ -210,6 +212,7 @@ impl HomeOp {
             may_have_applied: false,
             adopted: None,
             is_host_chosen: false,
+            hops: 0,
             lookup: None,
             retry_until: MonotonicUs(0),
             last_error: None,
@@ -217,8 +220,8 @@ impl HomeOp {
     }
 
     /// Marks an operation for which another group has already chosen this one as the host.
-    pub fn with_host_chosen(self) -> Self {
-        Self { is_host_chosen: true, ..self }
+    pub fn with_host_chosen(self, hops: u8) -> Self {
+        Self { is_host_chosen: true, hops, ..self }
     }
 
     /// Lets the operation wait for a directory that is briefly unavailable.

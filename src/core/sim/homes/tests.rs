@@ -158,6 +158,11 @@ fn transfer_waits_until_both_groups_are_listed() {
 }
 
 #[test]
+fn create_ends_between_groups_that_drain_into_each_other() {
+    run((World::new, 16_642_450_430_543_062_816), M);
+}
+
+#[test]
 fn copy_that_arrives_after_the_rebuild_is_not_adopted() {
     run((World::new, 16_255_254_798_349_760_356), M);
 }
