@@ -194,7 +194,9 @@ async fn long_corrupt_table_is_counted_and_member_is_rebuilt() {
     }
     let (group, what) = (Group::start().await, "a corrupt table");
     group.flush();
-    let table = group.dir.join("store/keyspaces/1/tables/0");
+    let tables = fs::read_dir(group.dir.join("store/keyspaces/1/tables")).unwrap();
+    let table = tables.map(Result::unwrap).max_by_key(|table| table.metadata().unwrap().len());
+    let table = table.unwrap().path();
     flip(&table, fs::metadata(&table).unwrap().len() / 2, 0);
 
     let mut third = group.start_third(&[]);
