@@ -73,7 +73,16 @@ impl WritePath {
             view.is_single_member() && !view.is_federated()
         };
         if mode == StorageMode::Safe || is_standalone {
-            return self.write_safe(from, cx, id, change).await;
+            let outcome = self.write_safe(from, cx, id, change).await?;
+            // A single node's reads already show a salvaged object, which its register lacks until
+            // the outbox has merged it.
+            if is_standalone
+                && outcome.0 == Err(WriteRefusal::Missing)
+                && matches!(self.store.outbox_entry(id)?, Some(Value::Live(_)))
+            {
+                return Err(ReplicationError::NotReady.into());
+            }
+            return Ok(outcome);
         }
         // Boxed, because the future takes kilobytes, which every enclosing future would copy.
         Box::pin(self.write_fast(from, cx, id, change)).await

@@ -453,7 +453,10 @@ async fn long_group_merge_records_concurrent_writes_as_conflicts() {
         })
         .await;
     // Wait for the salvage to finish. Before that, writes would start a separate lineage of each
-    // object in the new group.
+    // object in the new group. A single node's reads do not tell: they include its outbox.
+    let drained = async || cluster.node(2).http().metric("nomad_outbox_drained_total").await;
+    let is_salvaged = async || (drained().await as usize >= all.len()).then_some(());
+    cluster.eventually("the salvage ends", CONVERGE_TIMEOUT, is_salvaged).await;
     wait_until_readable(&cluster, &whole).await;
     put(&cluster, 2, &["older", "newer", "there"], "of the third").await;
     cluster.node(2).http().delete("/nomad/v1/objects/gone").await.expect(204);
