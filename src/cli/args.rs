@@ -159,6 +159,9 @@ pub(super) struct StartArgs {
 /// `nomad dev`.
 #[derive(Debug, Args)]
 pub(super) struct DevArgs {
+    /// Run three groups of three with 300 moving objects, on the ports from 8080 where they are free
+    #[arg(long, conflicts_with_all = ["peers", "super_peers"])]
+    pub demo: bool,
     /// Number of peers
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=100))]
     pub peers: u32,

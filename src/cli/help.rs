@@ -51,7 +51,8 @@ Examples:
   nomad status                          show the node
 
 Commands other than start and dev find the node by --url, NOMAD_URL or --data-dir, or else use the lowest
-running nomad-data/node-N in the working directory. See nomad COMMAND --help for details.
+running nomad-data/node-N in the working directory, or a nomad dev that was started there.
+See nomad COMMAND --help for details.
 Exit codes: 0 success, 1 failure, 2 invalid usage or configuration, 3 not found or precondition failed,
 4 no response or temporarily unavailable.";
 
@@ -70,12 +71,14 @@ log.level.";
 pub(super) const DEV: &str = "\
 Examples:
   nomad dev
+  nomad dev --demo                      a populated world; prints the address of its map
   nomad dev --peers 8 --super-peers 2
   nomad dev --data-dir dev-data         persist objects and groups across runs
 
 All nodes run in this process, on free ports of 127.0.0.1, as an isolated network. A table shows their
 addresses. The configuration is read as for nomad start, but this command sets ports, directories,
-addresses and discovery. Ctrl-C stops all nodes gracefully, a second Ctrl-C immediately.";
+addresses and discovery. Ctrl-C stops all nodes gracefully, a second Ctrl-C immediately.
+While it runs, other commands in the same working directory find it through the link nomad-data/dev.";
 
 pub(super) const CONFIG: &str = "\
 Example:

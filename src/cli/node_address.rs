@@ -1,5 +1,5 @@
 //! Finds a command's target node: the one specified, else the lowest-numbered one running in the
-//! working directory.
+//! working directory, else the first one of a `nomad dev` that was started there.
 //!
 //! A serving node writes `addresses.json` to its data directory. A killed node leaves the file
 //! behind, so it counts only while its process is alive.
@@ -19,6 +19,8 @@ use super::{args::ConnectionArgs, bench::RestBase, error::CliError, format::prin
 
 /// Parent of the default data directories.
 const DATA_ROOT: &str = "nomad-data";
+/// The link in [`DATA_ROOT`] to the data directory of a running `nomad dev`.
+const DEV_LINK: &str = "dev";
 
 /// Contents of a running node's `addresses.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -71,11 +73,50 @@ pub(super) fn running(
             Err(reason) => Err(CliError::NoNodeIn { dir, reason }),
         };
     }
-    let found = numbered(&cwd.join(DATA_ROOT)).into_iter().find_map(|dir| {
+    let root = cwd.join(DATA_ROOT);
+    let found = first_running(&root).or_else(|| first_running(&root.join(DEV_LINK)));
+    found.ok_or(CliError::NoNode { dir: root })
+}
+
+fn first_running(root: &Path) -> Option<(PathBuf, Addresses)> {
+    numbered(root).into_iter().find_map(|dir| {
         let addresses = read(&dir).ok()?;
         Some((dir, addresses))
-    });
-    found.ok_or_else(|| CliError::NoNode { dir: cwd.join(DATA_ROOT) })
+    })
+}
+
+/// Makes the nodes of `nomad dev` known to other commands, until it is dropped.
+pub(super) struct DevLink {
+    root: PathBuf,
+    has_created_root: bool,
+}
+
+impl DevLink {
+    /// Links to the parent of the nodes' directories. Returns `None` if commands in `cwd` find
+    /// another node, or if `cwd` is not writable.
+    pub(super) fn create(cwd: &Path, nodes_dir: &Path) -> Option<Self> {
+        if running(None, cwd).is_ok() {
+            return None;
+        }
+        let (root, target) = (cwd.join(DATA_ROOT), nodes_dir.canonicalize().ok()?);
+        let (has_created_root, path) = (std::fs::create_dir(&root).is_ok(), root.join(DEV_LINK));
+        if path.is_symlink() {
+            // Left by a `nomad dev` that was killed.
+            std::fs::remove_file(&path).ok()?;
+        }
+        std::os::unix::fs::symlink(target, path).ok()?;
+        Some(Self { root, has_created_root })
+    }
+}
+
+impl Drop for DevLink {
+    fn drop(&mut self) {
+        // Best effort: a link to nodes that have ended is ignored.
+        let _ = std::fs::remove_file(self.root.join(DEV_LINK));
+        if self.has_created_root {
+            let _ = std::fs::remove_dir(&self.root);
+        }
+    }
 }
 
 /// The first lower-numbered directory that a killed node has left behind.
@@ -176,6 +217,27 @@ mod tests {
         assert!(find(None, None, Some("nonsense")).unwrap_err().contains("NOMAD_URL"));
         let killed = find(None, Some("killed"), None).unwrap_err();
         assert!(killed.contains("killed") && killed.contains(&DEAD_PID.to_string()), "{killed}");
+    }
+
+    #[test]
+    fn dev_network_is_found_only_without_other_nodes() {
+        let (cwd, dev) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let found = || running(None, cwd.path()).ok().map(|(_, addresses)| addresses.rest);
+        let me = std::process::id() as i32;
+        node(dev.path(), "killed/node-0", DEAD_PID, 1);
+        node(dev.path(), "first/node-0", me, 2);
+        node(dev.path(), "second/node-0", me, 3);
+        let link = |name| DevLink::create(cwd.path(), &dev.path().join(name));
+        std::mem::forget(link("killed").unwrap());
+        assert_eq!(found(), None);
+        let first = link("first").unwrap();
+        assert!(link("second").is_none());
+        assert_eq!(found().unwrap(), "127.0.0.1:2");
+        node(cwd.path(), "nomad-data/node-0", me, 4);
+        assert_eq!(found().unwrap(), "127.0.0.1:4");
+        drop(first);
+        assert!(!cwd.path().join("nomad-data/dev").is_symlink());
+        assert!(dev.path().join("first/node-0").exists());
     }
 
     #[test]

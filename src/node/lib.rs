@@ -43,6 +43,7 @@ use nomad_consensus::{self as consensus, RaftConsensus};
 use nomad_network::{Links, link::KeyError, overlay::OverlayError};
 use nomad_ports::{Clock, Overlay as _, SystemClock};
 use nomad_runtime::{Address, RequestContext, supervisor::RootSupervisor};
+pub use nomad_service::WriteOptions;
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError};
 
 /// The log message for a data directory that was set aside.

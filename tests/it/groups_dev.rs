@@ -1,7 +1,7 @@
 //! `nomad dev`: one command starts a whole network and leaves nothing behind.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     os::unix::process::CommandExt as _,
     process::Stdio,
     sync::{Arc, Mutex},
@@ -18,6 +18,7 @@ use crate::support::{
     report, within,
 };
 use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
@@ -30,7 +31,7 @@ struct Dev {
     child: Child,
     output: Arc<Mutex<String>>,
     stdout: Arc<Mutex<String>>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Dev {
@@ -46,11 +47,20 @@ impl Dev {
         let (output, stdout) = <(Arc<Mutex<String>>, Arc<Mutex<String>>)>::default();
         capture(child.stdout.take().unwrap(), vec![Arc::clone(&output), Arc::clone(&stdout)]);
         capture(child.stderr.take().unwrap(), vec![Arc::clone(&output)]);
-        Self { child, output, stdout, _dir: dir }
+        Self { child, output, stdout, dir }
     }
 
     fn output(&self) -> String {
         self.output.lock().unwrap().clone()
+    }
+
+    /// Runs a command in the same working directory, and returns its JSON output.
+    async fn command(&self, args: &[&str]) -> Value {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nomad"));
+        clean_env(&mut command).args(args).args(["--output", "json"]).current_dir(self.dir.path());
+        let output = Command::from(command).output().await.unwrap();
+        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).unwrap()
     }
 
     /// Returns every loopback address in the printed table, ignoring log lines.
@@ -145,6 +155,45 @@ async fn dev_runs_four_node_group_until_sigint() {
         assert!(TcpStream::connect(address).await.is_err(), "{address} still accepts connections");
     }
     assert!(!dev.output().contains("panicked at"), "{}", dev.output());
+}
+
+#[tokio::test]
+async fn long_demo_has_three_groups_and_moving_walkers() {
+    if crate::support::skip_long() {
+        return;
+    }
+    // The demo must work whether this test or another program has its first port.
+    let _occupied = std::net::TcpListener::bind("127.0.0.1:8080");
+    let mut dev = Dev::start(&["--demo"]);
+    let page = async || Some(dev.stdout.lock().unwrap().clone()).filter(|it| it.contains("Ctrl-C"));
+    let page = eventually("the demo's page", CONVERGE_TIMEOUT * 3, page).await;
+    let first_line = page.lines().find(|line| !line.starts_with('{')).unwrap();
+    let map = first_line.strip_prefix("The map: http://").unwrap();
+    let http = Http::new(map.strip_suffix("/nomad/world").unwrap());
+    http.get("/nomad/world").await.page(200);
+
+    let world = dev.command(&["world"]).await;
+    let sizes: Vec<_> =
+        world["cells"].as_array().unwrap().iter().map(|it| &it["members"]).collect();
+    assert_eq!(sizes, [3, 3, 3], "{world}");
+    let positions = async || {
+        let page = http.get("/nomad/v1/within?bbox=0,0,10,10&limit=1000").await.ok();
+        let items = page["items"].as_array().unwrap().iter();
+        let positions: BTreeMap<_, _> =
+            items.map(|item| (item["id"].to_string(), item["position"].clone())).collect();
+        (positions.len() == 300).then_some(positions)
+    };
+    let before = eventually("all walkers", CONVERGE_TIMEOUT, &positions).await;
+    let have_moved = async || {
+        positions().await?.iter().all(|(id, position)| before[id] != *position).then_some(())
+    };
+    eventually("every walker moves", CONVERGE_TIMEOUT, have_moved).await;
+
+    let pid = Pid::from_raw(i32::try_from(dev.child.id().unwrap()).unwrap()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+    let exited = within("the demo after Ctrl-C", CONVERGE_TIMEOUT, dev.child.wait()).await.unwrap();
+    assert_eq!(exited.code(), Some(0), "{}", dev.output());
+    assert_eq!(std::fs::read_dir(dev.dir.path()).unwrap().count(), 0, "files are left");
 }
 
 #[tokio::test]

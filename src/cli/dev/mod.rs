@@ -3,10 +3,11 @@
 //! The first node starts alone; the others bootstrap from its overlay address. The command waits a
 //! limited time for all nodes to join a group, then prints their addresses.
 
+mod demo;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     f64::consts::PI,
-    fmt::Write as _,
     net::{IpAddr, Ipv4Addr},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
@@ -15,17 +16,21 @@ use std::{
 };
 
 use futures::future::{join_all, select_all};
+use tokio::time::{MissedTickBehavior, interval};
 
+use self::demo::Crowd;
 use super::{
     args::DevArgs,
     error::CliError,
     format::{self, print_status},
-    load_config, output,
+    load_config,
+    node_address::DevLink,
+    output,
     signals::Signals,
     start,
 };
 use nomad_config::{Config, Loaded, Origin, Position};
-use nomad_node::{Node, StartOptions};
+use nomad_node::{Node, StartError, StartOptions};
 
 /// Time to wait for the groups to converge before the network is shown anyway.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,7 +41,10 @@ const NODES_MAX: u32 = 100;
 
 /// Runs a network until a signal arrives or one of its nodes fails.
 pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
-    let count = args.super_peers + args.peers;
+    let (count, super_peers) = match args.demo {
+        true => ((demo::GROUPS * demo::GROUP_SIZE) as u32, demo::GROUPS as u32),
+        false => (args.super_peers + args.peers, args.super_peers),
+    };
     match count {
         0 => return Err(CliError::NoNodes),
         count if count > NODES_MAX => return Err(CliError::TooManyNodes { count, max: NODES_MAX }),
@@ -45,9 +53,12 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let mut loaded = load_config(args.config, Vec::new())?;
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
-    let (count, super_peers) = (count as usize, args.super_peers as usize);
-    let plan = DevPlan { config: loaded.config, count, super_peers };
-    start::run_logged(&plan.config, async |signals| serve(&plan, count, &dir, signals).await)
+    if args.demo {
+        loaded.config.node.max_peers = demo::GROUP_SIZE;
+    }
+    let (count, super_peers) = (count as usize, super_peers as usize);
+    let plan = DevPlan { config: loaded.config, count, super_peers, is_demo: args.demo };
+    start::run_logged(&plan.config, async |signals| serve(&plan, &dir, signals).await)
 }
 
 /// Settings shared by all nodes.
@@ -56,6 +67,7 @@ struct DevPlan {
     count: usize,
     /// The first `super_peers` nodes are super-peers.
     super_peers: usize,
+    is_demo: bool,
 }
 
 /// The network's data directory.
@@ -120,9 +132,20 @@ impl DevPlan {
         let name = format!("node-{index}");
         config.node.data_dir = Some(dir.join(&name));
         config.node.name = Some(name);
-        config.node.position = spiral_position(index, self.count, &config);
+        if self.is_demo {
+            config.node.position = demo::node_position(index, self.corner());
+            config.node.ports.rest = demo::FIRST_REST_PORT + index as u16;
+            config.node.ports.storage = demo::FIRST_STORAGE_PORT + index as u16;
+        } else {
+            config.node.position = spiral_position(index, self.count, &config);
+        }
         config.bootstrap.peers.extend(first.map(|node| node.addresses().overlay.clone()));
         StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
+    }
+
+    /// The corner of the world that is opposite the origin.
+    fn corner(&self) -> Position {
+        Position { x: self.config.node.world.width, y: self.config.node.world.height }
     }
 
     /// Minimum number of groups: one per super-peer, and enough to hold all nodes.
@@ -142,32 +165,15 @@ fn spiral_position(index: usize, count: usize, config: &Config) -> Position {
     }
 }
 
-async fn serve(
-    plan: &DevPlan,
-    count: usize,
-    dir: &DataDir,
-    signals: &mut Signals,
-) -> Result<ExitCode, CliError> {
+async fn serve(plan: &DevPlan, dir: &DataDir, signals: &mut Signals) -> Result<ExitCode, CliError> {
     let mut nodes = Vec::new();
-    let built = tokio::select! {
+    let ended = tokio::select! {
         biased;
-        code = signals.next() => Ok(Some(code)),
-        built = start_nodes(plan, count, &dir.path, &mut nodes) => built.map(|()| None),
-    };
-    let ended = match built {
-        Ok(None) => {
-            output::write(page(&nodes).as_bytes())?;
-            tokio::select! {
-                biased;
-                _ = signals.next() => Ok(ExitCode::SUCCESS),
-                reason = first_exit(&mut nodes) => {
-                    start::fail(&reason);
-                    Ok(ExitCode::FAILURE)
-                }
-            }
-        }
-        Ok(Some(_)) => Ok(ExitCode::SUCCESS),
-        Err(error) => Err(error),
+        _ = signals.next() => Ok(ExitCode::SUCCESS),
+        failure = run_nodes(plan, &dir.path, &mut nodes) => failure.map(|reason| {
+            start::fail(&reason);
+            ExitCode::FAILURE
+        }),
     };
     print_status(&format!("stopping {} nodes; a second signal stops at once", nodes.len()));
     tokio::select! {
@@ -183,35 +189,70 @@ async fn serve(
     }
 }
 
-/// Starts all nodes and waits for convergence or its timeout. `nodes` holds the started nodes, even
-/// after an error.
-async fn start_nodes(
-    plan: &DevPlan,
-    count: usize,
-    dir: &Path,
-    nodes: &mut Vec<Node>,
-) -> Result<(), CliError> {
-    print_status(&format!("starting {count} nodes, with their data in {}", dir.display()));
-    let failed = |index| {
-        move |error: nomad_node::StartError| CliError::DevNodeStart {
-            index,
-            reason: error.to_string(),
-        }
-    };
-    nodes.push(Node::start(plan.options(0, dir, None)).await.map_err(failed(0))?);
-    let others = (1..count).map(|index| {
-        let options = plan.options(index, dir, nodes.first());
-        async move { Node::start(options).await.map_err(failed(index)) }
-    });
-    let mut error = None;
-    for started in join_all(others).await {
-        match started {
-            Ok(node) => nodes.push(node),
-            Err(first) => error = error.or(Some(first)),
+/// Starts and shows the network, and returns the reason once a node has failed. `nodes` holds the
+/// started nodes, even after an error.
+async fn run_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Result<String, CliError> {
+    start_nodes(plan, dir, nodes).await?;
+    let link = DevLink::create(Path::new(""), dir);
+    let mut crowd = plan.is_demo.then(|| Crowd::new(plan.corner()));
+    if let Some(crowd) = &crowd {
+        print_status(&format!("creating {} walkers", demo::WALKERS));
+        crowd.create(nodes).await.unwrap_or_else(|reason| print_status(&reason));
+    }
+    output::write(page(nodes, plan.is_demo, link.is_some()).as_bytes())?;
+    let Some(crowd) = &mut crowd else { return Ok(first_exit(nodes).await) };
+    let mut steps = interval(demo::STEP_INTERVAL);
+    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            reason = first_exit(nodes) => return Ok(reason),
+            _ = steps.tick() => crowd.step(nodes).await,
         }
     }
-    if let Some(error) = error {
-        return Err(error);
+}
+
+/// Starts a node, on a free port wherever the preferred one is in use.
+async fn start_node(index: usize, mut options: StartOptions) -> Result<Node, CliError> {
+    loop {
+        let error = match Node::start(options.clone()).await {
+            Ok(node) => return Ok(node),
+            Err(error) => error,
+        };
+        let ports = &mut options.config.node.ports;
+        let preferred = [&mut ports.rest, &mut ports.storage].into_iter().find(
+            |port| matches!(&error, StartError::Bind { address, .. } if address.port() == **port),
+        );
+        match preferred {
+            Some(port) if *port != 0 => *port = 0,
+            _ => return Err(CliError::DevNodeStart { index, reason: error.to_string() }),
+        }
+    }
+}
+
+/// Starts all nodes and waits for convergence or its timeout.
+async fn start_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Result<(), CliError> {
+    let count = plan.count;
+    print_status(&format!("starting {count} nodes, with their data in {}", dir.display()));
+    nodes.push(start_node(0, plan.options(0, dir, None)).await?);
+    // The demo's peers start once they can choose among all sites.
+    let waves = if plan.is_demo { vec![plan.super_peers, count] } else { vec![count] };
+    for end in waves {
+        let wave = (nodes.len()..end)
+            .map(|index| start_node(index, plan.options(index, dir, nodes.first())));
+        let mut error = None;
+        for started in join_all(wave).await {
+            match started {
+                Ok(node) => nodes.push(node),
+                Err(first) => error = error.or(Some(first)),
+            }
+        }
+        if let Some(error) = error {
+            return Err(error);
+        }
+        // Groups from an earlier run have no majority before their peers start.
+        if end < count && !dir.join(format!("node-{end}")).exists() {
+            wait_until_groups_know_each_other(nodes).await;
+        }
     }
     let groups_max = plan.groups(count);
     if !wait_for_convergence(nodes, groups_max).await {
@@ -221,6 +262,18 @@ async fn start_nodes(
         ));
     }
     Ok(())
+}
+
+/// Waits until each of these super-peers knows the groups of all others, or until the timeout.
+async fn wait_until_groups_know_each_other(super_peers: &[Node]) {
+    let is_aware = |node: &Node| node.status().known_groups + 1 >= super_peers.len() as u64;
+    let all_aware = async {
+        while !super_peers.iter().all(is_aware) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    // After a timeout the peers join whichever groups they find.
+    let _ = tokio::time::timeout(CONVERGENCE_TIMEOUT, all_aware).await;
 }
 
 /// Waits until every node is in a group that knows all its members, and there are no more groups than needed.
@@ -269,8 +322,9 @@ async fn first_exit(nodes: &mut [Node]) -> String {
     select_all(ends).await.0
 }
 
-/// Renders the nodes' addresses and example commands.
-fn page(nodes: &[Node]) -> String {
+/// Renders the nodes' addresses and example commands. `is_linked` says whether other commands find
+/// the network by themselves.
+fn page(nodes: &[Node], is_demo: bool, is_linked: bool) -> String {
     const HEADINGS: [&str; 7] = ["node", "state", "group", "REST", "peer", "storage", "overlay"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
     let mut groups = BTreeSet::new();
@@ -288,26 +342,27 @@ fn page(nodes: &[Node]) -> String {
         ]);
         groups.extend(view.group().map(|_| group));
     }
-    let mut page = format::columns(&rows, HEADINGS.len()).concat();
-    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return page };
-    let (first, last) = (first.addresses(), last.addresses());
-    // Writing to a `String` cannot fail.
-    let _ = write!(
-        page,
-        "\n{} nodes in {} groups. For example:\n\
-         \x20 curl -i -X PUT --data-binary 'a sword' http://{}/nomad/v1/objects/item:1\n\
-         \x20 curl -i http://{}/nomad/v1/objects/item:1\n\
-         \x20 curl http://{}/nomad/v1/groups\n\
-         \x20 nomad status --url http://{}\n\
-         Ctrl-C stops all.\n",
+    let table = format::columns(&rows, HEADINGS.len()).concat();
+    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return table };
+    let (first, last) = (first.addresses().rest, last.addresses().rest);
+    let url = if is_linked { String::new() } else { format!(" --url http://{last}") };
+    let (map, walkers) = match is_demo {
+        true => (
+            format!("The map: http://{first}/nomad/world\n\n"),
+            format!("  nomad get walker:7{url}\n  nomad nearby 5,5 --limit 5{url}\n"),
+        ),
+        false => Default::default(),
+    };
+    format!(
+        "{map}{table}\n{} nodes in {} groups. For example:\n\
+         \x20 curl -i -X PUT --data-binary 'a sword' http://{first}/nomad/v1/objects/item:1\n\
+         \x20 curl -i http://{first}/nomad/v1/objects/item:1\n\
+         \x20 curl http://{last}/nomad/v1/groups\n\
+         \x20 nomad status{url}\n\
+         {walkers}Ctrl-C stops all.\n",
         nodes.len(),
         groups.len(),
-        first.rest,
-        first.rest,
-        last.rest,
-        last.rest,
-    );
-    page
+    )
 }
 
 #[cfg(test)]
@@ -329,7 +384,12 @@ mod tests {
 
     #[test]
     fn group_count_covers_super_peers_and_all_nodes() {
-        let plan = |super_peers| DevPlan { config: Config::default(), count: 12, super_peers };
+        let plan = |super_peers| DevPlan {
+            config: Config::default(),
+            count: 12,
+            super_peers,
+            is_demo: false,
+        };
         assert_eq!(plan(1).groups(4), 1);
         assert_eq!(plan(0).groups(12), 3);
         assert_eq!(plan(2).groups(4), 2);
