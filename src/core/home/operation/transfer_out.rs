@@ -82,6 +82,12 @@ impl Transfer {
         self.refusals >= REFUSALS_MAX || cx.is_gone(to)
     }
 
+    /// Returns whether the table lists this group and the target. No object is sealed before that,
+    /// since only a listed group can end or be declared lost.
+    fn is_listed(&self, cx: &HomeOpContext<'_>) -> bool {
+        cx.is_listed() && self.target.as_ref().is_some_and(|to| cx.lists(to))
+    }
+
     /// Returns the claim under which the object was sealed.
     pub fn base(&self) -> Option<&HomeClaim> {
         self.sealed.as_ref().map(|sealed| &sealed.payload.from)
@@ -110,11 +116,10 @@ impl HomeOp {
         matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
     }
 
-    /// Continues once both the target and the directory have responded. The table must list both
-    /// groups, since only a listed one can end or be declared lost.
+    /// Continues once both the target and the directory have responded.
     pub(super) fn on_ready_to_seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
-        if !cx.is_listed() || !transfer.target.as_ref().is_some_and(|to| cx.lists(to)) {
+        if !transfer.is_listed(cx) {
             return self.retry_or_fail(cx, Failure::transient(HomeError::NotJoined));
         }
         transfer.is_target_reachable = true;
@@ -158,8 +163,9 @@ impl HomeOp {
             (TransferStage::Probe, input) => match (into_group_response(input)?, &mut self.kind) {
                 (Ok(GroupResponse::Ownership(remote)), HomeOpKind::TransferOut(transfer)) => {
                     // A check of a mere claim never moves the object.
-                    transfer.is_target_reachable =
-                        transfer.rival.is_none() || transfer.was_rival_home;
+                    transfer.is_target_reachable = (transfer.rival.is_none()
+                        || transfer.was_rival_home)
+                        && transfer.is_listed(cx);
                     self.on_probe_response(cx, &remote)
                 }
                 (_, HomeOpKind::TransferOut(Transfer { target: Some(to), .. })) => {

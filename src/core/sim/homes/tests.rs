@@ -158,6 +158,11 @@ fn transfer_waits_until_both_groups_are_listed() {
 }
 
 #[test]
+fn fork_resolution_seals_nothing_before_both_groups_are_listed() {
+    run((World::new, 3_317_738_052_389_049_504), M);
+}
+
+#[test]
 fn create_ends_between_groups_that_drain_into_each_other() {
     run((World::new, 16_642_450_430_543_062_816), M);
 }
