@@ -43,6 +43,9 @@ pub(super) struct Follower {
     queue: BTreeSet<Peer>,
     in_flight: BTreeSet<Peer>,
     suspects: BTreeMap<GroupName, Suspect>,
+    /// The start of each group's last suspicion that this node has seen end. Reports of it still
+    /// circulate, and under message loss each would cause a probe and a new report.
+    refuted: BTreeMap<GroupName, UnixMs>, // invariant: at most GROUPS_MAX
     /// Time of the last poll, and the random factor of the interval, in thousandths.
     polled: Option<(MonotonicUs, u64)>,
     /// Number of polls in a row that left this node without the table that it needs.
@@ -194,7 +197,12 @@ impl Step<'_> {
         if self.node.follower.is_unreachable(group) {
             self.out.push(NetworkEffect::Reachability { group: group.clone(), since: None });
         }
-        self.node.follower.suspects.remove(group);
+        let Follower { suspects, refuted, .. } = &mut self.node.follower;
+        let Some(Suspect { since, .. }) = suspects.remove(group) else { return };
+        if refuted.len() >= GROUPS_MAX {
+            refuted.clear();
+        }
+        refuted.insert(group.clone(), since);
     }
 
     fn record_failure(&mut self, group: &GroupName) {
@@ -286,7 +294,9 @@ impl Step<'_> {
         let Some(table) = self.table() else { return };
         let mut has_new_suspects = false;
         for (group, since) in suspects.into_iter().take(SUSPECTS_MAX) {
-            let is_new = !self.node.follower.suspects.contains_key(&group);
+            let Follower { suspects, refuted, .. } = &self.node.follower;
+            let is_new = !suspects.contains_key(&group)
+                && refuted.get(&group).is_none_or(|refuted| since > *refuted);
             if is_new && group != *self.own() && table.is_live(&group) {
                 // One failure of this node's own confirms it.
                 let (failures, probe_at) = (FAILURES_MAX - 1, self.now.monotonic);

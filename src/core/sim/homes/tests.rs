@@ -163,6 +163,13 @@ fn fork_resolution_seals_nothing_before_both_groups_are_listed() {
 }
 
 #[test]
+fn refuted_suspicion_stops_circulating_under_message_loss() {
+    for seed in [4_355_147_458_589_484_896, 16_416_949_507_563_849_991] {
+        run((World::new, seed), M);
+    }
+}
+
+#[test]
 fn create_ends_between_groups_that_drain_into_each_other() {
     run((World::new, 16_642_450_430_543_062_816), M);
 }
