@@ -14,6 +14,7 @@ use crate::support::{
     eventually,
     http::Http,
     instant_now,
+    json::all,
     node::clean_env,
     report, within,
 };
@@ -176,6 +177,8 @@ async fn long_demo_has_three_groups_and_moving_walkers() {
     let sizes: Vec<_> =
         world["cells"].as_array().unwrap().iter().map(|it| &it["members"]).collect();
     assert_eq!(sizes, [3, 3, 3], "{world}");
+    // A node has a `cell` only if that is another group's.
+    assert!(all(&world, "cell").iter().all(|cell| cell.is_null()), "{world}");
     let positions = async || {
         let page = http.get("/nomad/v1/within?bbox=0,0,10,10&limit=1000").await.ok();
         let items = page["items"].as_array().unwrap().iter();

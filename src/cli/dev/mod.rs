@@ -55,6 +55,7 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     prepare(&mut loaded, &dir);
     if args.demo {
         loaded.config.node.max_peers = demo::GROUP_SIZE;
+        loaded.config.node.group.voronoi_grouping = true;
     }
     let (count, super_peers) = (count as usize, super_peers as usize);
     let plan = DevPlan { config: loaded.config, count, super_peers, is_demo: args.demo };
