@@ -13,6 +13,7 @@ mod network;
 mod node;
 mod objects;
 mod read_only;
+mod salvage;
 mod slashed_ids;
 mod spatial;
 mod unknown_members;

@@ -1,0 +1,28 @@
+//! Tests of a single node whose outbox has an object of its former group.
+
+use super::Client;
+use nomad_core::{
+    model::object::{Object, ObjectId},
+    register::Value,
+};
+use nomad_ports::{
+    ObjectStore as _,
+    object_store::{OutboxChange, OutboxJob, StoreJob},
+};
+
+#[tokio::test]
+async fn delete_of_object_that_is_still_in_outbox_is_503_not_404() {
+    let client = Client::start().await;
+    assert_eq!(client.send("PUT /nomad/v1/objects/a", &[], "x").await.status, 201);
+    let store = &client.node.store;
+    let [a, b] = ["a", "b"].map(|id| ObjectId::parse(id).unwrap());
+    let template = store.register(&a).unwrap().unwrap().value.object().unwrap().clone();
+    let salvaged = Value::Live(Object { id: b.clone(), checksum: None, ..template });
+    let change = OutboxChange { put: vec![(b, salvaged)], ..OutboxChange::default() };
+    store.submit(StoreJob::Outbox(OutboxJob { change, done: Box::new(Result::unwrap) }));
+
+    assert_eq!(client.get("/nomad/v1/objects/b").await.body, "x");
+    assert_eq!(client.send("DELETE /nomad/v1/objects/b", &[], "").await.status, 503);
+    assert_eq!(client.send("DELETE /nomad/v1/objects/c", &[], "").await.status, 404);
+    client.node.stop().await;
+}
