@@ -30,6 +30,7 @@ mod crash;
 mod crash_actors;
 mod damaged_disk;
 mod dashboard;
+mod distant_members;
 mod embedded;
 mod embedded_move_expiry;
 mod exact_floats;
