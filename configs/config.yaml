@@ -66,10 +66,12 @@ group:
   quorumLossGrace: 5m           # wait for a lost majority or unreachable members; 1s to 30d, the same on all members
   migrationCooldown: 60s        # minimum time in a group before a node may migrate to the group of its cell
 
-spatial:                        # node migration and rebalancing of objects by position
+spatial:                        # migration and rebalancing by position, watches and live moves
   margin: 0.1                   # how much nearer another group's site must be, as a fraction of the distance
   settleAfter: 5s               # rebalancing delay: how long an object must be in another group's cell
   settleRate: 200               # rebalancing rate, in objects per second per node
+  tick: 50ms                    # interval at which watches get their events and replicas get live moves
+  persistEvery: 5s              # interval at which an object that keeps moving in mode live is persisted
 
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
@@ -104,6 +106,13 @@ limits:
   drain: 10s                    # how long a stop waits for the requests in flight
   outboxEntries: 100000         # fast writes waiting to be replicated
   outboxBytes: 256MiB           # total size of those writes
+  watches: 100000               # on this node
+  connectionWatches: 1000       # on one gRPC stream or WebSocket
+  watchGroups: 64               # groups that one watch follows
+  watchObjects: 250000          # objects that this node's watches cover
+  watchBytes: 256KiB            # events for one stream in one tick
+  watchStall: 30s               # how long a client may leave its events unread
+  liveObjects: 250000           # objects that this node moves in mode live at a time
 
 trace:
   records: 16384                # capacity of the trace ring, in handled messages

@@ -67,9 +67,13 @@ pub use nomad_core::{
     },
     read::listing::ListingPage,
     spatial::{PlacedObject, SpatialQuery},
+    watch::{
+        ExitCause, ObjectEventKind, ResumeToken, Ring, Selector, WatchError, WatchEvent, WatchSpec,
+        WatchedObject,
+    },
     world::{Area, Bounds, Circle, Position, Shape},
 };
-pub use nomad_node::{Node, NodeAddresses, NodeStatus, StartError, StartOptions, WriteReceipt};
+pub use nomad_node::{Node, NodeAddresses, NodeStatus, StartError, StartOptions, Watch, WriteReceipt};
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,
     WriteOptions,

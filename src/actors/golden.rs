@@ -8,11 +8,13 @@ use crate::{
     shared::local_read::Fetched,
 };
 use nomad_core::{
+    feed::{FeedRequest, FeedResponse},
     home::{
         group_message::{GroupRequest, GroupResponse},
         remote_groups::{NeighbourRequest, NeighbourResponse},
     },
     ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
+    live::LiveMove,
     membership::{MembershipRequest, MembershipResponse},
     network::{
         directory::{DirectoryEntry, ENTRY_FORMAT},
@@ -81,6 +83,13 @@ fn messages_between_groups_match() {
     check::<NeighbourResponse<GroupSpatialResponse>>("group-spatial-response", version);
     check::<NeighbourRequest<GroupReadRequest>>("group-location-request", version);
     check::<NeighbourResponse<GroupReadResponse>>("group-location-response", version);
+}
+
+#[test]
+fn feed_messages_and_live_moves_match() {
+    check::<FeedRequest>("feed-request", WIRE_VERSION);
+    check::<FeedResponse>("feed-response", WIRE_VERSION);
+    check::<Vec<LiveMove>>("live-moves", WIRE_VERSION);
 }
 
 #[test]

@@ -14,9 +14,11 @@
 //! caller's task and are in the `service` crate.
 
 pub mod expiry;
+pub mod feed;
 pub mod group_table;
 pub mod homes;
 pub mod ledger;
+pub mod live_positions;
 pub mod local_store;
 pub mod losses;
 pub mod membership;
@@ -37,6 +39,7 @@ pub mod starts;
 mod test_group;
 #[cfg(test)]
 mod test_tree;
+pub mod watcher;
 
 #[cfg(test)]
 mod golden;

@@ -17,7 +17,7 @@ use nomad_core::{
         settler::{Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions, SettlerStats},
     },
     model::{object::ObjectId, time::UnixMs},
-    spatial::{Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery},
+    spatial::{Positions, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery},
     world::{Cells, Extent, Position},
 };
 use nomad_ports::ObjectStore;
@@ -103,7 +103,8 @@ impl SettlerArgs {
             limit: SPATIAL_PAGE_MAX,
         };
         // Right after startup the spatial index is not loaded yet, and the scan finds nothing.
-        let SpatialPage { items, next } = self.store.spatial_query(&query, now).unwrap_or_default();
+        let SpatialPage { items, next } =
+            self.store.spatial_query(&query, now, Positions::Persisted).unwrap_or_default();
         let view = self.view.load();
         let own = items.into_iter().filter(|positioned| is_primary(&view, &positioned.id));
         (own.map(|positioned| (positioned.id, positioned.at)).collect(), next.map(|rank| rank.id))

@@ -20,9 +20,12 @@ use super::{
 use nomad_actors::starts::SharedBootRegistry;
 use nomad_config::Config;
 use nomad_core::{
+    feed::FeedOptions,
     group::{advert::GroupAdvert, view::View},
     home::HomeEpoch,
+    live::LiveOptions,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
+    watch::WatcherOptions,
     world::Position,
 };
 use nomad_ports::{overlay::OverlayState, peer_transport::LinkFlow};
@@ -168,6 +171,28 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
         object_bytes_max: config.node.storage.max_object_bytes,
         durability: config.node.storage.durability,
     }
+}
+
+/// Extracts the options of the change feed from the configuration.
+pub fn feed_options(config: &Config) -> FeedOptions {
+    let (_, live) = realtime_options(config);
+    FeedOptions::new(live.tick_us, live.persist_us)
+}
+
+/// Extracts the options of watches and live moves from the configuration.
+pub fn realtime_options(config: &Config) -> (WatcherOptions, LiveOptions) {
+    let (limits, tick_us) = (&config.limits, config.spatial.tick.as_micros() as u64);
+    let watcher = WatcherOptions {
+        tick_us,
+        watches_max: limits.watches,
+        connection_watches_max: limits.connection_watches,
+        groups_max: limits.watch_groups,
+        objects_max: limits.watch_objects,
+        batch_bytes_max: limits.watch_bytes as usize,
+        stall_us: limits.watch_stall.as_micros() as u64,
+    };
+    let persist_us = config.spatial.persist_every.as_micros() as u64;
+    (watcher, LiveOptions { tick_us, persist_us, objects_max: limits.live_objects })
 }
 
 /// Provenance headers, for networks with several groups.

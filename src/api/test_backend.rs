@@ -223,7 +223,7 @@ impl TestNode {
             Arc::downgrade(&port),
             view.clone(),
         );
-        let storage = Storage::new(&StorageArgs {
+        let mut storage = Storage::new(&StorageArgs {
             system: system.clone(),
             supervisor: "node",
             store: port.clone(),
@@ -233,6 +233,7 @@ impl TestNode {
             ledger_cleanup: schedule.ledger_cleanup,
             repair: schedule.repair,
             cleanup: schedule.db_cleanup,
+            feed: crate::backend::feed_options(&config),
             boots: Arc::clone(&boots),
             on_left_behind: Arc::new(|| {}),
         });
@@ -250,7 +251,11 @@ impl TestNode {
             Arc::new(received_adverts),
             system.clock.clone(),
         ));
+        let options = crate::backend::realtime_options(&config);
+        let (realtime, specs) = nomad_service::Realtime::new("node", &storage, &map, options);
+        storage.children.extend(specs);
         let service = Arc::new(NodeService {
+            realtime,
             system: system.clone(),
             store: storage.writer,
             reads: storage.reads,

@@ -186,11 +186,24 @@ pub struct SpatialConfig {
     /// Rebalancing rate: maximum objects per second that this node transfers to other groups, 1 to
     /// 10,000.
     pub settle_rate: usize,
+    /// The interval at which watches get their events and replicas get live moves, 5 ms to 1 s.
+    #[serde(with = "unit::duration")]
+    pub tick: Duration,
+    /// The interval at which an object that keeps moving in mode `live` is persisted, 10 ms to 1
+    /// minute.
+    #[serde(with = "unit::duration")]
+    pub persist_every: Duration,
 }
 
 impl Default for SpatialConfig {
     fn default() -> Self {
-        Self { margin: 0.1, settle_after: Duration::from_secs(5), settle_rate: 200 }
+        Self {
+            margin: 0.1,
+            settle_after: Duration::from_secs(5),
+            settle_rate: 200,
+            tick: Duration::from_millis(50),
+            persist_every: Duration::from_secs(5),
+        }
     }
 }
 
@@ -327,6 +340,22 @@ pub struct LimitsConfig {
     /// `node.storage.max_object_bytes` plus 4 KiB.
     #[serde(with = "unit::size")]
     pub outbox_bytes: u64,
+    /// Maximum watches on this node, 1 to 10,000,000.
+    pub watches: usize,
+    /// Maximum watches on one stream, 1 to 100,000.
+    pub connection_watches: usize,
+    /// Maximum groups that one watch follows, 1 to 4,096.
+    pub watch_groups: usize,
+    /// Maximum objects that the watches of this node cover, 1 to 100,000,000.
+    pub watch_objects: usize,
+    /// Maximum bytes of events that one stream gets in one tick, 1 KiB to 2 MiB.
+    #[serde(with = "unit::size")]
+    pub watch_bytes: u64,
+    /// How long a client may leave its events unread, 10 ms to 1 hour.
+    #[serde(with = "unit::duration")]
+    pub watch_stall: Duration,
+    /// Maximum objects that this node moves in mode `live` at a time, 1 to 100,000,000.
+    pub live_objects: usize,
 }
 
 impl Default for LimitsConfig {
@@ -346,6 +375,13 @@ impl Default for LimitsConfig {
             drain: Duration::from_secs(10),
             outbox_entries: 100_000,
             outbox_bytes: 256 * unit::MIB,
+            watches: 100_000,
+            connection_watches: 1_000,
+            watch_groups: 64,
+            watch_objects: 250_000,
+            watch_bytes: 256 * unit::KIB,
+            watch_stall: Duration::from_secs(30),
+            live_objects: 250_000,
         }
     }
 }

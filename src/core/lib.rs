@@ -5,9 +5,11 @@
 //! workspace.
 
 pub mod boot;
+pub mod feed;
 pub mod group;
 pub mod home;
 pub mod ledger;
+pub mod live;
 pub mod membership;
 pub mod model;
 pub mod network;
@@ -20,5 +22,6 @@ pub mod repair;
 mod sim;
 pub mod spatial;
 pub mod state_machine;
+pub mod watch;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod world;

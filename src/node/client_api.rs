@@ -196,7 +196,11 @@ impl Node {
         self.find_spatial(query, options).await
     }
 
-    fn begin(&self, kind: &'static str, timeout: Option<std::time::Duration>) -> ServiceCall {
+    pub(super) fn begin(
+        &self,
+        kind: &'static str,
+        timeout: Option<std::time::Duration>,
+    ) -> ServiceCall {
         ServiceCall::begin(&self.backend.service, Frontend::Embedded, kind, None, timeout)
     }
 
@@ -247,7 +251,10 @@ impl Node {
 }
 
 /// Ends a call and records its outcome in the trace.
-fn end<T>(mut call: ServiceCall, result: Result<T, ServiceError>) -> Result<T, ServiceError> {
+pub(super) fn end<T>(
+    mut call: ServiceCall,
+    result: Result<T, ServiceError>,
+) -> Result<T, ServiceError> {
     call.end(match &result {
         Ok(_) => Outcome::Done("answered"),
         Err(error) => match error.kind() {

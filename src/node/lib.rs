@@ -21,16 +21,17 @@ mod resources;
 mod sockets;
 mod state_file;
 mod tree;
+#[deny(missing_docs, reason = "part of the library API")]
+mod watch;
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use thiserror::Error;
-use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::{boot::Boot, data_dir::DataDir, resources::Resources, tree::Tree};
-pub use self::{client_api::WriteReceipt, data_dir::DataDirError};
+pub use self::{client_api::WriteReceipt, data_dir::DataDirError, watch::Watch};
 use nomad_actors::membership::MembershipMsg;
 pub use nomad_api::status::NodeStatus;
 use nomad_api::{
@@ -161,7 +162,7 @@ pub struct NodeAddresses {
 pub struct Node {
     addresses: NodeAddresses,
     backend: Arc<Backend>,
-    phase: watch::Sender<NodePhase>,
+    phase: tokio::sync::watch::Sender<NodePhase>,
     edges: Vec<Address<ListenerMsg>>,
     root: RootSupervisor,
     store: Arc<FjallStore>,
@@ -258,8 +259,8 @@ impl Node {
         }
     }
 
-    /// Stops the node: reports not ready, finishes the requests in flight within `limits.drain`,
-    /// then flushes and closes the store.
+    /// Stops the node: reports not ready, ends the watches with a bookmark, finishes the requests
+    /// in flight and persists the live moves within `limits.drain`, then closes the store.
     pub async fn stop(self) {
         self.phase.send_replace(NodePhase::Draining);
         let from: Arc<str> = "node".into();
@@ -267,7 +268,9 @@ impl Node {
         let admission = &self.backend.admission;
         admission.close(SHUTTING_DOWN);
         let drained = async {
+            self.backend.service.stop_watches().await;
             admission.drained().await;
+            self.backend.service.persist_live_moves().await;
             // A link is an endless request, which would block the drain of the edges.
             self.links.close().await;
             for edge in &self.edges {

@@ -11,15 +11,16 @@ use super::holders::{CheckpointJob, CleanupJob, HolderJob};
 use nomad_core::{
     boot::BootChanges,
     home::HomeEpoch,
+    live::{KnownObject, LiveMove},
     model::{
         change::{Change, WriteRefusal, Written},
         checksum::Checksum,
         object::{Object, ObjectId, Tier, Version},
-        position::ObjectPosition,
+        position::{ObjectPosition, Spot},
         time::{UnixMs, UnixSecs},
     },
     register::{Ballot, GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 pub use nomad_core::{
@@ -336,6 +337,19 @@ impl StoreError {
     }
 }
 
+/// The live positions in a store's spatial index. They are in memory only, and count for a few
+/// seconds, until a newer or the persisted one replaces them.
+pub trait LiveIndex {
+    /// Applies moves. Those of objects that have no indexed position, or a newer one, are ignored.
+    fn put(&self, moves: &[LiveMove], now: UnixMs);
+
+    /// Returns an object's live position. Nearly free while nothing moves.
+    fn get(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)>;
+
+    /// Returns an object that is indexed and has not expired.
+    fn known(&self, id: &ObjectId, now: UnixMs) -> Option<KnownObject>;
+}
+
 /// An object store with a single writer. Cheap to share.
 pub trait ObjectStore: Send + Sync + 'static {
     /// Queues a job for the writer and returns immediately. Jobs complete in submission order; if
@@ -418,7 +432,15 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Runs a spatial query over the locally stored objects of the group. Returns `None` while the
     /// index is still loading after the store was opened.
-    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse;
+    fn spatial_query(
+        &self,
+        query: &SpatialQuery,
+        now: UnixMs,
+        positions: Positions,
+    ) -> SpatialResponse;
+
+    /// Returns the live positions of the locally stored objects.
+    fn live_index(&self) -> &dyn LiveIndex;
 
     /// Returns the extent of the locally stored objects; `None` while the index is loading.
     fn extent(&self, world: World) -> Option<Extent>;

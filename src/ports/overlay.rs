@@ -72,6 +72,11 @@ pub trait Overlay: Send + Sync + 'static {
     /// Returns the recent advertisements of all groups.
     fn adverts(&self) -> Vec<ReceivedAdvert>;
 
+    /// Returns this node's own advertisement, while it is a super-peer.
+    fn own_advert(&self) -> Option<GroupAdvert> {
+        None
+    }
+
     /// Returns the recently advertised groups, nearest first.
     fn known(&self, near: Position) -> Vec<GroupAdvert>;
 

@@ -38,6 +38,14 @@ pub enum Service {
     Network = 10,
     /// The network table and the scans for the directory, within a group.
     NetworkMember = 11,
+    /// The change feed, within a group.
+    Feed = 12,
+    /// The change feed, between groups. Open to all nodes of the network.
+    RemoteFeed = 13,
+    /// Live moves for an object's replicas.
+    Live = 14,
+    /// Live moves for an object's home. Open to all nodes of the network.
+    RemoteLive = 15,
 }
 
 impl Service {
@@ -55,6 +63,10 @@ impl Service {
             Self::Location,
             Self::Network,
             Self::NetworkMember,
+            Self::Feed,
+            Self::RemoteFeed,
+            Self::Live,
+            Self::RemoteLive,
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }

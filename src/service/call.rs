@@ -59,7 +59,7 @@ impl Frontend {
         self.name()
     }
 
-    fn name(self) -> &'static Arc<str> {
+    pub(crate) fn name(self) -> &'static Arc<str> {
         let [_, rest, grpc, embedded] = &*NAMES;
         match self {
             Self::Rest => rest,

@@ -18,6 +18,7 @@ use nomad_core::{
     network::status::NetworkError,
     outbox::OutboxRefusal,
     register::error::ReplicationError,
+    watch::WatchError,
     world::PositionError,
 };
 use nomad_ports::object_store::StoreError;
@@ -104,6 +105,21 @@ pub enum ServiceError {
         /// The limit on the total size of the values.
         max_bytes: u64,
     },
+    /// A watch was refused.
+    #[error(transparent)]
+    Watch(#[from] WatchError),
+    /// The node is moving as many objects in mode `live` as it may.
+    #[error(
+        "this node is moving {max} objects in mode live, the limit set by limits.liveObjects; use \
+         another node, or mode fast"
+    )]
+    LiveFull {
+        /// The limit.
+        max: usize,
+    },
+    /// The node takes no live moves, because its clock is not trusted.
+    #[error("{0}. Until then this node refuses live moves; send them to another member")]
+    LiveClock(ClockFault),
     /// Another node did not respond in time.
     #[error("{0} did not respond within the deadline")]
     Silent(SocketAddr),
@@ -216,6 +232,7 @@ impl ServiceError {
             },
             Self::Ask(AskError::Gone { .. })
             | Self::Clock(_)
+            | Self::LiveClock(_)
             | Self::SilentGroups(_)
             | Self::Listing(_)
             | Self::ManyGroups => Kind::Unavailable,
@@ -223,6 +240,17 @@ impl ServiceError {
             | Self::Interrupted { .. }
             | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
+            Self::LiveFull { .. } => Kind::Busy,
+            Self::Watch(error) => match error {
+                WatchError::Invalid { .. } => Kind::Invalid,
+                WatchError::TooManyGroups { .. } | WatchError::TooManyObjects { .. } => {
+                    Kind::TooLarge
+                }
+                WatchError::NodeFull { .. }
+                | WatchError::ConnectionFull { .. }
+                | WatchError::Stalled { .. } => Kind::Busy,
+                _ => Kind::Unavailable,
+            },
         }
     }
 
@@ -251,6 +279,7 @@ impl ServiceError {
     pub fn field(&self) -> Option<&'static str> {
         match self {
             Self::Id(_) => Some("id"),
+            Self::Watch(WatchError::Invalid { field, .. }) => Some(field),
             Self::Content(ContentError::TooLarge { .. }) => Some("value"),
             Self::Content(ContentError::ExpiryPassed { .. }) | Self::Clock(_) => Some("ttl"),
             Self::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => Some("nomad-request-id"),

@@ -28,6 +28,7 @@ mod network;
 mod options;
 mod provenance;
 mod reads;
+mod realtime;
 mod spatial;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub use self::{
     options::{ReadOptions, WriteOptions},
     provenance::{Provenance, Source},
     reads::ReadPath,
+    realtime::{Realtime, WatchBatches, WatchControl, WatchStats},
     spatial::{
         group_reports::GroupReports,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
@@ -94,6 +96,8 @@ pub struct NodeService {
     pub membership: Address<MembershipMsg>,
     pub ledger: Address<LedgerMsg>,
     pub sweeper: Address<RepairSweeperMsg>,
+    /// Watches and live moves.
+    pub realtime: Realtime,
     /// Checks whether another node is reachable.
     pub probe: Arc<dyn PeerProbe>,
     pub limits: ServiceLimits,

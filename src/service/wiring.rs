@@ -15,10 +15,12 @@ use super::{
 };
 use nomad_actors::{
     expiry::{ExpiryActor, ExpiryArgs},
+    feed::{ChangeFeed, FeedActor, FeedArgs, FeedRpcHandler},
     homes::{HomesMsg, SaveForkLoser},
     ledger::{self, LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
     outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxMsg, OutboxStatusCell},
+    publisher::PublisherHandle,
     repair_sweeper::{
         self, RepairRpcHandler, RepairStatusCell, RepairSweeper, RepairSweeperArgs,
         RepairSweeperMsg,
@@ -33,6 +35,7 @@ use nomad_actors::{
     starts::SharedBootRegistry,
 };
 use nomad_core::{
+    feed::FeedOptions,
     home::{
         GroupName, HomeEpoch, OwnershipChange,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
@@ -49,7 +52,9 @@ use nomad_core::{
 use nomad_ports::{
     Clock, ObjectStore, PeerHandler, PeerTransport, RegisterClient, peer_transport::Service,
 };
-use nomad_runtime::{ActorSystem, Address, RequestContext, supervisor::ChildSpec, worker};
+use nomad_runtime::{
+    ActorSystem, Address, RequestContext, supervisor::ChildSpec, worker, worker_at,
+};
 
 /// The time allowed for the outbox to persist its watermark.
 const WATERMARK_TIMEOUT_US: u64 = 5_000_000;
@@ -73,6 +78,7 @@ pub struct StorageArgs {
     pub repair: Duration,
     /// The interval of the scan for expired objects (`schedule.dbCleanup`).
     pub cleanup: Duration,
+    pub feed: FeedOptions,
     pub boots: Arc<SharedBootRegistry>,
     /// Called when the node has fallen too far behind and must rejoin with a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
@@ -88,11 +94,13 @@ pub struct Storage {
     pub writes: WritePath,
     pub ledger: Address<LedgerMsg>,
     pub sweeper: Address<RepairSweeperMsg>,
+    /// Receives all changes, for the publisher and the watchers.
+    pub feed: ChangeFeed,
     pub rescans: Arc<RescanProgress>,
     pub former_groups: Arc<FormerGroups>,
     pub stats: StorageStats,
     /// The RPC handlers for other members' messages.
-    pub handlers: [(Service, Arc<dyn PeerHandler>); 4],
+    pub handlers: [(Service, Arc<dyn PeerHandler>); 5],
     /// The client through which background work runs register operations.
     pub register_client: Arc<dyn RegisterClient>,
     /// Rejects non-members' messages to `handlers`.
@@ -145,6 +153,7 @@ impl Storage {
 
         let inventory_listener = ledger::inventory_listener(ledger.clone());
         let outbox_set_later = Arc::<OnceLock<Address<OutboxMsg>>>::default();
+        let feed = ChangeFeed::new(Address::new(system, "feed", supervisor));
         let shards = (0..SHARDS).map(|shard| {
             let args = ReplicaWriterArgs {
                 shard,
@@ -156,6 +165,7 @@ impl Storage {
                 former_groups: Arc::clone(&former_groups),
                 outbox: Arc::clone(&outbox_set_later),
                 on_left_behind: Arc::clone(&args.on_left_behind),
+                feed: feed.clone(),
                 inventory_listener: Arc::clone(&inventory_listener),
                 last_version_time: Arc::default(),
                 stats: Arc::clone(&stats.rounds),
@@ -174,6 +184,13 @@ impl Storage {
             }
         }));
         let router = ShardRouter::new(workers.clone(), Arc::clone(&system.clock));
+        let feed_args = FeedArgs {
+            options: args.feed,
+            feed: feed.clone(),
+            view: Arc::clone(view),
+            router: router.clone(),
+        };
+        let feed_spec = worker_at::<FeedActor>(system, feed.address(), feed_args);
         let remote = Arc::<OnceLock<RemoteGroups>>::default();
         let homes = HomePath::new(router.clone(), Arc::clone(view), Arc::clone(&remote));
         let resolver = ConflictResolver::new(
@@ -201,6 +218,7 @@ impl Storage {
             worker::<ReplicaReader>(system, "replica_reader", supervisor, reader_args);
         let register_client: Arc<dyn RegisterClient> = Arc::new(ShardRegisterClient {
             router: router.clone(),
+            publisher: feed.publisher.clone(),
             outbox: outbox.clone(),
             remote: Arc::clone(&remote),
             view: Arc::clone(view),
@@ -222,6 +240,7 @@ impl Storage {
         let replicas = ReplicaRpcHandler::new(system.clone(), workers, Arc::clone(store));
         let listing = ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(view));
         let repair = RepairRpcHandler::new(system.clone(), sweeper.clone());
+        let subscribers = FeedRpcHandler::new(system.clone(), feed.address().clone());
         let handlers = [
             (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
             (
@@ -231,8 +250,9 @@ impl Storage {
             ),
             (Service::Repair, member_filter.wrap(Service::Repair, repair)),
             (Service::Listing, member_filter.wrap(Service::Listing, listing)),
+            (Service::Feed, member_filter.wrap(Service::Feed, subscribers)),
         ];
-        let mut children = vec![writer_spec, expiry_spec];
+        let mut children = vec![writer_spec, expiry_spec, feed_spec];
         children.extend(shard_specs);
         children.extend([outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
@@ -254,6 +274,7 @@ impl Storage {
             writes,
             ledger,
             sweeper,
+            feed,
             rescans,
             former_groups,
             stats,
@@ -270,6 +291,7 @@ impl Storage {
 /// Runs register operations on this node's shard workers.
 struct ShardRegisterClient {
     router: ShardRouter,
+    publisher: PublisherHandle,
     outbox: Address<OutboxMsg>,
     remote: Arc<OnceLock<RemoteGroups>>,
     view: GroupView,
@@ -280,7 +302,8 @@ struct ShardRegisterClient {
 /// Purges a federated group's tombstone. The holders and the directory must know of the delete
 /// first, or an older copy or fast write could resurrect the object (home rule 9).
 async fn purge_in_network(
-    (router, homes, from): (&ShardRouter, &Address<HomesMsg>, &Arc<str>),
+    (router, publisher): (&ShardRouter, &PublisherHandle),
+    (homes, from): (&Address<HomesMsg>, &Arc<str>),
     cx: RequestContext,
     id: ObjectId,
     version: Version,
@@ -296,7 +319,7 @@ async fn purge_in_network(
     let epoch = state.ownership.epoch;
     if is_current {
         let record = |reply| HomesMsg::RecordDelete { id: id.clone(), epoch, version, reply };
-        let is_recorded = router.publisher().confirm(from, cx, &id).await
+        let is_recorded = publisher.confirm(from, cx, &id).await
             && homes.ask(from, cx, record).await.is_ok_and(|outcome| outcome.result.is_ok());
         if !is_recorded {
             return RegisterOutcome::Busy;
@@ -320,6 +343,7 @@ impl RegisterClient for ShardRegisterClient {
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
         let (router, from) = (self.router.clone(), Arc::clone(&self.from));
+        let publisher = self.publisher.clone();
         let is_shared = self.view.load().is_federated() && !id.is_hidden();
         let homes = self.remote.get().filter(|_| is_shared).map(|remote| remote.homes.clone());
         Box::pin(async move {
@@ -328,7 +352,7 @@ impl RegisterClient for ShardRegisterClient {
                 (RegisterOp::PurgeTombstone(version), Some(homes))
                     if version != Version::default() =>
                 {
-                    purge_in_network((&router, &homes, &from), cx, id, version).await
+                    purge_in_network((&router, &publisher), (&homes, &from), cx, id, version).await
                 }
                 (operation, _) => router.run_to_outcome(&from, cx, &id, operation).await,
             }

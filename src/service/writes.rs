@@ -140,7 +140,7 @@ impl WritePath {
     }
 
     /// Returns the current value, against which a fast write is evaluated.
-    async fn current_value(
+    pub(crate) async fn current_value(
         &self,
         from: &Arc<str>,
         cx: RequestContext,

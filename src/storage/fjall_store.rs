@@ -41,14 +41,14 @@ use nomad_core::{
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     register::{GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 use nomad_ports::{
     LocationStore, ObjectStore,
     holders::LocationUsage,
     object_store::{
-        BootChangeSource, Expired, ListingPage, ListingQuery, RegisterHead, StoreError,
+        BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
         StoreHealth, StoreJob, StoreStats,
     },
 };
@@ -321,8 +321,17 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| reader::outbox(engine, after, limit))
     }
 
-    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
-        self.shared.spatial_index.page(query, self.shared.latest_ms(now))
+    fn spatial_query(
+        &self,
+        query: &SpatialQuery,
+        now: UnixMs,
+        positions: Positions,
+    ) -> SpatialResponse {
+        self.shared.spatial_index.page(query, self.shared.latest_ms(now), positions)
+    }
+
+    fn live_index(&self) -> &dyn LiveIndex {
+        &self.shared.spatial_index
     }
 
     fn extent(&self, world: World) -> Option<Extent> {

@@ -22,15 +22,15 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 use nomad_ports::{
     Clock, LocationStore, ObjectStore,
     holders::LocationUsage,
     object_store::{
-        Expired, ListingPage, ListingQuery, RegisterHead, StoreError, StoreHealth, StoreJob,
-        StoreStats,
+        Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError, StoreHealth,
+        StoreJob, StoreStats,
     },
 };
 
@@ -40,6 +40,8 @@ const HELD_BYTES_MAX: u64 = 64 << 20;
 pub struct MemoryStore {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
+    /// Shared with `state`, which updates it.
+    spatial_index: Arc<SpatialIndex>,
     corrupt: CorruptionTracker,
 }
 
@@ -47,7 +49,7 @@ struct State {
     records: Map,
     versions: HybridClock,
     metadata: StoreMetadata,
-    spatial_index: SpatialIndex,
+    spatial_index: Arc<SpatialIndex>,
     sweep_from: Vec<u8>,
     counts: StoreStats,
     health: StoreHealth,
@@ -61,7 +63,7 @@ impl MemoryStore {
             records: Map::new(),
             versions: HybridClock::new(1, None),
             metadata: StoreMetadata::default(),
-            spatial_index: SpatialIndex::default(),
+            spatial_index: Arc::default(),
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
             health: StoreHealth::Up,
@@ -69,7 +71,13 @@ impl MemoryStore {
         };
         // Loading from an empty map cannot fail.
         let _ = state.spatial_index.load(&state.records);
-        Self { clock, state: Mutex::new(state), corrupt: CorruptionTracker::default() }
+        let spatial_index = Arc::clone(&state.spatial_index);
+        Self {
+            clock,
+            state: Mutex::new(state),
+            spatial_index,
+            corrupt: CorruptionTracker::default(),
+        }
     }
 
     /// Makes the store refuse writes, or accept them again.
@@ -229,18 +237,26 @@ impl ObjectStore for MemoryStore {
         reader::outbox(&self.state().records, after, limit)
     }
 
-    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
-        let mut state = self.state();
-        let now = state.latest(now);
-        state.spatial_index.page(query, now)
+    fn spatial_query(
+        &self,
+        query: &SpatialQuery,
+        now: UnixMs,
+        positions: Positions,
+    ) -> SpatialResponse {
+        let now = self.state().latest(now);
+        self.spatial_index.page(query, now, positions)
+    }
+
+    fn live_index(&self) -> &dyn LiveIndex {
+        &*self.spatial_index
     }
 
     fn extent(&self, world: World) -> Option<Extent> {
-        self.state().spatial_index.extent(world)
+        self.spatial_index.extent(world)
     }
 
     fn density(&self, world: World) -> Density {
-        self.state().spatial_index.density(world)
+        self.spatial_index.density(world)
     }
 
     fn latest_version(&self) -> Version {

@@ -4,7 +4,10 @@
 use std::{
     collections::BTreeMap,
     panic::resume_unwind,
-    sync::mpsc::{self, SyncSender},
+    sync::{
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{self, SyncSender},
+    },
     thread,
 };
 
@@ -15,12 +18,19 @@ use super::{
     table::RecordTable,
 };
 use nomad_core::{
-    model::{object::ObjectId, time::UnixMs},
+    live::{KnownObject, LiveMove},
+    model::{
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+    },
     register::SHARDS,
-    spatial::{Density, PlacedObject, PositionIndex, SpatialQuery, SpatialResponse},
+    spatial::{
+        Density, LIVE_TTL_MS, PlacedObject, PositionIndex, Positions, SpatialQuery, SpatialResponse,
+    },
     world::{Extent, World},
 };
-use nomad_ports::object_store::StoreError;
+use nomad_ports::object_store::{LiveIndex, StoreError};
 
 /// Number of loader threads, and of objects per chunk that they send.
 const READERS: usize = 2;
@@ -30,7 +40,11 @@ const CHUNK_LEN: usize = 1_024;
 pub type PositionChanges = BTreeMap<ObjectId, Option<PlacedObject>>;
 
 #[derive(Debug)]
-pub struct SpatialIndex(RwLock<IndexState>);
+pub struct SpatialIndex {
+    state: RwLock<IndexState>,
+    /// The time of the last live move, in Unix milliseconds.
+    moved_at_ms: AtomicU64,
+}
 
 #[derive(Debug)]
 enum IndexState {
@@ -41,14 +55,17 @@ enum IndexState {
 
 impl Default for SpatialIndex {
     fn default() -> Self {
-        Self(RwLock::new(IndexState::Loading(PositionChanges::new())))
+        Self {
+            state: RwLock::new(IndexState::Loading(PositionChanges::new())),
+            moved_at_ms: AtomicU64::new(0),
+        }
     }
 }
 
 impl SpatialIndex {
     /// Resets the index before it is loaded again.
     pub fn clear(&self) {
-        *self.0.write() = IndexState::Loading(PositionChanges::new());
+        *self.state.write() = IndexState::Loading(PositionChanges::new());
     }
 
     /// Loads all positions, then applies the changes committed meanwhile.
@@ -69,7 +86,7 @@ impl SpatialIndex {
             }
             Ok::<_, StoreError>(index)
         })?;
-        let mut state = self.0.write();
+        let mut state = self.state.write();
         let before = std::mem::replace(&mut *state, IndexState::Ready(index));
         if let (IndexState::Loading(changed), IndexState::Ready(index)) = (before, &mut *state) {
             apply_changes(index, changed);
@@ -82,23 +99,23 @@ impl SpatialIndex {
         if changed.is_empty() {
             return;
         }
-        match &mut *self.0.write() {
+        match &mut *self.state.write() {
             IndexState::Loading(all) => all.append(&mut changed),
             IndexState::Ready(index) => apply_changes(index, changed),
         }
     }
 
     /// Returns the next page of a query; `None` while loading.
-    pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
-        match &*self.0.read() {
+    pub fn page(&self, query: &SpatialQuery, now: UnixMs, positions: Positions) -> SpatialResponse {
+        match &*self.state.read() {
             IndexState::Loading(_) => None,
-            IndexState::Ready(index) => Some(index.page(query, now)),
+            IndexState::Ready(index) => Some(index.page_of(query, now, positions)),
         }
     }
 
     /// Counts the objects by area; empty while loading.
     pub fn density(&self, world: World) -> Density {
-        match &*self.0.read() {
+        match &*self.state.read() {
             IndexState::Loading(_) => Density::default(),
             IndexState::Ready(index) => index.density(world),
         }
@@ -106,10 +123,35 @@ impl SpatialIndex {
 
     /// Returns the squares of the world that contain objects; `None` while loading.
     pub fn extent(&self, world: World) -> Option<Extent> {
-        match &*self.0.read() {
+        match &*self.state.read() {
             IndexState::Loading(_) => None,
             IndexState::Ready(index) => Some(index.extent(world)),
         }
+    }
+}
+
+impl LiveIndex for SpatialIndex {
+    fn put(&self, moves: &[LiveMove], now: UnixMs) {
+        self.moved_at_ms.store(now.0, Relaxed);
+        // Commits and queries get their turn during a large batch.
+        for part in moves.chunks(CHUNK_LEN / 4) {
+            if let IndexState::Ready(index) = &mut *self.state.write() {
+                part.iter().for_each(|it| index.put_live(&it.id, &it.spot, it.version));
+            }
+        }
+    }
+
+    fn get(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)> {
+        if now.0.saturating_sub(self.moved_at_ms.load(Relaxed)) >= LIVE_TTL_MS {
+            return None;
+        }
+        let IndexState::Ready(index) = &*self.state.read() else { return None };
+        index.live(id, now)
+    }
+
+    fn known(&self, id: &ObjectId, now: UnixMs) -> Option<KnownObject> {
+        let IndexState::Ready(index) = &*self.state.read() else { return None };
+        index.known(id, now)
     }
 }
 

@@ -14,7 +14,7 @@ struct Protocol {
     fault_flags: (&'static str, &'static str),
 }
 
-const PROTOCOLS: [Protocol; 3] = [
+const PROTOCOLS: [Protocol; 4] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
@@ -29,6 +29,11 @@ const PROTOCOLS: [Protocol; 3] = [
         file: "network/network.md",
         rule: "Network rule",
         fault_flags: ("NetworkFaults", "network/faults.rs"),
+    },
+    Protocol {
+        file: "watch/watches.md",
+        rule: "Watch rule",
+        fault_flags: ("WatchFaults", "watch/event.rs"),
     },
 ];
 
@@ -65,6 +70,7 @@ fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
         let next = match word {
             "home" | "Home" => "Home rule",
             "network" | "Network" => "Network rule",
+            "watch" | "Watch" => "Watch rule",
             _ => "Rule",
         };
         let is_wanted = mem::replace(&mut cited, next) == rule;

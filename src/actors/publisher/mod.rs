@@ -94,7 +94,7 @@ impl DrivenMessage for PublisherMsg {
     }
 }
 
-/// Handle through which writers notify the publisher. If the group is standalone or no publisher is
+/// Handle through which the change feed notifies the publisher. If the group is standalone or no publisher is
 /// bound, a call costs only a check.
 #[derive(Clone, Default)]
 pub struct PublisherHandle(Arc<OnceLock<(Address<PublisherMsg>, GroupView)>>);
@@ -113,7 +113,7 @@ impl PublisherHandle {
 
     /// Reports that this node has, or may have, changed an object. `committed` is the version that
     /// the round has decided, if that is known.
-    pub fn changed(&self, from: &Arc<str>, id: &ObjectId, committed: Option<Version>) {
+    pub(crate) fn changed(&self, from: &Arc<str>, id: &ObjectId, committed: Option<Version>) {
         if let Some(publisher) = self.publisher(id) {
             let changed = PublisherMsg::Changed { id: id.clone(), committed };
             publisher.tell(from, RequestContext::default(), changed);

@@ -25,7 +25,7 @@ use nomad_core::{
         time::UnixMs,
     },
     read::listing::{ListingEntry, ListingPage, ListingQuery, QueuedWrites},
-    spatial::{Density, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
     world::World,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -60,7 +60,11 @@ pub enum ReplicaReaderMsg {
         reply: Reply<Result<Vec<ListingEntry>, StoreError>>,
     },
     /// Ask: a spatial query over the local replicas.
-    Spatial { query: SpatialQuery, reply: Reply<Result<SpatialResponse, StoreError>> },
+    Spatial {
+        query: SpatialQuery,
+        positions: Positions,
+        reply: Reply<Result<SpatialResponse, StoreError>>,
+    },
     /// Ask: counts the local replicas by area.
     Density { world: World, reply: Reply<Result<Density, StoreError>> },
 }
@@ -109,12 +113,13 @@ impl ActorMessage for ReplicaReaderMsg {
 
 fn fetch(
     store: &dyn ObjectStore,
-    tier: Tier,
+    (tier, mode): (Tier, RetrievalMode),
     id: &ObjectId,
     now: UnixMs,
 ) -> Result<Fetched, StoreError> {
     match tier {
-        Tier::Group => local_read::find(store, id, now),
+        Tier::Group if mode == RetrievalMode::Safe => local_read::find(store, id, now),
+        Tier::Group => local_read::find_live(store, id, now),
         Tier::Overlay => Ok(store.get(tier, id, now)?.map_or(Fetched::Nothing, Fetched::Live)),
     }
 }
@@ -152,7 +157,7 @@ impl LocalRead<'_> {
         let (now, from) = (system.clock.monotonic(), Arc::clone(from));
         let mut step = StepGuard::begin(system, actor.stats(), cx, from, (now, None), self);
         let span = step.enter(cx.trace, self.kind());
-        let response = fetch(store, self.tier, self.id, system.clock.wall());
+        let response = fetch(store, (self.tier, self.mode), self.id, system.clock.wall());
         drop(span);
         step.end(match &response {
             Ok(Fetched::Live(_)) => Outcome::Done("found"),
@@ -192,7 +197,7 @@ impl Worker for ReplicaReader {
         let now = cx.system.clock.wall();
         match message {
             ReplicaReaderMsg::Get { tier, id, mode, reply } => {
-                match fetch(&*self.store, tier, &id, now) {
+                match fetch(&*self.store, (tier, mode), &id, now) {
                     // The deadline travels with the message and bounds the retries.
                     Err(StoreError::Reopening) if cx.request.deadline.is_some() => {
                         let again = ReplicaReaderMsg::Get { tier, id, mode, reply };
@@ -220,8 +225,8 @@ impl Worker for ReplicaReader {
             ReplicaReaderMsg::Lookup { ids, reply } => {
                 Ok(self.read(reply, move |store| local_read::lookup(store, &ids, now)))
             }
-            ReplicaReaderMsg::Spatial { query, reply } => {
-                Ok(self.read(reply, move |store| Ok(store.spatial_query(&query, now))))
+            ReplicaReaderMsg::Spatial { query, positions, reply } => {
+                Ok(self.read(reply, move |store| Ok(store.spatial_query(&query, now, positions))))
             }
             ReplicaReaderMsg::Density { world, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.density(world))))

@@ -89,9 +89,9 @@ impl PeerHandler for ListingRpcHandler {
                     let known = actor.ask(&name, cx, make).await;
                     known.map(|known| known.map(ListingResponse::Entries))
                 }
-                ListingRequest::Spatial { query, .. } => {
+                ListingRequest::Spatial { query, positions, .. } => {
                     let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
-                    let make = |reply| ReplicaReaderMsg::Spatial { query, reply };
+                    let make = |reply| ReplicaReaderMsg::Spatial { query, positions, reply };
                     let found = actor.ask(&name, cx, make).await;
                     found.map(|found| found.map(ListingResponse::Spatial))
                 }

@@ -39,6 +39,7 @@ pub use self::{
     stats::RoundStats,
 };
 use super::{
+    feed::ChangeFeed,
     ledger::InventoryListener,
     outbox::OutboxMsg,
     shared::group_view::GroupView,
@@ -246,6 +247,8 @@ pub struct ReplicaWriterArgs {
     pub outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     /// Called when the node must rejoin under a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
+    /// Receives the ends of the rounds.
+    pub feed: ChangeFeed,
     /// Called after each durable change of the local replicas.
     pub inventory_listener: InventoryListener,
     /// Time of the last version that this shard assigned in this process; 0 if none. Survives
@@ -323,6 +326,7 @@ struct PendingOp {
 
 pub struct ReplicaWriter {
     args: ReplicaWriterArgs,
+    name: Arc<str>,
     /// Holds the state machine while the shard is active.
     driver: Driver<Option<Registers>>,
     state: WriterState,
@@ -356,6 +360,7 @@ impl Worker for ReplicaWriter {
         cx.me.tell(cx.me.name(), RequestContext::default(), view_changed);
         Ok(Self {
             args: args.clone(),
+            name: Arc::clone(cx.me.name()),
             driver,
             state: WriterState::Idle,
             ops: HashMap::new(),
@@ -525,6 +530,7 @@ impl ReplicaWriter {
                     caller.respond(ended);
                 }
             }
+            RegisterEffect::Changed(change) => self.args.feed.report(&self.name, change),
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
             RegisterEffect::Rescanned { epoch } => {
                 if let WriterState::Active(membership) = &self.state {
@@ -663,6 +669,9 @@ impl ReplicaWriter {
 
     fn fail_all(&mut self, not_applied: &RegisterOutcome) {
         let machine = self.driver.machine().as_ref();
+        for change in machine.map(Registers::unreported_changes).unwrap_or_default() {
+            self.args.feed.report(&self.name, Box::new(change));
+        }
         for (op, caller) in self.ops.drain() {
             let is_proposed = machine.is_none_or(|machine| machine.is_proposed(op));
             caller.respond(if is_proposed {

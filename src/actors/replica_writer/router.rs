@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use super::ReplicaWriterMsg;
-use crate::publisher::PublisherHandle;
 use nomad_core::{
-    model::object::{ObjectId, Version},
+    model::object::ObjectId,
     register::{RegisterOp, RegisterOutcome, shard_of},
 };
 use nomad_ports::Clock;
@@ -20,41 +19,17 @@ pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(1_900);
 pub struct ShardRouter {
     workers: Arc<[Address<ReplicaWriterMsg>]>,
     clock: Arc<dyn Clock>,
-    publisher: PublisherHandle,
-}
-
-/// Notifies the publisher on drop that an object may have changed, even if the caller has stopped
-/// waiting.
-struct ChangeGuard<'a> {
-    publisher: &'a PublisherHandle,
-    from: &'a Arc<str>,
-    id: &'a ObjectId,
-    may_have_changed: bool,
-    /// The version that the round has decided, if that is known.
-    committed: Option<Version>,
-}
-
-impl Drop for ChangeGuard<'_> {
-    fn drop(&mut self) {
-        if self.may_have_changed {
-            self.publisher.changed(self.from, self.id, self.committed);
-        }
-    }
 }
 
 impl ShardRouter {
     /// `workers` must be in shard order.
     pub fn new(workers: Vec<Address<ReplicaWriterMsg>>, clock: Arc<dyn Clock>) -> Self {
-        Self { workers: workers.into(), clock, publisher: PublisherHandle::default() }
+        Self { workers: workers.into(), clock }
     }
 
     /// Returns the clock on which request deadlines are measured.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
-    }
-
-    pub fn publisher(&self) -> &PublisherHandle {
-        &self.publisher
     }
 
     pub fn worker(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
@@ -75,19 +50,9 @@ impl ShardRouter {
     ) -> Result<RegisterOutcome, AskError> {
         let latest = self.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64);
         let round_deadline = cx.deadline.map_or(latest, |deadline| deadline.min(latest));
-        let may_have_changed = operation.may_change();
-        let (publisher, merged) = (&self.publisher, merged_version(&operation));
-        let mut change = ChangeGuard { publisher, from, id, may_have_changed, committed: None };
         let make =
             |reply| ReplicaWriterMsg::Begin { id: id.clone(), operation, round_deadline, reply };
-        let ended = self.worker(id).ask(from, cx, make).await;
-        change.may_have_changed &= ended.as_ref().map_or(true, RegisterOutcome::may_have_changed);
-        change.committed = match &ended {
-            Ok(RegisterOutcome::Written { version, .. }) => *version,
-            Ok(RegisterOutcome::Done) => merged,
-            _ => None,
-        };
-        ended
+        self.worker(id).ask(from, cx, make).await
     }
 
     /// Like [`run`](Self::run), but maps ask errors to outcomes.
@@ -107,16 +72,5 @@ impl ShardRouter {
                 RegisterOutcome::Unknown
             }
         }
-    }
-}
-
-/// Returns the version of the fast write that an operation merges.
-fn merged_version(operation: &RegisterOp) -> Option<Version> {
-    match operation {
-        RegisterOp::Merge(value) => value.version(),
-        RegisterOp::Create { operation, .. } | RegisterOp::Granted { operation, .. } => {
-            merged_version(operation)
-        }
-        _ => None,
     }
 }

@@ -47,7 +47,8 @@ impl ReplicaRpcHandler {
     fn fetch(&self, body: &[u8]) -> Result<Bytes, String> {
         let id = ObjectId::read(body).map_err(|error| error.to_string())?;
         let now = self.system.clock.wall();
-        let found = local_read::find(&*self.store, &id, now).map_err(|error| error.to_string())?;
+        let found =
+            local_read::find_live(&*self.store, &id, now).map_err(|error| error.to_string())?;
         found.encode()
     }
 }

@@ -65,6 +65,7 @@ impl Harness {
             })
             .collect();
         let args = ReplicaWriterArgs {
+            feed: crate::feed::ChangeFeed::new(Address::new(&system, "feed", "storage")),
             shard: shard_of(id),
             store,
             transport: Arc::clone(&links[0]),

@@ -150,6 +150,20 @@ impl GroupClient {
         self.call(cx, NeighbourRequest::Request { group, from, request }).await
     }
 
+    /// Sends a request to one member of a group, which another member has named.
+    pub async fn ask_member<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        cx: RequestContext,
+        group: &GroupName,
+        member: Contact,
+        request: &Q,
+    ) -> Result<A, GroupCallError> {
+        let (group, from) = (Arc::clone(group), self.local_group_name()?);
+        let request = NeighbourRequest::Request { group: Arc::clone(&group), from, request };
+        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        GroupCall { client: self, cx, group }.call_contact(member, true, body).await
+    }
+
     fn local_group_name(&self) -> Result<GroupName, GroupCallError> {
         let view = self.own.view.load();
         view.group().map(|table| table.name.as_str().into()).ok_or_else(no_group_error)

@@ -118,6 +118,22 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
     Ok(Fetched::from_value(newest, now))
 }
 
+/// Like [`find`], but with the object's live position if that is newer.
+pub fn find_live(
+    store: &dyn ObjectStore,
+    id: &ObjectId,
+    now: UnixMs,
+) -> Result<Fetched, StoreError> {
+    let mut found = find(store, id, now)?;
+    if let Fetched::Live(Object { position: position @ Some(_), .. }) = &mut found
+        && let Some((spot, version)) = store.live_index().get(id, now)
+    {
+        let live = Box::new(ObjectPosition::new(id, Some(spot), version));
+        *position = ObjectPosition::newer(position.take(), Some(live));
+    }
+    Ok(found)
+}
+
 /// Returns one listing entry per id, in the same order.
 pub fn lookup(
     store: &dyn ObjectStore,

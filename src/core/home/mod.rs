@@ -34,6 +34,7 @@ mod operation;
 pub mod overlay_read;
 pub mod ownership;
 pub mod publisher;
+pub(crate) mod queues;
 pub mod remote_groups;
 mod request_handler;
 pub mod settler;

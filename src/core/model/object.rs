@@ -458,6 +458,22 @@ pub(crate) mod plain_bytes {
     }
 }
 
+pub(crate) mod optional_bytes {
+    use bytes::Bytes;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Plain(#[serde(with = "super::plain_bytes")] Bytes);
+
+    pub fn serialize<S: Serializer>(bytes: &Option<Bytes>, to: S) -> Result<S::Ok, S::Error> {
+        bytes.clone().map(Plain).serialize(to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Bytes>, D::Error> {
+        Ok(Option::<Plain>::deserialize(from)?.map(|plain| plain.0))
+    }
+}
+
 impl Object {
     /// Returns whether the object has expired at `now`, and so counts as absent.
     pub fn is_expired(&self, now: UnixMs) -> bool {

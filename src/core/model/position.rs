@@ -75,6 +75,12 @@ impl Spot {
         Ok(())
     }
 
+    /// Checks a spot from another node or from disk.
+    #[doc(hidden)]
+    pub fn is_valid(&self) -> bool {
+        self.check().is_ok() && self.at.x.is_finite() && self.at.y.is_finite()
+    }
+
     fn numbers(&self) -> [Option<u64>; 3] {
         [Some(self.at.x.to_bits()), Some(self.at.y.to_bits()), self.z.map(f64::to_bits)]
     }
@@ -157,9 +163,7 @@ impl ObjectPosition {
     pub fn is_intact(&self, id: &ObjectId) -> bool {
         let Self { spot, version, checksum } = self;
         *checksum == Self::sum(id, spot.as_ref(), *version)
-            && spot.as_ref().is_none_or(|spot| {
-                spot.check().is_ok() && spot.at.x.is_finite() && spot.at.y.is_finite()
-            })
+            && spot.as_ref().is_none_or(Spot::is_valid)
     }
 
     /// Returns the newer of two positions of one object; `None` if it never had one.

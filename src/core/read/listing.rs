@@ -18,7 +18,7 @@ use crate::{
         time::UnixMs,
     },
     register::{ReplicaSet, Value},
-    spatial::{Density, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
 };
 
 /// Maximum number of objects in one member's page, and in one lookup.
@@ -107,6 +107,8 @@ pub enum ListingRequest {
         /// The query, with a limit of at most
         /// [`SPATIAL_PAGE_MAX`](crate::spatial::SPATIAL_PAGE_MAX).
         query: SpatialQuery,
+        /// The positions that it sees.
+        positions: Positions,
     },
     /// Asks for the density of the member's objects.
     Density {

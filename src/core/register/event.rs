@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Declined, Register, RegisterMessage, SalvagedValue, ShardState, Value};
 use crate::{
+    feed::RegisterChange,
     group::table::Configuration,
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipState},
     model::{
@@ -198,6 +199,8 @@ pub enum RegisterEffect {
     },
     /// An operation has ended.
     End { op: OpId, ended: RegisterOutcome },
+    /// Pass this to the change feed.
+    Changed(Box<RegisterChange>),
     /// The group table no longer has the configurations that follow the installed one (rule 3).
     /// This node stops taking part; it must be wiped and rejoin under a new incarnation. Emitted
     /// once.
@@ -240,12 +243,7 @@ impl RegisterOp {
             // A published copy keeps the position that it had when it was published.
             Self::Change(change) => !change.is_move(),
             Self::Merge(_) | Self::Salvage(_) | Self::Expire | Self::Create { .. } => true,
-            Self::ChangeOwnership(step) => matches!(
-                step,
-                OwnershipChange::Arrive { .. }
-                    | OwnershipChange::Adopt { .. }
-                    | OwnershipChange::Unseal { .. }
-            ),
+            Self::ChangeOwnership(step) => step.makes_home(),
             Self::Granted { operation, .. } => operation.may_change(),
             Self::Read | Self::PurgeTombstone(_) | Self::Repair => false,
         }

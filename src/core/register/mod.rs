@@ -20,6 +20,7 @@
 //! | `rescan` | re-replicates objects for the next configuration |
 //! | `eligibility` | boot acknowledgements and the lease |
 //! | `ownership` | decides whether this group is the object's home |
+//! | `feed` | reports chosen values and unknown outcomes |
 //! | `position_delta` | sends moves without their values |
 //!
 #![doc = include_str!("protocol.md")]
@@ -31,6 +32,7 @@ mod counters;
 mod eligibility;
 pub mod error;
 pub mod event;
+mod feed;
 pub mod history;
 mod merge;
 pub mod message;

@@ -189,6 +189,8 @@ pub struct RegisterFaults {
     pub no_home_floor: bool,
     /// Home rule 9: a register is purged regardless of the home floor.
     pub forgets_homes: bool,
+    /// Watch rule 1: a value is reported when it is proposed.
+    pub reports_on_accept: bool,
 }
 
 impl RegisterFaults {
@@ -239,5 +241,6 @@ impl RegisterFaults {
         refusal_is_not_written: false,
         no_home_floor: false,
         forgets_homes: false,
+        reports_on_accept: false,
     };
 }

@@ -134,6 +134,8 @@ impl Registers {
                 if is_proposed { RegisterOutcome::Unknown } else { RegisterOutcome::NotReady },
             );
         }
+        let unreported = self.unreported_changes().into_iter().map(Box::new);
+        self.out.extend(unreported.map(RegisterEffect::Changed));
         self.queues.clear();
         self.timers.clear();
         self.runnable.clear();

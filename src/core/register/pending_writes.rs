@@ -10,7 +10,10 @@ use super::{
     Ballot, OpId, PaxosMessage, Register, RegisterEffect, RegisterMessage, RegisterOutcome,
     ShardState, Ticket,
 };
-use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
+use crate::{
+    feed::RegisterChange,
+    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
+};
 
 /// An action deferred until a ticket is durable.
 #[derive(Debug)]
@@ -21,6 +24,8 @@ pub(super) enum OnDurable {
     Reply(PaxosMessage),
     /// Complete an operation.
     End { op: OpId, ended: RegisterOutcome },
+    /// Report a sole replica's value to the change feed.
+    Report(Box<RegisterChange>),
 }
 
 /// An object's state that is not durable yet.
@@ -104,6 +109,15 @@ impl PendingWrites {
         self.dirty.get(id).map(|dirty| dirty.ticket)
     }
 
+    /// Returns the reports that wait for a write.
+    pub fn reports(&self) -> impl Iterator<Item = &RegisterChange> {
+        let deferred = self.outstanding.iter().flat_map(|batch| &batch.on_durable);
+        deferred.filter_map(|after| match after {
+            OnDurable::Report(change) => Some(&**change),
+            _ => None,
+        })
+    }
+
     /// Stages a register write in this step; `None` deletes the register.
     pub fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
         let ticket = self.ticket();
@@ -141,7 +155,7 @@ impl PendingWrites {
         let writes = batch.ids.iter().map(|id| (id.clone(), register(id))).collect();
         let end = |after: &OnDurable| match after {
             OnDurable::End { op, ended } => Some((*op, ended.clone())),
-            OnDurable::Send { .. } | OnDurable::Reply(_) => None,
+            OnDurable::Send { .. } | OnDurable::Reply(_) | OnDurable::Report(_) => None,
         };
         let ends = batch.on_durable.iter().filter_map(end).collect();
         self.outstanding.push_back(batch);

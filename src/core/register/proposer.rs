@@ -59,6 +59,7 @@ impl Registers {
 
     /// Starts whatever queued work of an object can start.
     pub(super) fn advance(&mut self, step: StepContext<'_>, id: &ObjectId) {
+        self.report_abandoned(id);
         let Some(queue) = self.queues.get(id) else { return };
         if queue.is_idle() {
             self.queues.remove(id);
@@ -164,6 +165,7 @@ impl Registers {
         }
         self.counts.piggybacks += 1;
         round.ballot = ballot;
+        round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
         if self.is_purge_skipped(&round.task, (&value, &history)) {
             return self.complete(step, id, round, (&value, &history), Vec::new());
@@ -449,6 +451,7 @@ impl Registers {
             let epoch = if faults.proposals_of_any_epoch { 0 } else { self.epoch().unwrap_or(0) };
             history = History::begin(epoch, found.floor);
         }
+        round.prior = self.prior_state(id, &value).filter(|_| !found.is_mixed);
         if is_unrecoverable && !round.proposals.is_empty() {
             return self.give_up(id, round);
         }
@@ -561,6 +564,7 @@ impl Registers {
         if is_agreed || is_unconfirmed {
             // Nothing was written, so the next round has nothing to build on.
             round.ballot = Ballot::NONE;
+            self.report_chosen(id, &round, (&value, &results));
             return self.complete(step, id, round, (&value, &history), results);
         }
         self.accept(step, id, round, (value, history), results, false);
@@ -582,6 +586,7 @@ impl Registers {
         self.counts.accepts += 1;
         // The accept also promises the next counter, so reserve it.
         self.counters.observe_counter(round.ballot.counter + 1);
+        self.record_proposal(id, &round, (&value, &results), is_effect);
         if is_effect {
             self.mark_proposed(&round);
             if matches!(round.task, RoundTask::Changes(_)) {
@@ -649,6 +654,7 @@ impl Registers {
         else {
             return self.put_round(id, round);
         };
+        self.report_chosen(id, &round, (&value, &results));
         if matches!(round.task, RoundTask::PurgeTombstone(_)) {
             // Each replica raises its floor to a different height, so any of them may reject the
             // next create.
@@ -952,6 +958,7 @@ impl Registers {
         let value = value.or_else(|| tombstone.filter(|_| matches!(task, RoundTask::Expire)));
         let is_purge = matches!(task, RoundTask::PurgeTombstone(_))
             && !self.is_purge_skipped(&task, (&found, &history));
+        let report = task.sole_replica_report(id, &results, &found, value.as_ref());
         if value.is_some() || is_purge {
             let Some(ballot) = self.ballot_above(promised) else {
                 return self.fail(id, &Round::new(task, ops, self.replica_set(id)));
@@ -969,6 +976,9 @@ impl Registers {
             }
         }
         let pending = self.pending_writes.pending(id);
+        if let Some(report) = report {
+            self.when_durable(pending, report);
+        }
         let others = ops.into_iter().map(|op| (op, done.clone()));
         for (op, ended) in results.into_iter().chain(others) {
             if let Some(waiter) = self.pending_ops.get_mut(&op) {

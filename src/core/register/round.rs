@@ -8,6 +8,7 @@ use super::{
     position_delta::Base,
 };
 use crate::{
+    feed::PriorState,
     home::{HomeEpoch, Ownership, OwnershipChange},
     model::{
         change::Change,
@@ -84,6 +85,8 @@ pub(super) struct Round {
     pub phase: RoundPhase,
     /// The accepted value that the proposal derives from, if any.
     pub base: Option<Base>,
+    /// The chosen value that the proposal derives from, for the change feed; `None` if unknown.
+    pub prior: Option<PriorState>,
     /// Replicas outside the thrifty quorum, which have not been sent the prepare.
     pub skipped: ReplicaMask,
     /// Replicas that got a move's full value since the last transmission (rule 24).
@@ -212,6 +215,8 @@ pub(super) struct ObjectQueue {
     pub round_readers: Vec<OpId>,
     /// Number of conflicts that the rounds for these reads have had.
     pub read_conflicts: u32,
+    /// Set from a proposal until its report to the change feed: whether it is a write.
+    pub unreported: Option<bool>,
 }
 
 impl PendingOp {
@@ -293,6 +298,7 @@ impl Round {
             set,
             phase: RoundPhase::Parked,
             base: None,
+            prior: None,
             skipped: ReplicaMask::default(),
             sent_full_value: ReplicaMask::default(),
             proposals: Vec::new(),

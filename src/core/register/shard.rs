@@ -439,6 +439,7 @@ impl Registers {
             }
             OnDurable::Reply(body) => self.local_responses.push_back(body),
             OnDurable::End { op, ended } => self.end(op, ended),
+            OnDurable::Report(change) => self.out.push(RegisterEffect::Changed(change)),
         }
     }
 

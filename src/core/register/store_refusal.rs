@@ -49,6 +49,11 @@ impl Registers {
                     self.end(op, RegisterOutcome::Declined { reason: reason.to_owned() });
                 }
             }
+            OnDurable::Report(change) => {
+                if let later @ Some(_) = self.pending_writes.next_write_ticket(&change.id) {
+                    self.when_durable(later, OnDurable::Report(change));
+                }
+            }
             OnDurable::Reply(body) => {
                 self.undo_response(step, self.owner.node, body, TraceContext::default(), reason);
             }

@@ -12,8 +12,11 @@ use rstar::{
 
 use super::{Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery};
 use crate::{
+    live::KnownObject,
     model::{
+        hlc,
         object::{ObjectId, Version},
+        position::Spot,
         time::{UnixMs, UnixSecs},
     },
     world::{Area, Bounds, Extent, Position, Shape, World},
@@ -28,6 +31,20 @@ const COUNTED_MAX: usize = 100_000;
 /// Budget of an id-order scan per requested object, before falling back to a search of the whole
 /// area.
 const SCAN_STEPS_MAX: usize = 16;
+
+/// The age at which a live position that was not persisted counts as lost.
+pub const LIVE_TTL_MS: u64 = 4_000;
+
+/// The positions that a query sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Positions {
+    Persisted,
+    /// Live positions where they are newer.
+    Live,
+}
+
+/// The time of a query, and its positions.
+type Moment = (UnixMs, Positions);
 
 /// Spatial index of a node's objects.
 #[derive(Debug, Default)]
@@ -67,6 +84,8 @@ struct SlotExtra {
     z: Option<f64>,
     expires_at: Option<UnixSecs>,
     motion: Motion,
+    /// A live position that is newer than the persisted one. The box contains both.
+    live: Option<Box<(Spot, Version)>>,
 }
 
 /// An object's recent movement.
@@ -83,27 +102,65 @@ impl Motion {
     fn stationary(at: Position) -> Self {
         Self { bounds: AABB::from_point([at.x, at.y]), step: 0.0 }
     }
+
+    /// Returns the motion after a move. The box stays if it contains the new position.
+    fn after_step(self, from: Position, to: Position) -> Self {
+        let step = from.distance_squared(to).sqrt();
+        if self.bounds.contains_point(&[to.x, to.y]) {
+            Self { step, ..self }
+        } else {
+            self.around(to, step)
+        }
+    }
+
+    fn around(self, Position { x, y }: Position, step: f64) -> Self {
+        // Take the shorter of the last two steps, so that a single jump does not inflate the box.
+        let reach = self.step.min(step) * BOX_STEPS;
+        Self { bounds: AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]), step }
+    }
+
+    fn including(self, at: Position) -> Self {
+        Self { bounds: self.bounds.merged(&AABB::from_point([at.x, at.y])), ..self }
+    }
+}
+
+impl SlotExtra {
+    /// Returns what a slot without these fields implies.
+    fn plain(at: Position, moved: Version) -> Self {
+        let motion = Motion::stationary(at);
+        Self { version: moved, z: None, expires_at: None, motion, live: None }
+    }
 }
 
 impl Slot {
-    fn new(item: PlacedObject, motion: Motion) -> Self {
+    fn new(item: PlacedObject, motion: Motion, live: Option<Box<(Spot, Version)>>) -> Self {
         let PlacedObject { id, at, z, moved, version, expires_at } = item;
-        let extra = SlotExtra { version, z, expires_at, motion };
-        let plain =
-            SlotExtra { version: moved, z: None, expires_at: None, motion: Motion::stationary(at) };
-        Self { id, at, moved, extra: (extra != plain).then(|| Box::new(extra)) }
+        let extra = SlotExtra { version, z, expires_at, motion, live };
+        Self {
+            id,
+            at,
+            moved,
+            extra: (extra != SlotExtra::plain(at, moved)).then(|| Box::new(extra)),
+        }
+    }
+
+    fn live(&self, now: UnixMs) -> Option<&(Spot, Version)> {
+        let live = self.extra.as_ref()?.live.as_deref();
+        live.filter(|(_, version)| now.0.saturating_sub(hlc::to_wall(*version).0) < LIVE_TTL_MS)
     }
 
     fn motion(&self) -> Motion {
         self.extra.as_ref().map_or_else(|| Motion::stationary(self.at), |extra| extra.motion)
     }
 
-    fn to_item(&self) -> PlacedObject {
+    fn to_item(&self, (now, positions): Moment) -> PlacedObject {
         let Self { at, moved, .. } = *self;
         let (version, z, expires_at) = match self.extra.as_deref() {
             Some(extra) => (extra.version, extra.z, extra.expires_at),
             None => (moved, None, None),
         };
+        let live = self.live(now).filter(|_| positions == Positions::Live);
+        let (at, z, moved) = live.map_or((at, z, moved), |(spot, moved)| (spot.at, spot.z, *moved));
         PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
     }
 }
@@ -145,7 +202,7 @@ impl PositionIndex {
     pub fn load(all: impl IntoIterator<Item = PlacedObject>) -> Self {
         let slot = |item: PlacedObject| {
             let motion = Motion::stationary(item.at);
-            Some(Slot::new(item, motion))
+            Some(Slot::new(item, motion, None))
         };
         let mut slots: Vec<_> = all.into_iter().map(slot).collect();
         slots.shrink_to_fit();
@@ -168,23 +225,60 @@ impl PositionIndex {
 
     /// Inserts an object or updates its position.
     pub fn put(&mut self, item: PlacedObject) {
-        let [x, y] = [item.at.x, item.at.y];
         let known = self.by_id.get(&item.id).copied();
         let held = known.and_then(|slot| Some((slot, self.slots.get_mut(slot as usize)?)));
         let Some((slot, Some(held))) = held else { return self.add(item) };
         let before = held.motion();
-        let mut motion = Motion { step: held.at.distance_squared(item.at).sqrt(), ..before };
-        if !before.bounds.contains_point(&[x, y]) {
-            // Take the shorter of the last two steps, so that a single jump does not inflate the
-            // box.
-            let reach = before.step.min(motion.step) * BOX_STEPS;
-            motion.bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
+        let live = held.extra.as_mut().and_then(|extra| extra.live.take());
+        let live = live.filter(|live| live.1 > item.moved);
+        let motion = match &live {
+            Some(live) => before.around(live.0.at, before.step).including(item.at),
+            None => before.after_step(held.at, item.at),
+        };
+        *held = Slot::new(item, motion, live);
+        self.move_leaf(slot, before, motion);
+    }
+
+    /// Records a live position, if the object is indexed with an older one.
+    pub fn put_live(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
+        let Some(&slot) = self.by_id.get(id) else { return };
+        let Some(Some(held)) = self.slots.get_mut(slot as usize) else { return };
+        let Slot { at, moved, .. } = *held;
+        let extra = held.extra.get_or_insert_with(|| Box::new(SlotExtra::plain(at, moved)));
+        let (from, newest) = extra.live.as_ref().map_or((at, moved), |live| (live.0.at, live.1));
+        if version <= newest {
+            return;
         }
-        *held = Slot::new(item, motion);
-        if motion.bounds != before.bounds {
+        let before = extra.motion;
+        extra.motion = before.after_step(from, spot.at).including(at);
+        **extra.live.get_or_insert_with(|| Box::new((spot.clone(), version))) =
+            (spot.clone(), version);
+        let after = extra.motion;
+        self.move_leaf(slot, before, after);
+    }
+
+    fn move_leaf(&mut self, slot: u32, before: Motion, after: Motion) {
+        if after.bounds != before.bounds {
             self.tree.remove(&Leaf { bounds: before.bounds, slot });
-            self.tree.insert(Leaf { bounds: motion.bounds, slot });
+            self.tree.insert(Leaf { bounds: after.bounds, slot });
         }
+    }
+
+    /// Returns an object's live position, if that is newer than the persisted one.
+    pub fn live(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)> {
+        self.at(*self.by_id.get(id)?)?.live(now).cloned()
+    }
+
+    /// Returns what a live move needs to know of an object, unless it may have expired.
+    pub fn known(&self, id: &ObjectId, now: UnixMs) -> Option<KnownObject> {
+        let held = self.at(*self.by_id.get(id)?)?;
+        let extra = held.extra.as_deref();
+        if extra.and_then(|extra| extra.expires_at).is_some_and(|at| at.0 <= now.secs().0 + 1) {
+            return None;
+        }
+        let (at, moved) = held.live(now).map_or((held.at, held.moved), |(spot, it)| (spot.at, *it));
+        let version = extra.map_or(moved, |extra| extra.version.max(moved));
+        Some(KnownObject { home: None, at: Some(at), persisted: Some(held.at), version })
     }
 
     fn add(&mut self, item: PlacedObject) {
@@ -192,7 +286,7 @@ impl PositionIndex {
         self.by_id.insert(item.id.clone(), slot);
         let motion = Motion::stationary(item.at);
         self.tree.insert(Leaf { bounds: motion.bounds, slot });
-        let new = Some(Slot::new(item, motion));
+        let new = Some(Slot::new(item, motion, None));
         match self.slots.get_mut(slot as usize) {
             Some(free) => *free = new,
             None => self.slots.push(new),
@@ -224,8 +318,14 @@ impl PositionIndex {
         })
     }
 
-    /// Returns the next page of a query.
+    /// Returns the next page of a query over the persisted positions.
     pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialPage {
+        self.page_of(query, now, Positions::Persisted)
+    }
+
+    /// Returns the next page of a query.
+    pub fn page_of(&self, query: &SpatialQuery, now: UnixMs, positions: Positions) -> SpatialPage {
+        let now = (now, positions);
         match (query.from, &query.area) {
             (Some(from), _) => self.nearest(query, from, now),
             // If the area has many objects, a scan by id fills the page quickly; if it has few,
@@ -245,7 +345,7 @@ impl PositionIndex {
     }
 
     /// Searches outwards from `from` until no remaining box can contribute to the page.
-    fn nearest(&self, query: &SpatialQuery, from: Position, now: UnixMs) -> SpatialPage {
+    fn nearest(&self, query: &SpatialQuery, from: Position, now: Moment) -> SpatialPage {
         let mut distance_max =
             query.area.as_ref().map_or(f64::INFINITY, |area| max_distance_squared(area, from));
         let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
@@ -260,8 +360,10 @@ impl PositionIndex {
             if square > distance_max {
                 break;
             }
-            let item = self.at(leaf.slot).map(Slot::to_item);
-            items.extend(item.filter(|item| query.wants(item, now) && query.is_after_cursor(item)));
+            let item = self.at(leaf.slot).map(|held| held.to_item(now));
+            items.extend(
+                item.filter(|item| query.wants(item, now.0) && query.is_after_cursor(item)),
+            );
             if items.len() >= full {
                 retain_nearest(&mut items);
                 distance_max =
@@ -277,7 +379,7 @@ impl PositionIndex {
     }
 
     /// Scans in id order. Returns `None` if `steps` entries were not enough for a page.
-    fn scan_by_id(&self, query: &SpatialQuery, now: UnixMs, steps: usize) -> Option<SpatialPage> {
+    fn scan_by_id(&self, query: &SpatialQuery, now: Moment, steps: usize) -> Option<SpatialPage> {
         let start =
             query.after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(&after.id));
         let mut page = SpatialPage::default();
@@ -286,8 +388,8 @@ impl PositionIndex {
             if step >= steps {
                 return None;
             }
-            let item = self.at(*slot).map(Slot::to_item);
-            let Some(item) = item.filter(|item| query.wants(item, now)) else { continue };
+            let item = self.at(*slot).map(|held| held.to_item(now));
+            let Some(item) = item.filter(|item| query.wants(item, now.0)) else { continue };
             if page.items.len() >= query.limit {
                 page.next = page.items.last().map(|last| query.rank(last));
                 break;
@@ -305,7 +407,7 @@ impl PositionIndex {
     }
 
     /// Searches all candidates in the area and retains the lowest ids.
-    fn within(&self, query: &SpatialQuery, area: &Area, now: UnixMs) -> SpatialPage {
+    fn within(&self, query: &SpatialQuery, area: &Area, now: Moment) -> SpatialPage {
         // One extra item shows whether another page follows.
         let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
         for leaf in self.candidates(area) {
@@ -313,7 +415,7 @@ impl PositionIndex {
             let is_behind = query.after.as_ref().is_none_or(|after| held.id > after.id);
             let is_low = lowest.len() <= query.limit
                 || lowest.peek().is_some_and(|(highest, _)| held.id < **highest);
-            if is_behind && is_low && query.wants(&held.to_item(), now) {
+            if is_behind && is_low && query.wants(&held.to_item(now), now.0) {
                 lowest.push((&held.id, leaf.slot));
                 if lowest.len() > query.limit + 1 {
                     lowest.pop();
@@ -324,7 +426,7 @@ impl PositionIndex {
         let has_more = found.len() > query.limit;
         found.truncate(query.limit);
         let held = found.into_iter().filter_map(|(_, slot)| self.at(slot));
-        let items: Vec<_> = held.map(Slot::to_item).collect();
+        let items: Vec<_> = held.map(|held| held.to_item(now)).collect();
         let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
         SpatialPage { items, next }
     }
@@ -340,5 +442,54 @@ fn max_distance_squared(area: &Area, from: Position) -> f64 {
             .into_iter()
             .map(|corner| corner.distance_squared(from))
             .fold(0.0, f64::max),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_positions_are_seen_only_on_request_and_only_while_newer_and_recent() {
+        let (now, id): (_, ObjectId) = (UnixMs(1_000_000), "a".parse().unwrap());
+        let version = |ms: u64| Version { time: hlc::from_wall(UnixMs(now.0 + ms)), node: 1 };
+        let at = |x| Position { x, y: 1.0 };
+        let persisted = |x, moved| PlacedObject {
+            id: id.clone(),
+            at: at(x),
+            z: None,
+            moved,
+            version: version(0),
+            expires_at: None,
+        };
+        let mut index = PositionIndex::load([persisted(1.0, version(0))]);
+        let seen = |index: &PositionIndex, now, positions| {
+            let finds = |x: &f64| {
+                let area = Area::new(Shape::Box(Bounds { min: at(*x), max: at(*x) })).unwrap();
+                let near =
+                    SpatialQuery { area: Some(area.clone()), ..SpatialQuery::near(at(*x), 1) };
+                let [within, near] = [SpatialQuery::within(area, 1), near]
+                    .map(|query| index.page_of(&query, now, positions));
+                assert_eq!(within, near);
+                !within.items.is_empty()
+            };
+            (1..10).map(f64::from).filter(finds).collect::<Vec<_>>()
+        };
+        for (x, ms) in [(5.0, 2), (9.0, 4), (7.0, 3)] {
+            index.put_live(&id, &Spot::of(at(x)), version(ms));
+        }
+        assert_eq!(seen(&index, now, Positions::Live), [9.0]);
+        assert_eq!(seen(&index, now, Positions::Persisted), [1.0]);
+
+        index.put(persisted(5.0, version(2)));
+        assert_eq!(seen(&index, now, Positions::Live), [9.0]);
+        assert_eq!(seen(&index, now, Positions::Persisted), [5.0]);
+        assert_eq!(seen(&index, UnixMs(now.0 + 4 + LIVE_TTL_MS), Positions::Live), [5.0]);
+
+        index.put(persisted(2.0, version(5)));
+        assert_eq!(seen(&index, now, Positions::Live), [2.0]);
+        index.remove(&id);
+        index.put_live(&id, &Spot::of(at(3.0)), version(6));
+        assert_eq!(seen(&index, now, Positions::Live), [0.0; 0]);
     }
 }

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{PlacedObject, Rank, SpatialPage, SpatialQuery};
+use super::{PlacedObject, Positions, Rank, SpatialPage, SpatialQuery};
 use crate::{
     group::table::Configuration,
+    live::is_live,
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
     register::ReplicaSet,
 };
@@ -31,6 +32,7 @@ pub fn covers_all_writes(configuration: &Configuration, responded: &BTreeSet<Nod
 pub struct SpatialMerge {
     query: SpatialQuery,
     now: UnixMs,
+    positions: Positions,
     /// The rank up to which the result is complete; `None` means to the end.
     until: Option<Rank>,
     found: BTreeMap<ObjectId, Vec<(NodeId, PlacedObject)>>,
@@ -41,7 +43,14 @@ pub struct SpatialMerge {
 impl SpatialMerge {
     pub fn new(query: SpatialQuery, now: UnixMs) -> Self {
         let (found, responded, rows) = Default::default();
-        Self { query, now, until: None, found, responded, rows }
+        Self { query, now, positions: Positions::Persisted, until: None, found, responded, rows }
+    }
+
+    /// Sets the positions that the members report. Live ones differ between replicas as a matter of
+    /// course, and the newest counts.
+    #[must_use]
+    pub fn of_positions(self, positions: Positions) -> Self {
+        Self { positions, ..self }
     }
 
     /// Adds a member's page. Returns `false` and ignores the page if it does not match the query.
@@ -88,10 +97,12 @@ impl SpatialMerge {
             let stamp = |item: &PlacedObject| (item.version, item.moved);
             let asked = set.nodes().filter(|(_, node)| self.responded.contains(node)).count();
             copies.sort_by_key(|(_, copy)| stamp(copy));
-            let is_one = copies.len() == asked
-                && copies.first().map(|(_, copy)| stamp(copy))
-                    == copies.last().map(|(_, copy)| stamp(copy));
+            let (oldest, count) = (copies.first().map(|(_, copy)| stamp(copy)), copies.len());
             let Some((_, newest)) = copies.pop() else { continue };
+            let is_moving = self.positions == Positions::Live
+                && is_live(newest.moved)
+                && oldest.is_some_and(|(version, _)| version == newest.version);
+            let is_one = count == asked && (is_moving || oldest == Some(stamp(&newest)));
             if is_one {
                 self.insert_row(newest);
             } else {

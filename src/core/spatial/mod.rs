@@ -12,7 +12,7 @@ mod query;
 
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
-pub use index::PositionIndex;
+pub use index::{LIVE_TTL_MS, PositionIndex, Positions};
 pub use merge::{SpatialMerge, covers_all_writes};
 pub use query::{
     GroupSpatialRequest, GroupSpatialResponse, PartialSpatialPage, PlacedObject, Rank,

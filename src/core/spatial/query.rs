@@ -47,6 +47,18 @@ impl PlacedObject {
         })
     }
 
+    /// Takes the position of another copy of the object, if that is a newer live one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_live_position(self, other: Self) -> Self {
+        let Self { at, z, moved, .. } = other;
+        if crate::live::is_live(moved) && moved > self.moved {
+            Self { at, z, moved, ..self }
+        } else {
+            self
+        }
+    }
+
     fn is_live(&self, now: UnixMs) -> bool {
         self.expires_at.is_none_or(|at| now.secs() < at)
     }

@@ -196,6 +196,14 @@ impl Area {
         &self.shape
     }
 
+    /// Returns the shape, if it is a circle.
+    pub(crate) fn circle(&self) -> Option<Circle> {
+        match self.shape {
+            Shape::Circle(circle) => Some(circle),
+            Shape::Box(_) | Shape::Polygon(_) => None,
+        }
+    }
+
     /// Returns the area's bounding box.
     pub fn bounds(&self) -> Bounds {
         self.bounds
@@ -242,7 +250,7 @@ impl Area {
 
 impl Circle {
     /// Compares the distance as it is reported, so that a hit's distance works as a radius.
-    fn contains(&self, point: Position) -> bool {
+    pub(crate) fn contains(&self, point: Position) -> bool {
         self.centre.distance_squared(point).sqrt() <= self.radius
     }
 

@@ -240,6 +240,10 @@ impl Overlay for Libp2pOverlay {
         self.shared.adverts()
     }
 
+    fn own_advert(&self) -> Option<GroupAdvert> {
+        self.shared.own().advert().map(|signed| signed.advert.clone())
+    }
+
     fn known(&self, near: Position) -> Vec<GroupAdvert> {
         self.shared.known(near)
     }

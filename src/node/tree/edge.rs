@@ -81,6 +81,7 @@ pub fn backend(
         membership: node.membership.clone(),
         ledger: storage.ledger,
         sweeper: storage.sweeper,
+        realtime: network_actors.realtime.clone(),
         probe: Arc::new(GrpcProbe),
         limits: service_limits(config),
         latencies,

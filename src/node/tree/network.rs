@@ -1,4 +1,5 @@
-//! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes` and `settler`.
+//! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
+//! `live_positions` and `watcher`.
 
 use std::sync::Arc;
 
@@ -18,16 +19,20 @@ use nomad_actors::{
     rpc::group_client::{GroupClient, GroupRpcHandler, LocalGroup},
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
+use nomad_api::backend::realtime_options;
 use nomad_config::SpatialConfig;
-use nomad_core::home::settler::SettlerOptions;
+use nomad_core::{group::advert_cache::ReceivedAdvert, home::settler::SettlerOptions};
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
-use nomad_service::{GroupReadRpcHandler, RemoteGroups, SpatialRpcHandler, Storage, WorldMap};
+use nomad_service::{
+    GroupReadRpcHandler, Realtime, RemoteGroups, SpatialRpcHandler, Storage, WorldMap,
+};
 
 /// The children, and the state that they share with other parts of the node.
 pub struct NetworkActors {
     pub children: Vec<ChildSpec>,
     pub map: Arc<WorldMap>,
+    pub realtime: Realtime,
     pub publisher_status: Arc<PublisherStatus>,
     pub homes_status: Arc<HomesStatusCell>,
     pub settler_status: Arc<SettlerStatusCell>,
@@ -42,15 +47,13 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
         .with_network(node.tables.watch());
     let network_table = Address::new(system, "network_table", NETWORK);
     let network = NetworkHandle::new(Arc::clone(&node.tables), network_table.clone());
-    let (adverts, tables) = (overlay.clone(), Arc::clone(&node.tables));
+    let map = Arc::new(world_map(node));
+    let (realtime, realtime_specs) =
+        Realtime::new(NETWORK, storage, &map, realtime_options(&node.config));
     let mut actors = NetworkActors {
         children: Vec::new(),
-        map: Arc::new(WorldMap::new(
-            Arc::clone(&node.view),
-            Arc::new(move || tables.status()),
-            Arc::new(move || adverts.adverts()),
-            Arc::clone(&system.clock),
-        )),
+        map,
+        realtime,
         publisher_status: Arc::default(),
         homes_status: Arc::default(),
         settler_status: Arc::default(),
@@ -68,7 +71,12 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
     let settler_spec = actors.settler(node, storage);
     actors.children =
         vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
+    actors.children.extend(realtime_specs);
 
+    let (feed, live) = (storage.feed.clone(), actors.realtime.live_handler.clone());
+    node.links.serve(Service::RemoteFeed, Arc::new(GroupRpcHandler::new(own.clone(), feed)));
+    node.links.serve(Service::Live, storage.member_filter.wrap(Service::Live, live.clone()));
+    node.links.serve(Service::RemoteLive, Arc::new(GroupRpcHandler::new(own.clone(), live)));
     let handler = SpatialRpcHandler::new(storage.reads.clone());
     node.links.serve(Service::Spatial, Arc::new(GroupRpcHandler::new(own.clone(), handler)));
     let handler = GroupReadRpcHandler::new(storage.reads.clone());
@@ -79,10 +87,25 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
         holders: overlay.clone(),
         spatial: groups.with_service(Service::Spatial),
         locations: groups.with_service(Service::Location),
+        feeds: groups.with_service(Service::RemoteFeed),
+        live_moves: groups.with_service(Service::RemoteLive),
         groups,
         network,
     });
     actors
+}
+
+fn world_map(node: &Resources) -> WorldMap {
+    let (overlay, tables) = (node.overlay.clone(), Arc::clone(&node.tables));
+    let clock = Arc::clone(&node.system.clock);
+    let adverts = move || {
+        let own = overlay
+            .own_advert()
+            .map(|advert| ReceivedAdvert { advert, received_at: clock.monotonic() });
+        overlay.adverts().into_iter().chain(own).collect()
+    };
+    let (view, clock) = (Arc::clone(&node.view), Arc::clone(&node.system.clock));
+    WorldMap::new(view, Arc::new(move || tables.status()), Arc::new(adverts), clock)
 }
 
 impl NetworkActors {
@@ -128,12 +151,12 @@ impl NetworkActors {
             status: Arc::clone(&self.publisher_status),
         };
         let (publisher, spec) = worker::<PublisherActor>(&node.system, "publisher", NETWORK, args);
-        storage.router.publisher().bind(publisher, Arc::clone(&node.view));
+        storage.feed.publisher.bind(publisher, Arc::clone(&node.view));
         spec
     }
 
     fn settler(&self, node: &Resources, storage: &Storage) -> ChildSpec {
-        let SpatialConfig { margin, settle_after, settle_rate } = node.config.spatial;
+        let SpatialConfig { margin, settle_after, settle_rate, .. } = node.config.spatial;
         let args = SettlerArgs {
             options: SettlerOptions::new(
                 margin,

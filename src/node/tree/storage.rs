@@ -1,4 +1,4 @@
-//! The children of `storage`: `local_store`, `expiry`, `replica_writer-N`, `outbox`, `replica_reader`,
+//! The children of `storage`: `local_store`, `expiry`, `feed`, `replica_writer-N`, `outbox`, `replica_reader`,
 //! `ledger` and `repair_sweeper`. [`Storage::new`] connects them to each other, so that the tests of the
 //! edges can run them without a node.
 
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::STORAGE;
 use crate::resources::Resources;
 use nomad_actors::membership::MembershipMsg;
+use nomad_api::backend::feed_options;
 use nomad_core::outbox::OutboxLimits;
 use nomad_runtime::RequestContext;
 use nomad_service::{Storage, StorageArgs};
@@ -24,6 +25,7 @@ pub fn wire(node: &Resources) -> Storage {
         ledger_cleanup: schedule.ledger_cleanup,
         repair: schedule.repair,
         cleanup: schedule.db_cleanup,
+        feed: feed_options(&node.config),
         boots: Arc::clone(&node.boots),
         on_left_behind: Arc::new(move || {
             membership.tell(&from, RequestContext::default(), MembershipMsg::LeftBehind);

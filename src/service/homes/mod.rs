@@ -55,6 +55,10 @@ pub struct RemoteGroups {
     pub spatial: GroupClient,
     /// The client for other groups' replicas, members and listings.
     pub locations: GroupClient,
+    /// The client for the feeds of other groups' members.
+    pub feeds: GroupClient,
+    /// The client for live moves.
+    pub live_moves: GroupClient,
     /// The network table.
     pub network: NetworkHandle,
 }

@@ -54,7 +54,7 @@ pub struct ReadPath {
     pub(crate) view: GroupView,
     /// Tells whether this node's replicas are up to date.
     pub(crate) repair: Arc<RepairStatusCell>,
-    transport: Arc<dyn PeerTransport>,
+    pub(crate) transport: Arc<dyn PeerTransport>,
     homes: HomePath,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.

@@ -76,7 +76,7 @@ impl ReadPath {
             return None;
         }
         let found = match self.is_replica(id, &self.view.load()) {
-            true => local_read::find(&*self.store, id, self.system.clock.wall()).ok()?,
+            true => local_read::find_live(&*self.store, id, self.system.clock.wall()).ok()?,
             false => self.read_in_group(cx, id, RetrievalMode::Fast, AbsenceQuorum::One).await?.0,
         };
         match found {

@@ -1,6 +1,5 @@
 //! Spatial queries within the group: served locally if this node replicates every object and is up
-//! to date, and
-//! otherwise by merging the pages of all members.
+//! to date, and otherwise by merging the pages of all members.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,8 +13,8 @@ use nomad_core::{
     read::listing::{ListingRequest, ListingResponse, covers},
     register::error::ReplicationError,
     spatial::{
-        Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage, SpatialQuery,
-        covers_all_writes,
+        Density, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage,
+        SpatialQuery, covers_all_writes,
     },
 };
 use nomad_runtime::RequestContext;
@@ -107,7 +106,8 @@ impl ReadPath {
         let view = self.view.load_full();
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let (now, this) = (self.system.clock.wall(), view.this.node);
-        let own = self.query_local_index(cx, query).await?;
+        let positions = if is_safe { Positions::Persisted } else { Positions::Live };
+        let own = self.query_local_index(cx, query, positions).await?;
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
         // A replica that may have missed writes does not count by itself.
@@ -115,9 +115,10 @@ impl ReadPath {
         if is_single_member || (!needs_quorum && covers(configuration, &[this].into())) {
             return Ok(GroupSpatialResult { page: own, missing: None });
         }
-        let mut merge = SpatialMerge::new(query.clone(), now);
+        let mut merge = SpatialMerge::new(query.clone(), now).of_positions(positions);
         merge.add_page(this, own);
-        let request = ListingRequest::Spatial { group: table.name.clone(), query: query.clone() };
+        let request =
+            ListingRequest::Spatial { group: table.name.clone(), query: query.clone(), positions };
         let others = table.entries.keys().filter(|node| **node != this);
         let mut asks: stream::FuturesUnordered<_> =
             others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
@@ -143,7 +144,15 @@ impl ReadPath {
         let mut reads = stream::iter(disputed)
             .map(async |newest| {
                 match self.read_safe(from, cx, &newest.id).await {
-                    Ok((object, _)) => (object.as_ref().and_then(PlacedObject::of), None),
+                    Ok((object, _)) => {
+                        let read = object.as_ref().and_then(PlacedObject::of);
+                        (
+                            read.map(
+                                |read| if is_safe { read } else { read.with_live_position(newest) },
+                            ),
+                            None,
+                        )
+                    }
                     // Fall back to the newest version that the members reported.
                     Err(error) => (Some(newest), Some(error)),
                 }
@@ -200,9 +209,11 @@ impl ReadPath {
         &self,
         cx: RequestContext,
         query: &SpatialQuery,
+        positions: Positions,
     ) -> Result<SpatialPage, ServiceError> {
         loop {
-            if let Some(page) = self.store.spatial_query(query, self.system.clock.wall()) {
+            if let Some(page) = self.store.spatial_query(query, self.system.clock.wall(), positions)
+            {
                 return Ok(page);
             }
             let now = self.system.clock.monotonic();

@@ -55,6 +55,8 @@ pub struct KnownWorld {
     pub cells: Arc<Cells>,
     /// The other live groups.
     pub groups: BTreeMap<GroupName, KnownGroup>,
+    /// The area in which the node's own group may have objects, if it has advertised one.
+    pub own_extent: Option<Extent>,
     /// The node's group when it was built.
     own: Option<String>,
     /// The sites from which the cells were computed, and the extent of each cell.
@@ -114,16 +116,19 @@ impl KnownWorld {
             .collect();
         let live = table.iter().flat_map(|table| table.live_groups());
         let others = live.filter(|(group, _)| own.as_deref() != Some(&***group));
+        let extent_of = |group: &str, advert: Option<&ReceivedAdvert>| {
+            let reported = advert.filter(|received| received.advert.world == view.world);
+            let cell = touched.get(group).copied().unwrap_or_default();
+            Some(reported?.advert.extent?.union(&cell))
+        };
+        let own_extent = own.as_ref().and_then(|own| extent_of(own, adverts.get(own)));
         let groups = others.map(|(group, _)| {
             let advert = adverts.remove(&**group);
-            let cell = touched.get(&**group).copied().unwrap_or_default();
-            let reported = advert.as_ref().filter(|received| received.advert.world == view.world);
-            let reported = reported.and_then(|received| received.advert.extent);
-            let extent = reported.map_or(Extent::EVERYWHERE, |reported| reported.union(&cell));
+            let extent = extent_of(group, advert.as_ref()).unwrap_or(Extent::EVERYWHERE);
             (Arc::clone(group), KnownGroup { advert, extent })
         });
         let groups = groups.collect();
-        Self { table, cells, groups, own, sites, touched }
+        Self { table, cells, groups, own_extent, own, sites, touched }
     }
 }
 

@@ -302,6 +302,7 @@ impl Scenario {
                 self.net.push_back((n, to, message));
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
+            RegisterEffect::Changed(_) => {}
             RegisterEffect::Rescanned { epoch } => {
                 self.rescanned.insert((n, epoch));
             }

@@ -9,8 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{PlantedBugs, World, clones::BootBugs};
 use crate::register::RegisterFaults;
-use crate::sim::seed_count;
-use rand::{TryRngCore, rngs::OsRng};
+use crate::sim::{number, seed_count, seeds};
 
 /// Size of the fixed seed range, over all tests that share it.
 const SEEDS: u64 = 20_000;
@@ -78,31 +77,10 @@ fn try_run(
     })
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| {
-        text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is not an unsigned number"))
-    })
-}
-
-/// Returns the seeds of one part of the range. The parts are separate tests, so that they run in
-/// parallel.
-fn seeds(part: u64, parts: u64) -> Vec<u64> {
-    if let Some(seed) = number("NOMAD_SEED") {
-        return if part == 0 { vec![seed] } else { Vec::new() };
-    }
-    match number("NOMAD_SOAK") {
-        Some(count) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        None => {
-            let count = seed_count(SEEDS);
-            (part * count / parts..(part + 1) * count / parts).collect()
-        }
-    }
-}
-
 /// Goal: no combination of crashes, lost, duplicated and delayed messages, partitions, clock jumps,
 /// lost disks and membership changes breaks a guarantee. Method: see `sim/registers/mod.rs`.
 fn assert_seeds_pass(part: u64, parts: u64) {
-    let seeds = seeds(part, parts);
+    let seeds = seeds(SEEDS, part, parts);
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 13];
     let mut broken = Vec::new();
@@ -161,7 +139,7 @@ fn assert_seeds_pass(part: u64, parts: u64) {
 /// `sim/registers/clones.rs`.
 #[test]
 fn clones_and_rollbacks_preserve_linearizability() {
-    let mut seeds = seeds(0, 1);
+    let mut seeds = seeds(SEEDS, 0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
         seeds.truncate(seed_count(CLONE_SEEDS) as usize);
     }
@@ -197,7 +175,7 @@ fn clones_and_rollbacks_preserve_linearizability() {
 /// see `sim/registers/transfers.rs`.
 #[test]
 fn transfers_preserve_linearizability() {
-    let mut seeds = seeds(0, 1);
+    let mut seeds = seeds(SEEDS, 0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
         seeds.truncate(seed_count(TRANSFER_SEEDS) as usize);
     }
@@ -224,7 +202,7 @@ fn transfers_preserve_linearizability() {
 /// `sim/registers/moves.rs`.
 #[test]
 fn moves_are_durable_and_preserve_value() {
-    let mut seeds = seeds(0, 1);
+    let mut seeds = seeds(SEEDS, 0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
         seeds.truncate(seed_count(MOVE_SEEDS) as usize);
     }

@@ -1,0 +1,331 @@
+//! The `live_positions` actor: takes live moves, spreads them and persists them.
+//!
+//! Drives [`LivePositions`]. Its moves are in memory only: a killed actor loses those that are not
+//! persisted, and has the feed's subscribers resynchronise.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+use strum::IntoStaticStr;
+
+use crate::{
+    feed::ChangeFeed,
+    rpc::{
+        codec::{self, WIRE_VERSION},
+        group_server::GroupService,
+    },
+    shared::group_view::GroupView,
+};
+use nomad_core::{
+    home::GroupName,
+    live::{
+        KnownObject, LiveEffect, LiveEnv, LiveEvent, LiveMove, LiveOptions, LivePositions,
+        LiveRefusal, LiveStats, PersistOutcome,
+    },
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+        trace::TraceContext,
+    },
+    register::ReplicaSet,
+    state_machine::NoResponse,
+};
+use nomad_ports::{Clock, ObjectStore, PeerHandler, PeerTransport, peer_transport::Service};
+use nomad_runtime::{
+    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
+    Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
+
+/// Maximum number of moves in one message to another node.
+const MESSAGE_MOVES_MAX: usize = 1_024;
+/// The mailbox length at which other groups' moves are refused.
+const MAILBOX_LEN_MAX: u64 = 1_024;
+
+/// A valid move, with the result of a lookup of its object if the caller has made one.
+pub type MoveRequest = (ObjectId, Spot, Option<KnownObject>);
+/// Each move's version, or the move with the reason why it was not taken.
+pub type MoveResults = Vec<Result<Version, Box<(MoveRequest, LiveRefusal)>>>;
+
+#[derive(Debug, IntoStaticStr)]
+pub enum LivePositionsMsg {
+    /// Ask: takes moves, in order.
+    Move { moves: Vec<MoveRequest>, reply: Reply<MoveResults> },
+    /// Tell: another group has taken moves of this group's objects.
+    Forwarded(Vec<LiveMove>),
+    /// Ask: persists all moves now. Replies once each has succeeded or failed.
+    Stop { reply: Reply<()> },
+    /// Tell: a completion or tick.
+    Driver(DriverMessage<Persisted>),
+}
+
+/// The end of the round that persists an object's move.
+#[derive(Debug)]
+pub struct Persisted(ObjectId, PersistOutcome);
+
+impl Traceable for Persisted {
+    fn kind(&self) -> &'static str {
+        "Persisted"
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        Some(&self.0)
+    }
+}
+
+impl Traceable for LivePositionsMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Driver(driver_message) => driver_message.kind(),
+            other => other.into(),
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Move { moves, .. } => moves.first().map(|(id, ..)| id),
+            Self::Driver(driver_message) => driver_message.object(),
+            Self::Forwarded(_) | Self::Stop { .. } => None,
+        }
+    }
+}
+
+impl ActorMessage for LivePositionsMsg {
+    fn is_abandoned(&self) -> bool {
+        matches!(self, Self::Move { reply, .. } if reply.is_closed())
+    }
+}
+
+impl DrivenMessage for LivePositionsMsg {
+    type Completion = Persisted;
+
+    fn from_driver(driver_message: DriverMessage<Persisted>) -> Self {
+        Self::Driver(driver_message)
+    }
+}
+
+/// The way to objects' homes. Each future ends by a deadline of its own.
+pub trait LiveHomes: Send + Sync + 'static {
+    /// Moves an object at its home, with this version.
+    fn persist(
+        &self,
+        id: ObjectId,
+        spot: Spot,
+        version: Version,
+    ) -> BoxFuture<'static, PersistOutcome>;
+
+    /// Sends moves to any member of another group. They may be lost.
+    fn forward(&self, home: GroupName, moves: Vec<LiveMove>) -> BoxFuture<'static, ()>;
+}
+
+#[derive(Clone)]
+pub struct LivePositionsArgs {
+    pub options: LiveOptions,
+    pub store: Arc<dyn ObjectStore>,
+    pub transport: Arc<dyn PeerTransport>,
+    pub view: GroupView,
+    pub feed: ChangeFeed,
+    pub homes: Arc<dyn LiveHomes>,
+    pub status_cell: Arc<StatusCell<LiveStats>>,
+}
+
+pub struct LivePositionsActor {
+    driver: Driver<LivePositions>,
+    args: LivePositionsArgs,
+    stats_before: LiveStats,
+    stopping: Option<Reply<()>>,
+}
+
+impl Drop for LivePositionsActor {
+    fn drop(&mut self) {
+        if self.driver.machine().stats().objects > 0 {
+            self.args.feed.report_loss();
+        }
+    }
+}
+
+struct StoreEnv<'a>(&'a dyn ObjectStore, UnixMs);
+
+impl LiveEnv for StoreEnv<'_> {
+    fn replica(&self, id: &ObjectId) -> Option<KnownObject> {
+        self.0.live_index().known(id, self.1)
+    }
+}
+
+type LiveCx<'a> = ActorContext<'a, LivePositionsMsg>;
+
+impl Worker for LivePositionsActor {
+    type Msg = LivePositionsMsg;
+    type Args = LivePositionsArgs;
+
+    fn start(args: &LivePositionsArgs, cx: &LiveCx<'_>) -> Result<Self, String> {
+        let machine = LivePositions::new(args.options, args.view.load().this.node.tag());
+        let (driver, stats_before) = (Driver::new(cx, machine), args.status_cell.read());
+        Ok(Self { driver, args: args.clone(), stats_before, stopping: None })
+    }
+
+    fn handle(&mut self, cx: &LiveCx<'_>, message: LivePositionsMsg) -> HandlerResult {
+        let event = match message {
+            LivePositionsMsg::Move { moves, reply } => {
+                let results = self.take(cx, moves);
+                // The local replicas have the moves before the caller learns of them.
+                self.step(cx, LiveEvent::Tick);
+                return Ok(reply.end(results, Outcome::Done("taken")));
+            }
+            LivePositionsMsg::Forwarded(moves) => LiveEvent::Forwarded(moves),
+            LivePositionsMsg::Stop { reply } => {
+                self.stopping = Some(reply);
+                LiveEvent::Stop
+            }
+            LivePositionsMsg::Driver(driver_message) => {
+                match self.driver.accept(cx, driver_message) {
+                    Err(outcome) => return Ok(outcome),
+                    Ok(DriverEvent::Completed(Persisted(id, outcome))) => {
+                        LiveEvent::Persisted { id, outcome }
+                    }
+                    Ok(DriverEvent::Due | DriverEvent::ViewChanged) => LiveEvent::Tick,
+                }
+            }
+        };
+        self.step(cx, event);
+        Ok(Outcome::Done("stepped"))
+    }
+}
+
+impl LivePositionsActor {
+    fn take(&mut self, cx: &LiveCx<'_>, moves: Vec<MoveRequest>) -> MoveResults {
+        let store = &*self.args.store;
+        self.driver.with_machine(cx, |machine, now| {
+            let env = StoreEnv(store, now.wall);
+            let take = |(id, spot, found): MoveRequest| {
+                let taken = machine.take(now, (&id, &spot), found, &env);
+                taken.map_err(|refusal| Box::new(((id, spot, None), refusal)))
+            };
+            moves.into_iter().map(take).collect()
+        })
+    }
+
+    fn step(&mut self, cx: &LiveCx<'_>, event: LiveEvent) {
+        for effect in self.driver.step(cx, event, &()) {
+            self.execute(cx, effect);
+        }
+        let (stats, before) = (self.driver.machine().stats(), self.stats_before);
+        let (moves, persists) = (before.moves + stats.moves, before.persists + stats.persists);
+        self.args.status_cell.set(LiveStats { moves, persists, ..stats });
+        if let Some(reply) = self.stopping.take_if(|_| stats.objects == 0) {
+            reply.send(());
+        }
+    }
+
+    fn execute(&self, cx: &LiveCx<'_>, effect: LiveEffect) {
+        let LivePositionsArgs { store, feed, homes, .. } = &self.args;
+        match effect {
+            LiveEffect::Report(moves) => {
+                store.live_index().put(&moves, cx.system.clock.wall());
+                feed.report_moves(cx.me.name(), moves);
+            }
+            LiveEffect::Send { home: None, moves } => self.send_to_replicas(&moves),
+            LiveEffect::Send { home: Some(home), moves } => {
+                for part in moves.chunks(MESSAGE_MOVES_MAX) {
+                    cx.tasks.spawn_to_completion(homes.forward(Arc::clone(&home), part.to_vec()));
+                }
+            }
+            LiveEffect::Persist { id, spot, version } => {
+                let round = homes.persist(id.clone(), spot, version).map(Ok::<_, NoResponse>);
+                // The round is not part of the request whose move happens to start it.
+                let cx = &cx.with_request(RequestContext::default());
+                self.driver.spawn(cx, round, move |outcome| {
+                    Persisted(id.clone(), outcome.unwrap_or(PersistOutcome::Failed))
+                });
+            }
+        }
+    }
+
+    fn send_to_replicas(&self, moves: &[LiveMove]) {
+        let view = self.args.view.load();
+        let Some(table) = view.group().filter(|table| table.entries.len() > 1) else { return };
+        let mut by_node: BTreeMap<NodeId, Vec<&LiveMove>> = BTreeMap::new();
+        for taken in moves {
+            let replicas = ReplicaSet::of(&taken.id, table.configuration());
+            for (_, node) in replicas.nodes().filter(|(_, node)| *node != view.this.node) {
+                by_node.entry(node).or_default().push(taken);
+            }
+        }
+        for (node, moves) in by_node {
+            let bodies =
+                moves.chunks(MESSAGE_MOVES_MAX).map(|part| codec::encode(WIRE_VERSION, &part));
+            for body in bodies.flatten() {
+                // A lost move is replaced by the next one, or by its persisted position.
+                drop(self.args.transport.tell(node, Service::Live, TraceContext::default(), body));
+            }
+        }
+    }
+}
+
+/// RPC handler for live moves from other nodes. Those of members go straight to the local replicas,
+/// and those of other groups to the actor.
+#[derive(Clone)]
+pub struct LiveRpcHandler {
+    pub actor: Address<LivePositionsMsg>,
+    pub store: Arc<dyn ObjectStore>,
+    pub view: GroupView,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl LiveRpcHandler {
+    /// Drops the moves that no correct node sends.
+    fn valid(&self, mut moves: Vec<LiveMove>) -> Vec<LiveMove> {
+        let (world, now, skew) = (self.view.load().world, self.clock.wall(), self.clock.skew());
+        moves.truncate(MESSAGE_MOVES_MAX);
+        moves.retain(|LiveMove { id, spot, version, previous, persisted }| {
+            let mut positions = [Some(spot.at), *previous, *persisted].into_iter().flatten();
+            !id.is_hidden()
+                && spot.is_valid()
+                && skew.allows(*version, now)
+                && positions.all(|at| world.position(at.x, at.y).is_ok())
+        });
+        moves
+    }
+}
+
+impl PeerHandler for LiveRpcHandler {
+    fn handle_request(
+        &self,
+        _: NodeId,
+        _: TraceContext,
+        _: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        std::future::ready(Err("live moves are notifications".to_owned())).boxed()
+    }
+
+    fn handle_notification(&self, from: NodeId, _: TraceContext, body: Bytes) {
+        match codec::decode(WIRE_VERSION, &body) {
+            Ok(moves) => self.store.live_index().put(&self.valid(moves), self.clock.wall()),
+            Err(reason) => tracing::debug!(%from, reason, "cannot decode a member's live moves"),
+        }
+    }
+}
+
+impl GroupService for LiveRpcHandler {
+    type Request = Vec<LiveMove>;
+    type Response = ();
+
+    fn serve(
+        &self,
+        _: GroupName,
+        trace: TraceContext,
+        moves: Vec<LiveMove>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let (cx, message) = (
+            RequestContext { trace, deadline: None },
+            LivePositionsMsg::Forwarded(self.valid(moves)),
+        );
+        let is_taken = self.actor.mailbox_len() < MAILBOX_LEN_MAX
+            && self.actor.tell(&"link".into(), cx, message);
+        std::future::ready(is_taken.then_some(()).ok_or_else(|| "the node is busy".to_owned()))
+            .boxed()
+    }
+}

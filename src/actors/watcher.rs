@@ -1,0 +1,287 @@
+//! The `watcher` actor: serves this node's watches.
+//!
+//! Drives [`Watcher`], sends its requests through a [`WatchSources`], and puts its events into the
+//! clients' channels. If the actor is killed, their streams end and they resume from a bookmark.
+
+use std::{collections::HashMap, sync::Arc};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use strum::IntoStaticStr;
+use tokio::sync::{mpsc, watch};
+
+use crate::shared::group_view::GroupView;
+use nomad_core::{
+    feed::{FeedRequest, FeedResponse, ScopeRange},
+    home::{GroupName, remote_groups::Contact},
+    model::{object::ObjectId, time::MonotonicUs},
+    state_machine::NoResponse,
+    watch::{
+        ConnectionId, FoundObject, ScopePage, Topology, WatchCommand, WatchError, WatchEvent,
+        Watcher, WatcherEffect, WatcherEnv, WatcherEvent, WatcherOptions, WatcherStats,
+    },
+};
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
+    Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
+
+/// The interval at which the groups and their extents are read.
+const TOPOLOGY_INTERVAL_US: u64 = 250_000;
+
+/// One tick's events for a connection, each with the number of its watch.
+pub type EventBatch = Vec<(u32, WatchEvent)>;
+
+/// The actor's end of a client's stream. If it is dropped without a reason, the stream ends as
+/// interrupted.
+#[derive(Debug)]
+pub struct ClientSink {
+    pub batches: mpsc::Sender<EventBatch>,
+    pub closed: watch::Sender<Option<WatchError>>,
+}
+
+impl ClientSink {
+    fn close(self, reason: WatchError) {
+        self.closed.send_replace(Some(reason));
+    }
+}
+
+#[derive(Debug, IntoStaticStr)]
+pub enum WatcherMsg {
+    /// Tell: a client has opened a stream.
+    Open { connection: ConnectionId, sink: ClientSink },
+    /// Ask: starts, updates or cancels the watch with this number.
+    Command {
+        connection: ConnectionId,
+        watch: u32,
+        command: WatchCommand,
+        reply: Reply<Result<(), WatchError>>,
+    },
+    /// Tell: the client has gone.
+    Close { connection: ConnectionId },
+    /// Ask: sends a bookmark on every watch, and ends all streams.
+    Stop { reply: Reply<()> },
+    /// Tell: a completion, view change or tick.
+    Driver(DriverMessage<WatcherCompletion>),
+}
+
+/// The result of an effect.
+#[derive(Debug)]
+pub struct WatcherCompletion(WatcherEvent);
+
+impl Traceable for WatcherCompletion {
+    fn kind(&self) -> &'static str {
+        match self.0 {
+            WatcherEvent::Queried { .. } => "Queried",
+            WatcherEvent::Read { .. } => "Read",
+            _ => "Responded",
+        }
+    }
+}
+
+impl Traceable for WatcherMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Driver(driver_message) => driver_message.kind(),
+            other => other.into(),
+        }
+    }
+}
+
+impl ActorMessage for WatcherMsg {
+    fn is_abandoned(&self) -> bool {
+        matches!(self, Self::Command { reply, .. } if reply.is_closed())
+    }
+}
+
+impl DrivenMessage for WatcherMsg {
+    type Completion = WatcherCompletion;
+
+    fn from_driver(driver_message: DriverMessage<WatcherCompletion>) -> Self {
+        Self::Driver(driver_message)
+    }
+}
+
+/// The way to the groups. Each future ends by a deadline of its own, with `None` on any failure.
+pub trait WatchSources: Send + Sync + 'static {
+    fn topology(&self) -> Topology;
+
+    /// Executes [`WatcherEffect::Ask`].
+    fn ask(
+        &self,
+        group: GroupName,
+        member: Option<Contact>,
+        request: FeedRequest,
+    ) -> BoxFuture<'static, Option<FeedResponse>>;
+
+    /// Executes [`WatcherEffect::Query`].
+    fn query(
+        &self,
+        group: GroupName,
+        range: ScopeRange,
+        after: Option<ObjectId>,
+    ) -> BoxFuture<'static, Option<ScopePage>>;
+
+    /// Executes [`WatcherEffect::Read`].
+    fn read(&self, id: ObjectId) -> BoxFuture<'static, Option<FoundObject>>;
+}
+
+#[derive(Clone)]
+pub struct WatcherArgs {
+    pub options: WatcherOptions,
+    pub view: GroupView,
+    pub sources: Arc<dyn WatchSources>,
+    pub status_cell: Arc<StatusCell<WatcherStats>>,
+}
+
+#[derive(Default)]
+struct Sinks(HashMap<ConnectionId, ClientSink>);
+
+impl WatcherEnv for Sinks {
+    fn is_writable(&self, connection: ConnectionId) -> bool {
+        self.0.get(&connection).is_some_and(|sink| sink.batches.capacity() > 0)
+    }
+}
+
+pub struct WatcherActor {
+    driver: Driver<Watcher>,
+    args: WatcherArgs,
+    sinks: Sinks,
+    topology_at: MonotonicUs,
+    is_stopped: bool,
+    stats_before: WatcherStats,
+}
+
+type WatcherCx<'a> = ActorContext<'a, WatcherMsg>;
+
+impl Worker for WatcherActor {
+    type Msg = WatcherMsg;
+    type Args = WatcherArgs;
+
+    fn start(args: &WatcherArgs, cx: &WatcherCx<'_>) -> Result<Self, String> {
+        let mut driver = Driver::new(cx, Watcher::new(args.options, args.sources.topology()));
+        driver.watch_view(cx, args.view.watch());
+        let mut actor = Self {
+            driver,
+            args: args.clone(),
+            sinks: Sinks::default(),
+            topology_at: MonotonicUs(0),
+            is_stopped: false,
+            stats_before: args.status_cell.read(),
+        };
+        actor.step(cx, WatcherEvent::Tick);
+        Ok(actor)
+    }
+
+    fn handle(&mut self, cx: &WatcherCx<'_>, message: WatcherMsg) -> HandlerResult {
+        match message {
+            WatcherMsg::Open { sink, .. } if self.is_stopped => sink.close(WatchError::Stopping),
+            WatcherMsg::Open { connection, sink } => drop(self.sinks.0.insert(connection, sink)),
+            WatcherMsg::Command { connection, watch, command, reply } => {
+                reply.send(self.command(cx, (connection, watch), command));
+                self.step(cx, WatcherEvent::Tick);
+            }
+            WatcherMsg::Close { connection } => {
+                self.sinks.0.remove(&connection);
+                self.step(cx, WatcherEvent::Disconnected(connection));
+            }
+            WatcherMsg::Stop { reply } => {
+                self.is_stopped = true;
+                self.step(cx, WatcherEvent::Stop);
+                self.sinks.0.drain().for_each(|(_, sink)| sink.close(WatchError::Stopping));
+                reply.send(());
+            }
+            WatcherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
+                Err(outcome) => return Ok(outcome),
+                Ok(DriverEvent::Completed(WatcherCompletion(event))) => self.step(cx, event),
+                Ok(DriverEvent::Due) => self.step(cx, WatcherEvent::Tick),
+                Ok(DriverEvent::ViewChanged) => self.topology_at = MonotonicUs(0),
+            },
+        }
+        if self.driver.machine().is_active() {
+            self.update_topology(cx);
+        }
+        Ok(Outcome::Done("stepped"))
+    }
+}
+
+impl WatcherActor {
+    fn command(
+        &mut self,
+        cx: &WatcherCx<'_>,
+        watch: (ConnectionId, u32),
+        command: WatchCommand,
+    ) -> Result<(), WatchError> {
+        if !self.sinks.0.contains_key(&watch.0) {
+            return Err(if self.is_stopped {
+                WatchError::Stopping
+            } else {
+                WatchError::Interrupted
+            });
+        }
+        self.update_topology(cx);
+        self.driver.with_machine(cx, |machine, now| machine.command(now, watch, command))
+    }
+
+    fn update_topology(&mut self, cx: &WatcherCx<'_>) {
+        let now = cx.system.clock.monotonic();
+        if self.topology_at <= now {
+            self.topology_at = now.plus_us(TOPOLOGY_INTERVAL_US);
+            self.driver.wake_after(cx, TOPOLOGY_INTERVAL_US);
+            self.step(cx, WatcherEvent::Topology(self.args.sources.topology()));
+        }
+    }
+
+    fn step(&mut self, cx: &WatcherCx<'_>, event: WatcherEvent) {
+        for effect in self.driver.step(cx, event, &self.sinks) {
+            self.execute(cx, effect);
+        }
+        let (stats, before) = (self.driver.machine().stats(), &self.stats_before);
+        self.args.status_cell.set(WatcherStats {
+            connections: self.sinks.0.len() as u64,
+            events: before.events + stats.events,
+            gaps: before.gaps + stats.gaps,
+            stalls: before.stalls + stats.stalls,
+            resyncs: before.resyncs + stats.resyncs,
+            ..stats
+        });
+    }
+
+    fn execute(&mut self, cx: &WatcherCx<'_>, effect: WatcherEffect) {
+        let sources = &self.args.sources;
+        match effect {
+            WatcherEffect::Ask { ticket, group, member, request } => {
+                let asked = sources.ask(group, member, request);
+                self.spawn(cx, asked, move |response| WatcherEvent::Responded { ticket, response });
+            }
+            WatcherEffect::Query { ticket, group, range, after } => {
+                let queried = sources.query(group, range, after);
+                self.spawn(cx, queried, move |page| WatcherEvent::Queried { ticket, page });
+            }
+            WatcherEffect::Read { ticket, id } => {
+                self.spawn(cx, sources.read(id), move |found| WatcherEvent::Read { ticket, found });
+            }
+            WatcherEffect::Deliver { connection, events } => {
+                // There is capacity, so this fails only if the client has gone.
+                self.sinks.0.get(&connection).map(|sink| sink.batches.try_send(events));
+            }
+            WatcherEffect::Close { connection, reason } => {
+                if let Some(sink) = self.sinks.0.remove(&connection) {
+                    sink.close(reason);
+                }
+            }
+        }
+    }
+
+    fn spawn<T: Send + 'static>(
+        &self,
+        cx: &WatcherCx<'_>,
+        result: BoxFuture<'static, Option<T>>,
+        to_event: impl Fn(Option<T>) -> WatcherEvent + Send + 'static,
+    ) {
+        // Subscriptions are shared, and outlive the request that caused them.
+        let cx = &cx.with_request(RequestContext::default());
+        let result = result.map(|result| result.ok_or(NoResponse));
+        self.driver.spawn(cx, result, move |result| WatcherCompletion(to_event(result.ok())));
+    }
+}

@@ -1,0 +1,406 @@
+//! Live moves: positions that are acknowledged from memory and persisted later (watch rule 7).
+//!
+//! The node that takes a move holds the newest one per object. It reports each move at once, sends
+//! the newest to the object's replicas or home once per tick, and persists it with its own version:
+//! the first at once, later ones at an interval and when the object comes to rest.
+//!
+//! Invariant: a reported move is persisted, unless a newer one is, the object is gone, or the node
+//! stops.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use slab::Slab;
+
+use crate::{
+    home::{
+        GroupName,
+        queues::{HomeKey, HomeQueues},
+    },
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+        position::Spot,
+        time::{MonotonicUs, UnixMs},
+    },
+    state_machine::{Now, StateMachine},
+    world::Position,
+};
+
+/// The time without a move after which an object is at rest.
+const REST_US: u64 = 1_000_000;
+/// The number of phases over which the persists of moving objects are spread.
+const SPREAD: u64 = 256;
+const RETRY_DELAY_US: u64 = 500_000;
+/// How long a move waits for an object that its home lacks: it may still be in an outbox.
+const MISSING_TIMEOUT_US: u64 = 60_000_000;
+/// Marks the versions of live moves. It is the highest bit of the counter, which other clocks
+/// reach only under extreme load; a false mark costs a few messages.
+const LIVE_MARK: u64 = 1 << 15;
+
+/// Returns whether a position's version was issued for a live move.
+pub fn is_live(version: Version) -> bool {
+    version.time & LIVE_MARK != 0
+}
+
+/// A live move, with the positions at which a watcher may have the object.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct LiveMove {
+    pub id: ObjectId,
+    pub spot: Spot,
+    pub version: Version,
+    /// The position that was last reported to the receiver.
+    pub previous: Option<Position>,
+    /// The persisted position, as far as the sender knows.
+    pub persisted: Option<Position>,
+}
+
+/// What is known of an object that exists.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct KnownObject {
+    /// Its home, if that is another group.
+    pub home: Option<GroupName>,
+    /// Its newest position, live or not.
+    pub at: Option<Position>,
+    pub persisted: Option<Position>,
+    /// The highest version of its value and position.
+    pub version: Version,
+}
+
+/// The local replicas.
+pub trait LiveEnv {
+    /// Returns an object if this node has a replica of it with a position.
+    fn replica(&self, id: &ObjectId) -> Option<KnownObject>;
+}
+
+/// The reason why a move was not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LiveRefusal {
+    /// The caller must look the object up, and repeat the move with the result.
+    Unknown,
+    /// The node is at its limit of moving objects.
+    Full,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct LiveOptions {
+    /// `spatial.tick`.
+    pub tick_us: u64,
+    /// `spatial.persistEvery`.
+    pub persist_us: u64,
+    /// `limits.liveObjects`.
+    pub objects_max: usize,
+}
+
+#[derive(Debug)]
+pub enum LiveEvent {
+    /// Moves that another group has taken for objects of this one. This node takes them too.
+    Forwarded(Vec<LiveMove>),
+    /// Completion of [`LiveEffect::Persist`].
+    Persisted {
+        id: ObjectId,
+        outcome: PersistOutcome,
+    },
+    /// From now on, moves are persisted without delay.
+    Stop,
+    Tick,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PersistOutcome {
+    /// The home has this position or a newer one. Holds the home, if that is another group.
+    Done(Option<GroupName>),
+    Missing,
+    Failed,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum LiveEffect {
+    /// Apply these moves to the local replicas, and report them to the change feed.
+    Report(Vec<LiveMove>),
+    /// Send these moves to the other replicas, or to any member of another group. They may be lost.
+    Send { home: Option<GroupName>, moves: Vec<LiveMove> },
+    /// Move the object at its home, with this version. Completes with [`LiveEvent::Persisted`].
+    Persist { id: ObjectId, spot: Spot, version: Version },
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LiveStats {
+    pub objects: u64,
+    pub moves: u64,
+    pub persists: u64,
+}
+
+#[derive(Debug)]
+struct MovingObject {
+    /// The newest move. Its `previous` is the position that was last sent.
+    newest: LiveMove,
+    home: Option<GroupName>,
+    /// Whether the last move found a local replica. If the next does not, the object may be gone.
+    has_replica: bool,
+    is_unsent: bool,
+    moved_at: MonotonicUs,
+    /// The version that the home is known to have.
+    persisted: Version,
+    /// The move that is being persisted, and its queue.
+    persisting: Option<(Version, Position, HomeKey)>,
+    /// The time at which a moving object is next persisted.
+    persist_at: MonotonicUs,
+    /// Since when the home has lacked the object.
+    missing_since: Option<MonotonicUs>,
+}
+
+#[derive(Debug)]
+pub struct LivePositions {
+    options: LiveOptions,
+    /// The node's tag in its versions.
+    tag: u64,
+    slots: BTreeMap<ObjectId, usize>,
+    objects: Slab<MovingObject>,
+    /// One entry for each object that is not due or being persisted. It may be early, but never late.
+    timers: BTreeSet<(MonotonicUs, usize)>,
+    unreported: Vec<LiveMove>,
+    unsent: Vec<usize>,
+    send_at: MonotonicUs,
+    /// The objects that are due to be persisted.
+    due: HomeQueues<usize>,
+    is_stopping: bool,
+    stats: LiveStats,
+}
+
+impl StateMachine for LivePositions {
+    type Event = LiveEvent;
+    type Effect = LiveEffect;
+    type Env<'a> = ();
+
+    fn step(&mut self, now: Now, event: LiveEvent, (): &()) -> Vec<LiveEffect> {
+        let time = now.monotonic;
+        match event {
+            LiveEvent::Forwarded(moves) => moves.into_iter().for_each(|it| self.adopt(now, it)),
+            LiveEvent::Persisted { id, outcome } => self.on_persisted(time, &id, outcome),
+            LiveEvent::Stop => {
+                self.is_stopping = true;
+                self.timers = self.timers.iter().map(|(_, slot)| (time, *slot)).collect();
+            }
+            LiveEvent::Tick => {}
+        }
+        let mut effects = Vec::new();
+        if !self.unreported.is_empty() {
+            effects.push(LiveEffect::Report(std::mem::take(&mut self.unreported)));
+        }
+        if !self.unsent.is_empty() && self.send_at <= time {
+            self.send_at = time.plus_us(self.options.tick_us);
+            self.send(&mut effects);
+        }
+        self.run_timers(time);
+        self.start_persists(time, &mut effects);
+        effects
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        let timer = self.timers.first();
+        let sends = (!self.unsent.is_empty()).then_some(self.send_at);
+        timer.map(|(at, _)| *at).into_iter().chain(sends).min()
+    }
+}
+
+impl LivePositions {
+    /// Creates the table of the node with this tag.
+    pub fn new(options: LiveOptions, node_tag: u64) -> Self {
+        Self {
+            options,
+            // Differs from the tag of the node's other clocks, so that no version is issued twice.
+            tag: !node_tag,
+            slots: BTreeMap::new(),
+            objects: Slab::new(),
+            timers: BTreeSet::new(),
+            unreported: Vec::new(),
+            unsent: Vec::new(),
+            send_at: MonotonicUs(0),
+            due: HomeQueues::default(),
+            is_stopping: false,
+            stats: LiveStats::default(),
+        }
+    }
+
+    pub fn stats(&self) -> LiveStats {
+        LiveStats { objects: self.objects.len() as u64, ..self.stats }
+    }
+
+    /// Takes a valid move and returns its version. `found` is the result of a lookup, if the caller
+    /// has made one. The effects follow with the next step.
+    pub fn take(
+        &mut self,
+        now: Now,
+        (id, spot): (&ObjectId, &Spot),
+        found: Option<KnownObject>,
+        env: &dyn LiveEnv,
+    ) -> Result<Version, LiveRefusal> {
+        let (replica, slot) = (env.replica(id), self.slots.get(id).copied());
+        let has_replica = replica.is_some();
+        let own = slot.and_then(|slot| self.objects.get(slot));
+        let known = match (replica.or(found), own) {
+            (Some(known), _) => known,
+            (None, Some(own)) if !own.has_replica && own.missing_since.is_none() => {
+                let LiveMove { spot, persisted, version, .. } = &own.newest;
+                let (home, at) = (own.home.clone(), Some(spot.at));
+                KnownObject { home, at, persisted: *persisted, version: *version }
+            }
+            (None, _) => return Err(LiveRefusal::Unknown),
+        };
+        let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
+        let previous = own.map(|own| own.spot.at).or(known.at);
+        let version = self.next_version(now.wall, own.map_or(known.version, |own| own.version));
+        let (id, spot) = (id.clone(), spot.clone());
+        let taken = LiveMove { id, spot, version, previous, persisted: known.persisted };
+        self.insert(now.monotonic, slot, taken, (known.home, has_replica))?;
+        Ok(version)
+    }
+
+    /// Returns a version above `base`. It lies just before the present millisecond, so that a
+    /// durable write which follows at once is newer.
+    fn next_version(&self, now: UnixMs, base: Version) -> Version {
+        let time = hlc::from_wall(now).saturating_sub(LIVE_MARK);
+        Version { time: time.max(base.time.saturating_add(1) | LIVE_MARK), node: self.tag }
+    }
+
+    fn adopt(&mut self, now: Now, taken: LiveMove) {
+        let slot = self.slots.get(&taken.id).copied();
+        let own = slot.and_then(|slot| self.objects.get(slot));
+        if own.is_none_or(|own| own.newest.version < taken.version) {
+            // At the limit the move is dropped: the node that took it first persists it too.
+            let _ = self.insert(now.monotonic, slot, taken, (None, false));
+        }
+    }
+
+    fn insert(
+        &mut self,
+        now: MonotonicUs,
+        slot: Option<usize>,
+        taken: LiveMove,
+        (home, has_replica): (Option<GroupName>, bool),
+    ) -> Result<(), LiveRefusal> {
+        match slot.and_then(|slot| Some((slot, self.objects.get_mut(slot)?))) {
+            Some((slot, object)) => {
+                let previous =
+                    if object.is_unsent { object.newest.previous } else { taken.previous };
+                object.newest = LiveMove { previous, ..taken.clone() };
+                (object.home, object.has_replica, object.moved_at) = (home, has_replica, now);
+                if !std::mem::replace(&mut object.is_unsent, true) {
+                    self.unsent.push(slot);
+                }
+                // The object exists again, so its backoff ends.
+                if object.missing_since.take().is_some()
+                    && self.timers.remove(&(object.persist_at, slot))
+                {
+                    object.persist_at = now;
+                    self.timers.insert((now, slot));
+                }
+            }
+            None if self.slots.len() >= self.options.objects_max => return Err(LiveRefusal::Full),
+            None => {
+                let slot = self.objects.insert(MovingObject {
+                    newest: taken.clone(),
+                    home,
+                    has_replica,
+                    is_unsent: true,
+                    moved_at: now,
+                    persisted: Version::default(),
+                    persisting: None,
+                    persist_at: now,
+                    missing_since: None,
+                });
+                self.slots.insert(taken.id.clone(), slot);
+                self.timers.insert((now, slot));
+                self.unsent.push(slot);
+            }
+        }
+        self.stats.moves += 1;
+        self.unreported.push(taken);
+        Ok(())
+    }
+
+    fn send(&mut self, effects: &mut Vec<LiveEffect>) {
+        let mut by_home: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for slot in self.unsent.drain(..) {
+            let Some(object) = self.objects.get_mut(slot).filter(|it| it.is_unsent) else {
+                continue;
+            };
+            object.is_unsent = false;
+            by_home.entry(object.home.clone()).or_default().push(object.newest.clone());
+        }
+        effects.extend(by_home.into_iter().map(|(home, moves)| LiveEffect::Send { home, moves }));
+    }
+
+    fn run_timers(&mut self, now: MonotonicUs) {
+        while self.timers.first().is_some_and(|(at, _)| *at <= now) {
+            let Some((_, slot)) = self.timers.pop_first() else { return };
+            let Some(object) = self.objects.get_mut(slot) else { continue };
+            let rests_at = object.moved_at.plus_us(REST_US);
+            let due = rests_at.min(object.persist_at);
+            let is_persisted = object.persisted >= object.newest.version;
+            if is_persisted && (rests_at <= now || self.is_stopping) {
+                self.remove(slot);
+            } else if is_persisted {
+                // Another move may come, and may be due before the object is at rest.
+                let next = due.max(now.plus_us(self.options.tick_us));
+                self.timers.insert((next, slot));
+            } else if due <= now || self.is_stopping {
+                self.due.push(object.home.clone(), slot);
+            } else {
+                self.timers.insert((due, slot));
+            }
+        }
+    }
+
+    fn start_persists(&mut self, now: MonotonicUs, effects: &mut Vec<LiveEffect>) {
+        while let Some((home, slot)) = self.due.start() {
+            // An object is removed only by its timer or at the end of a persist.
+            let Some(object) = self.objects.get_mut(slot) else { continue };
+            let LiveMove { id, spot, version, .. } = object.newest.clone();
+            object.persisting = Some((version, spot.at, home));
+            // The first interval varies, so that objects which start together are not persisted
+            // together from then on.
+            let is_first = object.persisted == Version::default();
+            let parts = if is_first { SPREAD - slot as u64 % SPREAD } else { SPREAD };
+            object.persist_at = now.plus_us(self.options.persist_us * parts / SPREAD);
+            effects.push(LiveEffect::Persist { id, spot, version });
+        }
+    }
+
+    fn on_persisted(&mut self, now: MonotonicUs, id: &ObjectId, outcome: PersistOutcome) {
+        let Some(&slot) = self.slots.get(id) else { return };
+        let Some(object) = self.objects.get_mut(slot) else { return };
+        let Some((version, at, queue)) = object.persisting.take() else { return };
+        self.due.finish(&queue);
+        let retry_at = match outcome {
+            PersistOutcome::Done(home) => {
+                self.stats.persists += 1;
+                (object.persisted, object.newest.persisted) = (version, Some(at));
+                (object.home, object.missing_since) = (home, None);
+                self.timers.insert((now, slot));
+                return;
+            }
+            _ if self.is_stopping => return self.remove(slot),
+            PersistOutcome::Failed => now.plus_us(RETRY_DELAY_US),
+            PersistOutcome::Missing => {
+                let waited_us = now.since(*object.missing_since.get_or_insert(now));
+                if waited_us >= MISSING_TIMEOUT_US && now.since(object.moved_at) >= REST_US {
+                    return self.remove(slot);
+                }
+                now.plus_us(waited_us.clamp(self.options.tick_us, MISSING_TIMEOUT_US / 4))
+            }
+        };
+        object.persist_at = retry_at;
+        self.timers.insert((retry_at, slot));
+    }
+
+    fn remove(&mut self, slot: usize) {
+        if let Some(object) = self.objects.try_remove(slot) {
+            self.slots.remove(&object.newest.id);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Reports the ends of this node's rounds to the change feed (watch rules 1 and 2).
+//!
+//! Invariant: a proposal that may change the chosen value is followed by a report, of the chosen
+//! value or of an unknown outcome.
+
+use super::{
+    OpId, RegisterEffect, RegisterOutcome, Registers, Value,
+    pending_writes::OnDurable,
+    round::{Round, RoundTask},
+};
+use crate::{
+    feed::{PriorState, RegisterChange},
+    home::OwnershipChange,
+    model::object::ObjectId,
+};
+
+/// The outcomes of a round's operations.
+type Results<'a> = &'a [(OpId, RegisterOutcome)];
+
+impl RoundTask {
+    /// Returns whether the task may have changed what a published copy shows. A copy retains the
+    /// position that it had when it was published.
+    fn is_write(&self, results: Results<'_>) -> bool {
+        let may_write = match self {
+            Self::Changes(changes) => changes.iter().any(|(_, change)| !change.is_move()),
+            Self::Merge(..) | Self::Salvage(..) | Self::Expire => true,
+            Self::ChangeOwnership(_, change) => change.makes_home(),
+            Self::Identity | Self::PurgeTombstone(_) | Self::Repair | Self::Rescan => false,
+        };
+        may_write && (results.is_empty() || results.iter().any(|(_, it)| it.may_have_changed()))
+    }
+
+    /// Returns the report for a task of a sole replica. `written` is the new value, if any.
+    pub(super) fn sole_replica_report(
+        &self,
+        id: &ObjectId,
+        results: Results<'_>,
+        found: &Value,
+        written: Option<&Value>,
+    ) -> Option<OnDurable> {
+        let (is_write, prior) = (self.is_write(results), Some(PriorState::of(found)));
+        ((written.is_some() || is_write) && !id.is_hidden())
+            .then(|| OnDurable::Report(self.change(id, written.unwrap_or(found), prior, is_write)))
+    }
+
+    fn change(
+        &self,
+        id: &ObjectId,
+        value: &Value,
+        prior: Option<PriorState>,
+        is_write: bool,
+    ) -> Box<RegisterChange> {
+        // An expiry or a change of ownership leaves the version as it is.
+        let committed = match (self, value) {
+            (Self::Changes(_) | Self::Merge(..), Value::Live(object)) => Some(object.version),
+            (Self::Merge(_, merged), _) if merged == value => merged.version(),
+            _ => None,
+        };
+        let (id, chosen) = (id.clone(), Some(value.clone()));
+        Box::new(RegisterChange { id, chosen, prior, is_write, committed })
+    }
+}
+
+impl OwnershipChange {
+    /// Returns whether the change starts a period in which this group is the home.
+    pub(super) fn makes_home(&self) -> bool {
+        matches!(self, Self::Arrive { .. } | Self::Adopt { .. } | Self::Unseal { .. })
+    }
+}
+
+impl Registers {
+    /// Records that a round proposes a value. Unless `is_effect`, that is the value which it found.
+    pub(super) fn record_proposal(
+        &mut self,
+        id: &ObjectId,
+        round: &Round,
+        (value, results): (&Value, Results<'_>),
+        is_effect: bool,
+    ) {
+        // Subscribers resynchronise after a change of the members, so rescans need no reports.
+        let is_rescan = matches!(round.task, RoundTask::Rescan);
+        if id.is_hidden() || is_rescan || (!is_effect && round.prior.is_some()) {
+            return;
+        }
+        let is_write = round.task.is_write(results);
+        if self.options.faults().reports_on_accept {
+            let change = round.task.change(id, value, round.prior, is_write);
+            self.out.push(RegisterEffect::Changed(change));
+        }
+        let unreported = &mut self.queues.entry(id.clone()).or_default().unreported;
+        *unreported = Some(is_write || *unreported == Some(true));
+    }
+
+    /// Returns the state that a round builds on, if its subscribers are known to have that one.
+    pub(super) fn prior_state(&self, id: &ObjectId, chosen: &Value) -> Option<PriorState> {
+        let has_proposed = self.queues.get(id).is_some_and(|queue| queue.unreported.is_some());
+        (!has_proposed).then(|| PriorState::of(chosen))
+    }
+
+    /// Reports the value that a round has found or made chosen, if it may be new.
+    pub(super) fn report_chosen(
+        &mut self,
+        id: &ObjectId,
+        round: &Round,
+        (value, results): (&Value, Results<'_>),
+    ) {
+        let unreported = self.queues.get_mut(id).and_then(|queue| queue.unreported.take());
+        let is_write = unreported == Some(true) || round.task.is_write(results);
+        if (unreported.is_some() || is_write) && !id.is_hidden() {
+            let change = round.task.change(id, value, round.prior, is_write);
+            self.out.push(RegisterEffect::Changed(change));
+        }
+    }
+
+    /// Reports an unknown outcome if an object's last round has ended without a report.
+    pub(super) fn report_abandoned(&mut self, id: &ObjectId) {
+        let idle = self.queues.get_mut(id).filter(|queue| queue.round.is_none());
+        if let Some(is_write) = idle.and_then(|queue| queue.unreported.take()) {
+            let change = RegisterChange::unknown(id.clone(), is_write);
+            self.out.push(RegisterEffect::Changed(Box::new(change)));
+        }
+    }
+
+    /// Returns the reports to make if the shard stops now.
+    pub fn unreported_changes(&self) -> Vec<RegisterChange> {
+        let proposed = self.queues.iter().filter_map(|(id, queue)| Some((id, queue.unreported?)));
+        let pending = self.pending_writes.reports().map(|change| (&change.id, change.is_write));
+        let all = proposed.chain(pending);
+        all.map(|(id, is_write)| RegisterChange::unknown(id.clone(), is_write)).collect()
+    }
+}

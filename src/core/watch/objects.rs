@@ -1,0 +1,248 @@
+//! The objects that this node follows, shared by all its watches.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use slab::Slab;
+
+use super::{ExitCause, WatchedObject};
+use crate::{
+    feed::ScopeId,
+    home::{GroupName, queues::HomeQueues},
+    model::{
+        object::{ObjectId, Version},
+        position::Spot,
+        time::MonotonicUs,
+    },
+    state_machine::Ticket,
+    world::Position,
+};
+
+/// An object's key in [`Objects`]. Reused after the object is dropped.
+pub(super) type Slot = usize;
+
+/// A scope that waits for a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Waiter {
+    /// Its snapshot needs the result.
+    Sync(ScopeId),
+    /// Its bookmarks do.
+    Change(ScopeId),
+}
+
+#[derive(Debug)]
+pub(super) struct FollowedObject {
+    pub id: ObjectId,
+    /// What watches show: `chosen`, at the live position if there is one. Updated once per tick.
+    pub shown: Option<Arc<WatchedObject>>,
+    /// The position of `shown`, here so that a scan follows no pointer.
+    pub at: Option<Position>,
+    /// The newest chosen value; `None` if the object is absent or not known.
+    pub chosen: Option<Arc<WatchedObject>>,
+    /// A live position that is newer than the chosen one.
+    pub live: Option<LivePosition>,
+    /// Why the object is absent, if it is known to be.
+    pub gone: Option<ExitCause>,
+    /// Before its first read, the group that has reported it.
+    pub home: Option<GroupName>,
+    /// The start of the last read or query that has confirmed the object (watch rule 4).
+    pub verified: Ticket,
+    /// The scopes that contain it, sorted.
+    pub scopes: Vec<ScopeId>,
+    /// The number of watches that have it.
+    pub watches: usize,
+    pub read: ReadState,
+    /// The scopes that count it as unreadable.
+    pub unreadable_in: Vec<ScopeId>,
+    /// Its weight in [`Objects::weight`].
+    weight: usize,
+    is_changed: bool,
+    timer: Option<MonotonicUs>,
+}
+
+#[derive(Debug)]
+pub(super) struct LivePosition {
+    pub spot: Spot,
+    pub version: Version,
+    /// The period of the feed that reported it.
+    pub period: Ticket,
+    pub received_at: MonotonicUs,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReadState {
+    /// Whether a read that starts from now on is needed, and for which scopes.
+    pub is_needed: bool,
+    pub waiters: BTreeSet<Waiter>,
+    pub is_running: bool,
+    /// Whether a report has changed the object during the running read.
+    pub is_overtaken: bool,
+    /// The version of a live position that is dropped unless the next read finds it persisted.
+    pub rewinds: Option<Version>,
+}
+
+impl FollowedObject {
+    /// Returns whether a read is queued or running.
+    pub fn is_being_read(&self) -> bool {
+        self.read.is_needed || self.read.is_running
+    }
+
+    /// Returns the positions by which the object belongs to regions. The chosen one counts as well
+    /// as the live one, which may be rewound.
+    pub fn positions(&self) -> [Option<Position>; 2] {
+        let Some(chosen) = &self.chosen else { return [None; 2] };
+        [chosen.spot.as_ref().map(|spot| spot.at), self.live.as_ref().map(|live| live.spot.at)]
+    }
+
+    /// Replaces the chosen value. The value's bytes stay if its version does.
+    pub fn set_chosen(&mut self, mut new: Arc<WatchedObject>) {
+        if let Some(old) = self.chosen.as_ref().filter(|old| old.version == new.version)
+            && new.value.is_none()
+            && old.value.is_some()
+        {
+            Arc::make_mut(&mut new).value.clone_from(&old.value);
+        }
+        self.live.take_if(|live| live.version <= new.position_version);
+        (self.chosen, self.gone) = (Some(new), None);
+    }
+
+    pub fn set_gone(&mut self, cause: ExitCause) {
+        (self.chosen, self.live, self.gone, self.home) = (None, None, Some(cause), None);
+    }
+
+    /// Updates what watches show.
+    pub fn publish(&mut self) {
+        self.shown = self.chosen.clone();
+        if let (Some(shown), Some(live)) = (&mut self.shown, &self.live) {
+            let shown = Arc::make_mut(shown);
+            (shown.spot, shown.position_version) = (Some(live.spot.clone()), live.version);
+        }
+        self.at = self.shown.as_ref().and_then(|shown| shown.spot.as_ref()).map(|spot| spot.at);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Objects {
+    slots: BTreeMap<ObjectId, Slot>,
+    all: Slab<FollowedObject>,
+    /// One for each object, and one for each KiB of a value.
+    weight: usize,
+    changed: Vec<Slot>,
+    timers: BTreeSet<(MonotonicUs, Slot)>,
+    /// The objects that need a read and have none running.
+    pub unread: HomeQueues<Slot>,
+}
+
+impl Objects {
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn weight(&self) -> usize {
+        self.weight
+    }
+
+    pub fn get(&self, slot: Slot) -> Option<&FollowedObject> {
+        self.all.get(slot)
+    }
+
+    pub fn get_mut(&mut self, slot: Slot) -> Option<&mut FollowedObject> {
+        self.all.get_mut(slot)
+    }
+
+    pub fn find(&self, id: &ObjectId) -> Option<Slot> {
+        self.slots.get(id).copied()
+    }
+
+    pub fn slots(&self) -> Vec<Slot> {
+        self.all.iter().map(|(slot, _)| slot).collect()
+    }
+
+    pub fn is_absent(&self, id: &ObjectId) -> bool {
+        self.find(id).and_then(|slot| self.get(slot)).is_some_and(|object| object.gone.is_some())
+    }
+
+    /// Returns an object's slot, and adds the object as unknown if needed.
+    pub fn slot_of(&mut self, id: &ObjectId) -> Slot {
+        if let Some(slot) = self.find(id) {
+            return slot;
+        }
+        let slot = self.all.insert(FollowedObject {
+            id: id.clone(),
+            shown: None,
+            at: None,
+            chosen: None,
+            live: None,
+            gone: None,
+            home: None,
+            verified: Ticket::default(),
+            scopes: Vec::new(),
+            watches: 0,
+            read: ReadState::default(),
+            unreadable_in: Vec::new(),
+            weight: 1,
+            is_changed: false,
+            timer: None,
+        });
+        self.weight += 1;
+        self.slots.insert(id.clone(), slot);
+        slot
+    }
+
+    pub fn remove(&mut self, slot: Slot) {
+        let Some(object) = self.all.try_remove(slot) else { return };
+        self.slots.remove(&object.id);
+        self.weight -= object.weight;
+        if let Some(at) = object.timer {
+            self.timers.remove(&(at, slot));
+        }
+    }
+
+    pub fn update_weight(&mut self, slot: Slot) {
+        let Some(object) = self.all.get_mut(slot) else { return };
+        let value = object.chosen.as_ref().and_then(|chosen| chosen.value.as_ref());
+        let weight = 1 + value.map_or(0, |value| value.len() >> 10);
+        self.weight = self.weight + weight - std::mem::replace(&mut object.weight, weight);
+    }
+
+    /// Has an object examined at the next tick.
+    pub fn mark_changed(&mut self, slot: Slot) {
+        if self.all.get_mut(slot).is_some_and(|it| !std::mem::replace(&mut it.is_changed, true)) {
+            self.changed.push(slot);
+        }
+    }
+
+    pub fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    pub fn take_changed(&mut self) -> Vec<Slot> {
+        let mut changed = std::mem::take(&mut self.changed);
+        let all = &mut self.all;
+        changed
+            .retain(|slot| all.get_mut(*slot).is_some_and(|it| std::mem::take(&mut it.is_changed)));
+        changed
+    }
+
+    /// Sets an object's timer, unless it fires sooner. So a moving object rarely changes it.
+    pub fn wake_at(&mut self, slot: Slot, at: MonotonicUs) {
+        let Some(object) = self.all.get_mut(slot) else { return };
+        if object.timer.is_none_or(|timer| at < timer) {
+            object.timer.replace(at).map(|old| self.timers.remove(&(old, slot)));
+            self.timers.insert((at, slot));
+        }
+    }
+
+    pub fn next_due(&self) -> Option<MonotonicUs> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    pub fn pop_due(&mut self, now: MonotonicUs) -> Option<Slot> {
+        self.next_due().filter(|at| *at <= now)?;
+        let (_, slot) = self.timers.pop_first()?;
+        self.all.get_mut(slot)?.timer = None;
+        Some(slot)
+    }
+}

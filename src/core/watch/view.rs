@@ -1,0 +1,331 @@
+//! What one client has of a watch, and the events that bring it up to date.
+//!
+//! A watch has no queue of events. It compares the followed objects with the versions that it has
+//! sent, so a client that falls behind gets only the newest state.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use rustc_hash::FxHashMap;
+
+use super::{
+    ExitCause, ObjectEventKind, Selector, WatchEvent, WatchSpec, WatchedObject,
+    objects::{FollowedObject, Slot},
+};
+use crate::{
+    feed::ScopeId,
+    model::{
+        object::{ObjectId, Version},
+        time::MonotonicUs,
+    },
+    state_machine::Ticket,
+    world::{Circle, Position},
+};
+
+/// The size of an event beside its id, value and detail, as counted against `limits.watchBytes`.
+const MOVE_BYTES: usize = 48;
+const OBJECT_BYTES: usize = 160;
+/// Charged for an object that is not reported, to limit the work in one tick.
+const SILENT_BYTES: usize = 4;
+
+/// The events for one connection in one tick.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub events: Vec<(u32, WatchEvent)>,
+    pub bytes: usize,
+}
+
+/// How objects that match are reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reporting {
+    /// Not at all: the client has them, or does not want them.
+    Silent,
+    Snapshot,
+    Changes,
+}
+
+/// The result of comparing one object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Done,
+    /// There may be an event at a later tick, even if the object does not change.
+    Deferred,
+    /// The object must be read before it is shown.
+    Unverified,
+    /// The store has an older value than the client.
+    RolledBack,
+}
+
+#[derive(Debug)]
+struct Sent {
+    /// `None` if it is unknown whether the client has the object, and in which state.
+    versions: Option<(Version, Version)>,
+    at: MonotonicUs,
+}
+
+#[derive(Debug)]
+pub(super) struct ClientView {
+    /// The client's number for the watch.
+    pub number: u32,
+    pub spec: WatchSpec,
+    /// The circle, for a watch that has one and whose centre is known.
+    pub circle: Option<Circle>,
+    /// The object at the centre.
+    pub centre: Option<Slot>,
+    /// The scopes that contain its objects, sorted.
+    pub scopes: Vec<ScopeId>,
+    sent: FxHashMap<Slot, Sent>,
+    /// The objects that wait out the dwell time, and since when.
+    crossing: FxHashMap<Slot, MonotonicUs>,
+    /// An object is first shown only after a read that started later than this, so that a client
+    /// which comes from another node gets nothing older than it has.
+    pub not_before: Ticket,
+    /// While a watch resumes: the objects whose state the client has got on this connection.
+    pub confirmed: Option<BTreeSet<ObjectId>>,
+}
+
+impl ClientView {
+    pub fn new(number: u32, spec: WatchSpec, not_before: Ticket) -> Self {
+        let (scopes, sent, crossing) = Default::default();
+        Self {
+            number,
+            spec,
+            circle: None,
+            centre: None,
+            scopes,
+            sent,
+            crossing,
+            not_before,
+            confirmed: None,
+        }
+    }
+
+    /// Returns the objects that the client has.
+    pub fn members(&self) -> impl Iterator<Item = Slot> {
+        self.sent.keys().copied()
+    }
+
+    pub fn has(&self, slot: Slot) -> bool {
+        self.sent.contains_key(&slot)
+    }
+
+    /// Returns the objects that may cause an event although they are outside the area.
+    pub fn tracked(&self) -> impl Iterator<Item = Slot> {
+        self.members().chain(self.crossing.keys().copied())
+    }
+
+    /// Forgets all objects, and returns those that the client had.
+    pub fn clear(&mut self) -> Vec<Slot> {
+        self.crossing.clear();
+        self.confirmed = None;
+        self.sent.drain().map(|(slot, _)| slot).collect()
+    }
+
+    /// Has an object's state sent, whatever the client is assumed to have.
+    pub fn invalidate(&mut self, slot: Slot, object: &mut FollowedObject) {
+        let unknown = Sent { versions: None, at: MonotonicUs(0) };
+        object.watches += usize::from(self.sent.insert(slot, unknown).is_none());
+    }
+
+    /// Returns whether an object is in the area, with the margin if `is_member`.
+    pub fn covers(&self, at: Option<Position>, is_member: bool) -> bool {
+        match (&self.spec.selector, self.circle, at) {
+            (Selector::Ids(_) | Selector::All, ..) => true,
+            (_, Some(Circle { centre, radius }), Some(at)) => {
+                let radius = if is_member { radius * (1.0 + self.spec.margin) } else { radius };
+                Circle { centre, radius }.contains(at)
+            }
+            (Selector::Area(area), None, Some(at)) => area.contains(at),
+            _ => false,
+        }
+    }
+
+    fn matches(&self, slot: Slot, object: &FollowedObject, is_member: bool) -> bool {
+        let Some(shown) = object.shown.as_ref().filter(|_| self.covers(object.at, is_member))
+        else {
+            return false;
+        };
+        let is_high = match (self.spec.heights, shown.spot.as_ref().and_then(|spot| spot.z)) {
+            ((None, None), _) => true,
+            ((min, max), z) => {
+                z.is_some_and(|z| min.is_none_or(|min| z >= min) && max.is_none_or(|max| z <= max))
+            }
+        };
+        let is_selected = match self.spec.selector {
+            Selector::Ids(_) => {
+                object.scopes.iter().any(|id| self.scopes.binary_search(id).is_ok())
+            }
+            _ => is_member || object.id.as_str().starts_with(&self.spec.prefix),
+        };
+        is_high && is_selected && self.centre != Some(slot)
+    }
+
+    /// Compares an object with what the client has, and adds the event for any difference.
+    pub fn compare(
+        &mut self,
+        now: MonotonicUs,
+        (slot, object): (Slot, &mut FollowedObject),
+        reporting: Reporting,
+        batch: &mut Batch,
+    ) -> Comparison {
+        let sent = self.sent.get(&slot).map(|sent| (sent.versions, sent.at));
+        let known = sent.and_then(|(versions, at)| Some((versions?, at)));
+        let matches = self.matches(slot, object, known.is_some());
+        if sent.is_some() && object.shown.is_none() && object.gone.is_none() {
+            // Its first read is pending.
+            return Comparison::Deferred;
+        }
+        let shown = object.shown.as_ref().filter(|_| matches);
+        if shown.is_some() && known.is_none() && object.verified < self.not_before {
+            return Comparison::Unverified;
+        }
+        if self.spec.with_values
+            && shown.is_some_and(|it| {
+                it.lacks_value() && known.is_none_or(|((it_was, _), _)| it_was != it.version)
+            })
+        {
+            // The read of the value marks the object as changed.
+            return Comparison::Done;
+        }
+        let is_crossing = matches != sent.is_some();
+        let may_dwell = is_crossing && reporting == Reporting::Changes && object.shown.is_some();
+        if self.is_dwelling(now, slot, may_dwell) {
+            return Comparison::Deferred;
+        }
+        match (shown, known) {
+            (None, _) if sent.is_none() => {}
+            (None, _) => {
+                let has_moved = object.shown.as_ref().is_some_and(|shown| {
+                    known.is_none_or(|((_, moved), _)| moved != shown.position_version)
+                });
+                let cause = if has_moved { ExitCause::Moved } else { ExitCause::Area };
+                self.sent.remove(&slot);
+                object.watches -= 1;
+                self.report_removal(&object.id, object.gone.unwrap_or(cause), batch);
+            }
+            (Some(shown), Some((versions, _))) if versions == shown.versions() => {}
+            (Some(shown), Some(((version, _), _))) if shown.version < version => {
+                return Comparison::RolledBack;
+            }
+            (Some(shown), Some((_, at))) if now.since(at) < self.interval_us(shown) => {
+                return Comparison::Deferred;
+            }
+            (Some(shown), known) => {
+                self.sent.insert(slot, Sent { versions: Some(shown.versions()), at: now });
+                match known {
+                    Some((versions, _)) => self.report_change(shown, versions, batch),
+                    None => self.report_arrival(shown, reporting, batch),
+                }
+                object.watches += usize::from(sent.is_none());
+            }
+        }
+        Comparison::Done
+    }
+
+    /// Returns whether an object that is crossing the border has not stayed long enough.
+    fn is_dwelling(&mut self, now: MonotonicUs, slot: Slot, is_crossing: bool) -> bool {
+        let dwell_us = self.spec.dwell.as_micros() as u64;
+        if dwell_us == 0 {
+            return false;
+        }
+        if is_crossing && now.since(*self.crossing.entry(slot).or_insert(now)) < dwell_us {
+            return true;
+        }
+        self.crossing.remove(&slot);
+        false
+    }
+
+    fn distance(&self, object: &WatchedObject) -> Option<f64> {
+        Some(self.circle?.centre.distance_squared(object.spot.as_ref()?.at).sqrt())
+    }
+
+    /// Returns the minimum time between two events for an object.
+    fn interval_us(&self, object: &WatchedObject) -> u64 {
+        let WatchSpec { rings, max_hz, .. } = &self.spec;
+        let is_within = |radius| self.distance(object).is_some_and(|distance| distance <= radius);
+        let ring = rings.iter().find(|ring| is_within(ring.radius)).or(rings.last());
+        let hz = ring.map(|ring| ring.hz).into_iter().chain(*max_hz).reduce(f64::min);
+        hz.map_or(0, |hz| (1e6 / hz) as u64)
+    }
+
+    fn wants(&self, kind: ObjectEventKind) -> bool {
+        let kinds = &self.spec.kinds;
+        if kinds.is_empty() { kind != ObjectEventKind::Inside } else { kinds.contains(&kind) }
+    }
+
+    fn report_arrival(
+        &mut self,
+        shown: &Arc<WatchedObject>,
+        reporting: Reporting,
+        batch: &mut Batch,
+    ) {
+        use ObjectEventKind::{Enter, Inside, Put};
+        let kind = match reporting {
+            Reporting::Silent => return batch.bytes += SILENT_BYTES,
+            _ if !self.spec.is_spatial() => Put,
+            Reporting::Snapshot if self.wants(Inside) => Inside,
+            Reporting::Snapshot | Reporting::Changes => Enter,
+        };
+        if self.wants(kind) {
+            self.report_object(kind, shown, batch);
+        }
+    }
+
+    fn report_change(
+        &mut self,
+        shown: &Arc<WatchedObject>,
+        (version, moved): (Version, Version),
+        batch: &mut Batch,
+    ) {
+        let is_rewound = shown.position_version < moved;
+        if shown.version != version && self.wants(ObjectEventKind::Put) {
+            return self.report_object(ObjectEventKind::Put, shown, batch);
+        }
+        if shown.position_version != moved && self.wants(ObjectEventKind::Move) {
+            let detail = shown.spot.as_ref().map_or(0, |spot| spot.detail.len());
+            let (object, distance) = (Arc::clone(shown), self.distance(shown));
+            batch.bytes += MOVE_BYTES + shown.id.as_str().len() + detail;
+            batch.events.push((self.number, WatchEvent::Move { object, distance, is_rewound }));
+        }
+    }
+
+    fn report_object(
+        &mut self,
+        kind: ObjectEventKind,
+        shown: &Arc<WatchedObject>,
+        batch: &mut Batch,
+    ) {
+        let object = match self.spec.with_values {
+            true => Arc::clone(shown),
+            false => WatchedObject::without_value(shown),
+        };
+        let bytes = OBJECT_BYTES + object.value.as_ref().map_or(0, |value| value.len());
+        let distance = self.distance(shown);
+        let event = match kind {
+            ObjectEventKind::Enter => WatchEvent::Enter { object, distance },
+            ObjectEventKind::Inside => WatchEvent::Inside { object, distance },
+            _ => WatchEvent::Put { object, distance },
+        };
+        self.push(&shown.id, event, bytes, batch);
+    }
+
+    fn report_removal(&mut self, object: &ObjectId, cause: ExitCause, batch: &mut Batch) {
+        let id = object.clone();
+        let (kind, event) = match cause {
+            _ if self.spec.is_spatial() => (ObjectEventKind::Exit, WatchEvent::Exit { id, cause }),
+            ExitCause::Expired => (ObjectEventKind::Expire, WatchEvent::Expire { id }),
+            _ => (ObjectEventKind::Delete, WatchEvent::Delete { id }),
+        };
+        if self.wants(kind) {
+            self.push(object, event, MOVE_BYTES, batch);
+        }
+    }
+
+    /// Adds an event that gives the client an object's whole state.
+    fn push(&mut self, id: &ObjectId, event: WatchEvent, bytes: usize, batch: &mut Batch) {
+        if let Some(confirmed) = &mut self.confirmed {
+            confirmed.insert(id.clone());
+        }
+        batch.bytes += bytes + id.as_str().len();
+        batch.events.push((self.number, event));
+    }
+}

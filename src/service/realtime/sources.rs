@@ -1,0 +1,197 @@
+//! Executes the watcher's requests, in this group or in another.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use crate::{HomePath, ReadPath, Storage, WorldMap};
+use nomad_actors::{
+    feed::{self, ChangeFeed, FEED_TIMEOUT},
+    watcher::WatchSources,
+};
+use nomad_core::{
+    feed::{FeedRequest, FeedResponse, ScopeRange},
+    group::RetrievalMode,
+    home::{GroupName, remote_groups::Contact},
+    model::object::ObjectId,
+    read::{
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::{LISTED_MAX, ListingQuery},
+    },
+    spatial::{GroupSpatialRequest, GroupSpatialResponse, Rank, SPATIAL_PAGE_MAX, SpatialQuery},
+    watch::{FoundObject, ScopePage, Topology},
+    world::{Area, Bounds, Extent, Position, Shape},
+};
+use nomad_runtime::RequestContext;
+
+/// The timeout of a query or a read.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(super) struct GroupSources(Arc<Paths>);
+
+struct Paths {
+    reads: ReadPath,
+    homes: HomePath,
+    feed: ChangeFeed,
+    map: Arc<WorldMap>,
+    from: Arc<str>,
+}
+
+impl GroupSources {
+    pub fn new(storage: &Storage, map: Arc<WorldMap>) -> Self {
+        let (reads, homes) = (storage.reads.clone(), storage.writes.homes.clone());
+        Self(Arc::new(Paths {
+            reads,
+            homes,
+            feed: storage.feed.clone(),
+            map,
+            from: "watcher".into(),
+        }))
+    }
+}
+
+impl WatchSources for GroupSources {
+    fn topology(&self) -> Topology {
+        let (view, known) = (self.0.reads.view.load(), self.0.map.known());
+        let others = known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        let mut groups: BTreeMap<_, _> = others.collect();
+        let own = self.0.own_group();
+        let is_listed =
+            |own: &GroupName| known.table.as_ref().is_some_and(|table| table.is_live(own));
+        let is_complete = own.as_ref().is_some_and(|own| !view.is_federated() || is_listed(own));
+        groups.extend(own.map(|own| (own, known.own_extent.unwrap_or(Extent::EVERYWHERE))));
+        Topology { world: view.world, groups, is_complete }
+    }
+
+    fn ask(
+        &self,
+        group: GroupName,
+        member: Option<Contact>,
+        request: FeedRequest,
+    ) -> BoxFuture<'static, Option<FeedResponse>> {
+        let paths = Arc::clone(&self.0);
+        async move { paths.ask(&group, member, request).await }.boxed()
+    }
+
+    fn query(
+        &self,
+        group: GroupName,
+        range: ScopeRange,
+        after: Option<ObjectId>,
+    ) -> BoxFuture<'static, Option<ScopePage>> {
+        let paths = Arc::clone(&self.0);
+        let page = async move {
+            match range {
+                ScopeRange::Region(area, prefix) => {
+                    paths.within(&group, area.bounds(), prefix, after).await
+                }
+                ScopeRange::Prefix(prefix) => paths.list(&group, prefix, after).await,
+                ScopeRange::Id(id) => Some(ScopePage { objects: vec![(id, None)], next: None }),
+            }
+        };
+        page.boxed()
+    }
+
+    fn read(&self, id: ObjectId) -> BoxFuture<'static, Option<FoundObject>> {
+        let paths = Arc::clone(&self.0);
+        let found = async move {
+            let read = paths.reads.read_safe(&paths.from, paths.context(READ_TIMEOUT), &id).await;
+            let (object, provenance) = read.ok()?;
+            let home = provenance.map_or_else(|| paths.own_group(), |provenance| provenance.home);
+            Some(FoundObject { object, home })
+        };
+        found.boxed()
+    }
+}
+
+impl Paths {
+    fn own_group(&self) -> Option<GroupName> {
+        self.reads.view.load().group().map(|table| table.name.as_str().into())
+    }
+
+    fn is_own(&self, group: &str) -> bool {
+        self.reads.view.load().group().is_some_and(|table| table.name == group)
+    }
+
+    fn context(&self, timeout: Duration) -> RequestContext {
+        let deadline = Some(self.reads.deadline_after_us(timeout.as_micros() as u64));
+        RequestContext { deadline, ..self.reads.system.new_context() }
+    }
+
+    async fn ask(
+        &self,
+        group: &GroupName,
+        member: Option<Contact>,
+        request: FeedRequest,
+    ) -> Option<FeedResponse> {
+        let (cx, this) = (self.context(FEED_TIMEOUT), self.reads.view.load().this.node);
+        match (self.is_own(group), member) {
+            (true, Some(member)) if member.node != this => {
+                feed::ask_member(&self.reads.transport, member.node, cx.trace, &request).await.ok()
+            }
+            (true, _) => self.feed.ask(&self.from, cx, request).await.ok(),
+            (false, Some(member)) => {
+                self.homes.remote()?.feeds.ask_member(cx, group, member, &request).await.ok()
+            }
+            (false, None) => {
+                let remote = self.homes.remote()?;
+                let response = remote.feeds.ask(cx, group, &request).await;
+                response.inspect_err(|_| remote.network.report_unreachable(group)).ok()
+            }
+        }
+    }
+
+    async fn within(
+        &self,
+        group: &GroupName,
+        bounds: Bounds,
+        prefix: String,
+        after: Option<ObjectId>,
+    ) -> Option<ScopePage> {
+        // A tile may reach further than an area may.
+        let world = self.reads.view.load().world;
+        let clamp = |Position { x, y }| Position {
+            x: x.clamp(-1.0, world.width),
+            y: y.clamp(-1.0, world.height),
+        };
+        let area = Area::new(Shape::Box(Bounds { min: clamp(bounds.min), max: clamp(bounds.max) }))
+            .ok()?;
+        let after = after.map(|id| Rank::new(0.0, id));
+        let query = SpatialQuery { prefix, after, ..SpatialQuery::within(area, SPATIAL_PAGE_MAX) };
+        let cx = self.context(READ_TIMEOUT);
+        let page = if self.is_own(group) {
+            let found =
+                self.reads.query_spatial(&self.from, cx, query, RetrievalMode::Safe).await.ok()?;
+            found.missing.is_none().then_some(found.page)?
+        } else {
+            let request = GroupSpatialRequest::Find { query, is_safe: true };
+            match self.homes.remote()?.spatial.ask(cx, group, &request).await.ok()? {
+                GroupSpatialResponse::Found(found) if found.is_complete => found.page,
+                _ => return None,
+            }
+        };
+        let objects = page.items.into_iter().map(|hit| (hit.id, Some((hit.version, hit.moved))));
+        Some(ScopePage { objects: objects.collect(), next: page.next.map(|rank| rank.id) })
+    }
+
+    async fn list(
+        &self,
+        group: &GroupName,
+        prefix: String,
+        after: Option<ObjectId>,
+    ) -> Option<ScopePage> {
+        let query =
+            ListingQuery { prefix, after: after.map(|id| id.to_string()), limit: LISTED_MAX };
+        let (cx, request) =
+            (self.context(READ_TIMEOUT), GroupReadRequest::Objects { query, until: None });
+        let response = match self.is_own(group) {
+            true => self.reads.serve(&self.from, cx, request).await.ok()?,
+            false => self.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
+        };
+        let GroupReadResponse::Quorum(page) = response else { return None };
+        let ids = page.found.into_iter().map(|meta| meta.id).chain(page.unresolved);
+        Some(ScopePage { objects: ids.map(|id| (id, None)).collect(), next: page.next })
+    }
+}

@@ -1,0 +1,111 @@
+//! A client's stream of watches: its requests, and its batches of events.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+
+use futures::Stream;
+use tokio::sync::{mpsc, watch};
+
+use crate::{Frontend, NodeService, ServiceError};
+use nomad_actors::watcher::{ClientSink, EventBatch, WatcherMsg};
+use nomad_core::watch::{ConnectionId, Selector, WatchCommand, WatchError, WatchSpec};
+use nomad_runtime::{Address, RequestContext};
+
+/// The number of batches that may wait for a client. The second is for a stopping node's bookmark.
+const BATCHES_MAX: usize = 2;
+
+/// Starts, updates and cancels the watches of one stream. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct WatchControl {
+    watcher: Address<WatcherMsg>,
+    from: &'static Arc<str>,
+    connection: ConnectionId,
+}
+
+/// The events of one stream. An error is the last item. Dropping it ends the watches.
+///
+/// While it is not polled, no events are queued: the next batch then has only the newest state.
+#[derive(Debug)]
+pub struct WatchBatches {
+    control: WatchControl,
+    batches: mpsc::Receiver<EventBatch>,
+    closed: watch::Receiver<Option<WatchError>>,
+    is_ended: bool,
+}
+
+impl NodeService {
+    /// Opens a stream without watches.
+    pub fn open_watches(&self, frontend: Frontend) -> (WatchControl, WatchBatches) {
+        let connection = self.realtime.last_connection.fetch_add(1, Relaxed);
+        let control = WatchControl {
+            watcher: self.realtime.watcher.clone(),
+            from: frontend.name(),
+            connection,
+        };
+        let ((sender, batches), (reason, closed)) =
+            (mpsc::channel(BATCHES_MAX), watch::channel(None));
+        control.tell(WatcherMsg::Open {
+            connection,
+            sink: ClientSink { batches: sender, closed: reason },
+        });
+        (control.clone(), WatchBatches { control, batches, closed, is_ended: false })
+    }
+}
+
+impl WatchControl {
+    /// Starts a watch under a number that is not in use on this stream.
+    pub async fn start(&self, watch: u32, spec: WatchSpec) -> Result<(), ServiceError> {
+        self.command(watch, WatchCommand::Start(Box::new(spec))).await
+    }
+
+    /// Replaces a watch's area.
+    pub async fn update(&self, watch: u32, selector: Selector) -> Result<(), ServiceError> {
+        self.command(watch, WatchCommand::Update(selector)).await
+    }
+
+    pub async fn cancel(&self, watch: u32) -> Result<(), ServiceError> {
+        self.command(watch, WatchCommand::Cancel).await
+    }
+
+    async fn command(&self, watch: u32, command: WatchCommand) -> Result<(), ServiceError> {
+        let make =
+            |reply| WatcherMsg::Command { connection: self.connection, watch, command, reply };
+        Ok(self.watcher.ask(self.from, RequestContext::default(), make).await??)
+    }
+
+    fn tell(&self, message: WatcherMsg) {
+        self.watcher.tell(self.from, RequestContext::default(), message);
+    }
+}
+
+impl WatchBatches {
+    /// Waits until the node has closed the stream, even if nobody polls it.
+    pub fn closed(&self) -> impl Future<Output = WatchError> + Send + use<> {
+        let mut closed = self.closed.clone();
+        async move {
+            let reason = closed.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            reason.unwrap_or(WatchError::Interrupted)
+        }
+    }
+}
+
+impl Stream for WatchBatches {
+    type Item = Result<EventBatch, WatchError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(match ready!(self.batches.poll_recv(cx)) {
+            Some(batch) => Some(Ok(batch)),
+            None if std::mem::replace(&mut self.is_ended, true) => None,
+            None => Some(Err(self.closed.borrow().clone().unwrap_or(WatchError::Interrupted))),
+        })
+    }
+}
+
+impl Drop for WatchBatches {
+    fn drop(&mut self) {
+        self.control.tell(WatcherMsg::Close { connection: self.control.connection });
+    }
+}
