@@ -20,14 +20,6 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
-use futures::future::try_join_all;
-use nomad::proto::{
-    groupstorage::{
-        BatchOperation, BatchPut, BatchRequest, batch_operation::Operation,
-        group_storage_service_client::GroupStorageServiceClient,
-    },
-    models::{GameObjectGrpc, Position},
-};
 use nomad_core::{
     model::object::{ObjectId, Version},
     spatial::{PlacedObject, PositionIndex},
@@ -35,6 +27,7 @@ use nomad_core::{
 use peers::{Programs, START_TIMEOUT, now, retry_until_ok};
 use positions::{
     Kind, bare,
+    fill::{BATCH_SIZE, fill},
     grpc::GrpcClient,
     initial_position,
     load::{Load, Protocol, RunResult, drive},
@@ -64,9 +57,6 @@ const TARGET_OBJECTS: u64 = 1_000_000;
 const COOLDOWN: Duration = Duration::from_millis(200);
 /// Above this fraction of a core, the load generator was the bottleneck.
 const CLIENT_MAX: f64 = 0.9;
-/// Objects per batch request while filling, and concurrent batches.
-const BATCH_SIZE: u64 = 1_000;
-const CONCURRENT_BATCHES: u64 = 8;
 
 /// Prints the speed table of positions.
 #[derive(Debug, Clone, Parser)]
@@ -235,7 +225,7 @@ impl Systems {
         let node = Server::start(server::Kind::Node, dir)?;
         wait_until_serving(&node).await?;
         let empty = resident(node.pid())?;
-        fill(node.storage()?, objects).await?;
+        fill(node.storage()?, objects, initial_position).await?;
         let begin = now();
         let node = node.restart()?;
         wait_until_serving(&node).await?;
@@ -319,34 +309,6 @@ async fn wait_until_serving(node: &Server) -> Result<()> {
     let query = Kind::Nearest.query(1, &mut rng);
     let ask = async || GrpcClient::connect(storage).await?.ask(query).await;
     retry_until_ok("a spatial query response", ask).await.map(drop)
-}
-
-/// Puts the objects into a node.
-async fn fill(storage: &str, objects: u64) -> Result<()> {
-    let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
-    let put = |number| {
-        let (x, y) = initial_position(number);
-        let position = Some(Position { x, y, z: None });
-        let object = GameObjectGrpc { id: name(number), position, ..GameObjectGrpc::default() };
-        let put = BatchPut { object: Some(object), create: true };
-        BatchOperation { operation: Some(Operation::Put(put)) }
-    };
-    try_join_all((0..CONCURRENT_BATCHES).map(|worker| {
-        let mut client = client.clone();
-        async move {
-            for first in
-                (worker * BATCH_SIZE..objects).step_by((CONCURRENT_BATCHES * BATCH_SIZE) as usize)
-            {
-                let operations = (first..(first + BATCH_SIZE).min(objects)).map(put).collect();
-                let response = client.batch(BatchRequest { operations }).await?.into_inner();
-                let refused = response.results.into_iter().find(|result| result.status != 201);
-                ensure!(refused.is_none(), "an object was not put: {refused:?}");
-            }
-            anyhow::Ok(())
-        }
-    }))
-    .await?;
-    Ok(())
 }
 
 impl Stats {

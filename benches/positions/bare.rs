@@ -7,17 +7,18 @@ use std::{
 };
 
 use anyhow::Result;
+use futures::stream::Empty;
 use nomad::proto::{
     models::Position,
     spatial::{
-        GetWorldRequest, Item, NearbyRequest, QueryResponse, SetPositionRequest,
-        SetPositionResponse, WithinRequest, World,
+        GetWorldRequest, Item, NearbyRequest, PositionAck, PositionBatch, QueryResponse,
+        SetPositionRequest, SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World,
         spatial_service_server::{SpatialService, SpatialServiceServer},
     },
 };
 use rstar::{RTree, primitives::GeomWithData};
 use tonic::{
-    Request, Response, Status,
+    Request, Response, Status, Streaming,
     transport::{Server, server::TcpIncoming},
 };
 
@@ -32,6 +33,9 @@ struct Bare(RTree<GeomWithData<[f64; 2], u64>>);
 
 #[tonic::async_trait]
 impl SpatialService for Bare {
+    type StreamPositionsStream = Empty<Result<PositionAck, Status>>;
+    type WatchStream = Empty<Result<WatchResponse, Status>>;
+
     async fn nearby(
         &self,
         request: Request<NearbyRequest>,
@@ -69,6 +73,20 @@ impl SpatialService for Bare {
         _: Request<SetPositionRequest>,
     ) -> Result<Response<SetPositionResponse>, Status> {
         Err(Status::unimplemented("moves are not comparable without persistence"))
+    }
+
+    async fn stream_positions(
+        &self,
+        _: Request<Streaming<PositionBatch>>,
+    ) -> Result<Response<Self::StreamPositionsStream>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn watch(
+        &self,
+        _: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        Err(Status::unimplemented("not used by any row"))
     }
 }
 

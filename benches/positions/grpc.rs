@@ -13,29 +13,11 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Query, name};
-
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The maximum flow-control window, so that responses never stall.
-const WINDOW: u32 = (1 << 31) - 1;
-/// The initial connection window of HTTP/2.
-const FIRST_WINDOW: u32 = 65_535;
-/// A `WINDOW_UPDATE` is sent after this many received bytes.
-const GRANT: u32 = 1 << 20;
-const HEAD_BYTES: usize = 9;
-
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RESET: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const GO_AWAY: u8 = 7;
-const WINDOW_UPDATE: u8 = 8;
-
-/// The acknowledgement flag of `SETTINGS` and `PING`.
-const ACK: u8 = 1;
-const END_STREAM: u8 = 1;
-const END_HEADERS: u8 = 4;
+use super::{
+    Query,
+    http2::{self, DATA, END_HEADERS, END_STREAM, Frame, GRANT, HEADERS, WINDOW_UPDATE, frame},
+    name,
+};
 
 pub struct GrpcClient {
     stream: TcpStream,
@@ -55,16 +37,10 @@ impl GrpcClient {
     pub async fn connect(address: &str) -> Result<Self> {
         let mut stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let mut out = PREFACE.to_vec();
-        // INITIAL_WINDOW_SIZE, for the streams.
-        let window = [&[0, 4][..], &WINDOW.to_be_bytes()].concat();
-        frame(&mut out, (SETTINGS, 0), 0, &window);
-        frame(&mut out, (WINDOW_UPDATE, 0), 0, &(WINDOW - FIRST_WINDOW).to_be_bytes());
-        stream.write_all(&out).await?;
-        out.clear();
-        let head = |method| headers(address, &format!("/nomad.spatial.v1.SpatialService/{method}"));
+        stream.write_all(&http2::preface()).await?;
+        let head = |method| http2::headers(address, method, &[("nomad-mode", "fast")]);
         let (nearby, set_position) = (head("Nearby"), head("SetPosition"));
-        let (input, message) = (Vec::new(), Vec::new());
+        let (out, input, message) = (Vec::new(), Vec::new(), Vec::new());
         Ok(Self { stream, next_id: 1, nearby, set_position, out, input, message, received: 0 })
     }
 
@@ -99,10 +75,7 @@ impl GrpcClient {
         self.next_id += 2;
         let head = if is_nearby { &self.nearby } else { &self.set_position };
         frame(&mut self.out, (HEADERS, END_HEADERS), id, head);
-        // The gRPC message prefix: compression flag and length.
-        let body = [&[0][..], &(request.encoded_len() as u32).to_be_bytes()].concat();
-        let body = [body, request.encode_to_vec()].concat();
-        frame(&mut self.out, (DATA, END_STREAM), id, &body);
+        frame(&mut self.out, (DATA, END_STREAM), id, &http2::prefixed(request));
         if self.received >= GRANT {
             frame(&mut self.out, (WINDOW_UPDATE, 0), 0, &self.received.to_be_bytes());
             self.received = 0;
@@ -123,60 +96,20 @@ impl GrpcClient {
 
     /// Consumes the buffered frames. Returns whether the response has ended.
     fn take_frames(&mut self, id: u32) -> Result<bool> {
-        let (mut at, mut has_ended) = (0, false);
-        while let Some((head, rest)) =
-            self.input.get(at..).and_then(|input| input.split_first_chunk::<HEAD_BYTES>())
-        {
-            let [a, b, c, kind, flags, stream @ ..] = *head;
-            let length = u32::from_be_bytes([0, a, b, c]);
-            let Some(payload) = rest.get(..length as usize) else { break };
-            at += HEAD_BYTES + length as usize;
+        let (mut rest, mut has_ended) = (self.input.as_slice(), false);
+        while let Some(Frame { kind, flags, stream, payload }) = http2::next_frame(&mut rest) {
             match kind {
                 DATA => {
-                    self.received += length;
+                    self.received += payload.len() as u32;
                     self.message.extend_from_slice(payload);
                 }
-                SETTINGS | PING if flags & ACK == 0 => {
-                    let payload = if kind == PING { payload } else { &[] };
-                    frame(&mut self.out, (kind, ACK), 0, payload);
-                }
-                RESET | GO_AWAY => bail!("the node ended the call"),
-                _ => {}
+                _ => http2::handle_control(&mut self.out, (kind, flags), payload)?,
             }
-            let is_of_call = u32::from_be_bytes(stream) == id && matches!(kind, DATA | HEADERS);
-            has_ended |= is_of_call && flags & END_STREAM != 0;
+            has_ended |= stream == id && matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0;
         }
-        self.input.drain(..at);
+        self.input.drain(..self.input.len() - rest.len());
         Ok(has_ended)
     }
-}
-
-fn frame(out: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]) {
-    let [_, length @ ..] = (payload.len() as u32).to_be_bytes();
-    out.extend_from_slice(&length);
-    out.extend_from_slice(&[kind, flags]);
-    out.extend_from_slice(&stream.to_be_bytes());
-    out.extend_from_slice(payload);
-}
-
-/// Encodes a call's headers in HPACK (RFC 7541), without Huffman coding or a dynamic table.
-fn headers(authority: &str, path: &str) -> Vec<u8> {
-    // `:method: POST` and `:scheme: http` are in the static table.
-    let mut head = vec![0x83, 0x86];
-    let mut text = |before: &[u8], text: &str| {
-        head.extend_from_slice(before);
-        head.push(text.len() as u8);
-        head.extend_from_slice(text.as_bytes());
-    };
-    // Indexed names with literal values: `:path`, `:authority`, `content-type`.
-    text(&[4], path);
-    text(&[1], authority);
-    text(&[15, 16], "application/grpc");
-    for (name, value) in [("te", "trailers"), ("nomad-mode", "fast")] {
-        text(&[0], name);
-        text(&[], value);
-    }
-    head
 }
 
 /// Returns the item count and the `complete` flag of an encoded `QueryResponse`.

@@ -2,7 +2,9 @@
 //! identical in every system.
 
 pub mod bare;
+pub mod fill;
 pub mod grpc;
+pub mod http2;
 pub mod load;
 pub mod redis;
 

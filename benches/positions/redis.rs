@@ -1,4 +1,4 @@
-//! A single Redis server that fsyncs before acknowledging each write, and a low-overhead client.
+//! A single Redis server with a geo set, and a low-overhead client.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The key of the geo set.
-const KEY: &str = "world";
+pub const KEY: &str = "world";
 /// Kilometres per degree, using the Earth radius that Redis assumes.
 const DEGREE_KM: f64 = 6372.797560856 * std::f64::consts::PI / 180.0;
 /// Positions per `GEOADD` while filling.
@@ -27,19 +27,30 @@ pub struct RedisGeo {
 }
 
 impl RedisGeo {
-    /// Starts the server and fills it with `objects` points.
-    pub async fn start(programs: &Programs, dir: &Path, objects: u64) -> Result<Self> {
+    /// Starts an empty server with these further arguments. By default it persists nothing.
+    pub async fn start_empty(programs: &Programs, dir: &Path, args: &[&str]) -> Result<Self> {
         let missing = "redis-server is missing: run benches/peers/install.sh";
         let mut command = programs.command("redis-server").context(missing)?;
         let port = free_port()?.to_string();
         command.args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
-        command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-        // Prevent an AOF rewrite in the middle of a row.
-        command.args(["--auto-aof-rewrite-percentage", "0", "--logfile", "redis.log"]);
+        command.args(["--logfile", "redis.log"]).args(args);
         let process = start("redis", command, &subdir(dir, "redis")?)?;
         let address = format!("127.0.0.1:{port}");
-        let connect = async || RedisClient::connect(&address).await;
-        let mut client = retry_until_ok("redis", connect).await?;
+        retry_until_ok("redis", async || RedisClient::connect(&address).await).await?;
+        Ok(Self { process, address })
+    }
+
+    /// Starts a server that fsyncs before it acknowledges a write, and fills it with `objects`
+    /// points.
+    pub async fn start(programs: &Programs, dir: &Path, objects: u64) -> Result<Self> {
+        let durable = [
+            ["--appendonly", "yes"],
+            ["--appendfsync", "always"],
+            // Prevent an AOF rewrite in the middle of a row.
+            ["--auto-aof-rewrite-percentage", "0"],
+        ];
+        let server = Self::start_empty(programs, dir, durable.as_flattened()).await?;
+        let mut client = RedisClient::connect(&server.address).await?;
         for first in (0..objects).step_by(BATCH_SIZE as usize) {
             let mut args = vec!["GEOADD".to_owned(), KEY.to_owned()];
             for number in first..(first + BATCH_SIZE).min(objects) {
@@ -48,7 +59,7 @@ impl RedisGeo {
             }
             client.call(&args.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         }
-        Ok(Self { process, address })
+        Ok(server)
     }
 
     pub fn pid(&self) -> u32 {

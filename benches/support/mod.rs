@@ -17,7 +17,10 @@ use std::{future::Future, process::ExitCode};
 
 use anyhow::{Context as _, Result, bail};
 use nomad::cli::bench::BenchReport;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    runtime::Runtime,
+    signal::unix::{SignalKind, signal},
+};
 
 /// The node's allocator, so that the baselines and the client have the same allocation cost.
 #[global_allocator]
@@ -25,7 +28,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Runs `bench` on a runtime configured like the node's and maps its result to an exit code.
 pub fn run(bench: impl Future<Output = Result<()>>) -> ExitCode {
-    let ended = runtime().and_then(|runtime| {
+    run_on(runtime(), bench)
+}
+
+/// Like [`run`], on the given runtime.
+pub fn run_on(runtime: Result<Runtime>, bench: impl Future<Output = Result<()>>) -> ExitCode {
+    let ended = runtime.and_then(|runtime| {
         runtime.block_on(async {
             tokio::select! {
                 ended = bench => ended,
@@ -43,7 +51,7 @@ pub fn run(bench: impl Future<Output = Result<()>>) -> ExitCode {
 }
 
 /// A multi-thread runtime with the default number of workers, as the node has.
-pub fn runtime() -> Result<tokio::runtime::Runtime> {
+pub fn runtime() -> Result<Runtime> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     runtime.context("cannot start a tokio runtime")
 }

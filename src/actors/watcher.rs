@@ -135,11 +135,16 @@ pub struct WatcherArgs {
 }
 
 #[derive(Default)]
-struct Sinks(HashMap<ConnectionId, ClientSink>);
+struct Sinks {
+    by_connection: HashMap<ConnectionId, ClientSink>,
+    is_stopped: bool,
+}
 
 impl WatcherEnv for Sinks {
     fn is_writable(&self, connection: ConnectionId) -> bool {
-        self.0.get(&connection).is_some_and(|sink| sink.batches.capacity() > 0)
+        // The last slot is reserved for the bookmark of a stopping node.
+        let reserved = usize::from(!self.is_stopped);
+        self.by_connection.get(&connection).is_some_and(|sink| sink.batches.capacity() > reserved)
     }
 }
 
@@ -148,7 +153,6 @@ pub struct WatcherActor {
     args: WatcherArgs,
     sinks: Sinks,
     topology_at: MonotonicUs,
-    is_stopped: bool,
     stats_before: WatcherStats,
 }
 
@@ -166,7 +170,6 @@ impl Worker for WatcherActor {
             args: args.clone(),
             sinks: Sinks::default(),
             topology_at: MonotonicUs(0),
-            is_stopped: false,
             stats_before: args.status_cell.read(),
         };
         actor.step(cx, WatcherEvent::Tick);
@@ -175,20 +178,27 @@ impl Worker for WatcherActor {
 
     fn handle(&mut self, cx: &WatcherCx<'_>, message: WatcherMsg) -> HandlerResult {
         match message {
-            WatcherMsg::Open { sink, .. } if self.is_stopped => sink.close(WatchError::Stopping),
-            WatcherMsg::Open { connection, sink } => drop(self.sinks.0.insert(connection, sink)),
+            WatcherMsg::Open { sink, .. } if self.sinks.is_stopped => {
+                sink.close(WatchError::Stopping)
+            }
+            WatcherMsg::Open { connection, sink } => {
+                drop(self.sinks.by_connection.insert(connection, sink))
+            }
             WatcherMsg::Command { connection, watch, command, reply } => {
                 reply.send(self.command(cx, (connection, watch), command));
                 self.step(cx, WatcherEvent::Tick);
             }
             WatcherMsg::Close { connection } => {
-                self.sinks.0.remove(&connection);
+                self.sinks.by_connection.remove(&connection);
                 self.step(cx, WatcherEvent::Disconnected(connection));
             }
             WatcherMsg::Stop { reply } => {
-                self.is_stopped = true;
+                self.sinks.is_stopped = true;
                 self.step(cx, WatcherEvent::Stop);
-                self.sinks.0.drain().for_each(|(_, sink)| sink.close(WatchError::Stopping));
+                self.sinks
+                    .by_connection
+                    .drain()
+                    .for_each(|(_, sink)| sink.close(WatchError::Stopping));
                 reply.send(());
             }
             WatcherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
@@ -212,8 +222,8 @@ impl WatcherActor {
         watch: (ConnectionId, u32),
         command: WatchCommand,
     ) -> Result<(), WatchError> {
-        if !self.sinks.0.contains_key(&watch.0) {
-            return Err(if self.is_stopped {
+        if !self.sinks.by_connection.contains_key(&watch.0) {
+            return Err(if self.sinks.is_stopped {
                 WatchError::Stopping
             } else {
                 WatchError::Interrupted
@@ -238,7 +248,7 @@ impl WatcherActor {
         }
         let (stats, before) = (self.driver.machine().stats(), &self.stats_before);
         self.args.status_cell.set(WatcherStats {
-            connections: self.sinks.0.len() as u64,
+            connections: self.sinks.by_connection.len() as u64,
             events: before.events + stats.events,
             gaps: before.gaps + stats.gaps,
             stalls: before.stalls + stats.stalls,
@@ -263,10 +273,10 @@ impl WatcherActor {
             }
             WatcherEffect::Deliver { connection, events } => {
                 // There is capacity, so this fails only if the client has gone.
-                self.sinks.0.get(&connection).map(|sink| sink.batches.try_send(events));
+                self.sinks.by_connection.get(&connection).map(|sink| sink.batches.try_send(events));
             }
             WatcherEffect::Close { connection, reason } => {
-                if let Some(sink) = self.sinks.0.remove(&connection) {
+                if let Some(sink) = self.sinks.by_connection.remove(&connection) {
                     sink.close(reason);
                 }
             }

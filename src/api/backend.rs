@@ -99,6 +99,8 @@ pub struct Backend {
     pub metrics: Metrics,
     pub store_stats: StoreStatsFn,
     pub started: MonotonicUs,
+    /// Set by `nomad dev --demo`, and by nothing else.
+    pub demo: std::sync::OnceLock<Arc<crate::demo::Demo>>,
 }
 
 /// An in-flight request at an edge.

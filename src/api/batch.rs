@@ -24,9 +24,9 @@ pub type BatchItem = (ObjectId, BatchOperation);
 pub type WarnedItem = (BatchItem, Vec<String>);
 
 /// Separates parsed operations from their warnings. One that is invalid has none.
-pub fn split_warnings(
-    parsed: impl Iterator<Item = Result<WarnedItem, ApiError>>,
-) -> (Vec<Result<BatchItem, ApiError>>, Vec<Vec<String>>) {
+pub fn split_warnings<T>(
+    parsed: impl Iterator<Item = Result<(T, Vec<String>), ApiError>>,
+) -> (Vec<Result<T, ApiError>>, Vec<Vec<String>>) {
     let split = |parsed| match parsed {
         Ok((item, warnings)) => (Ok(item), warnings),
         Err(error) => (Err(error), Vec::new()),

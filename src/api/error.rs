@@ -5,6 +5,7 @@ use std::{fmt, time::Duration};
 use http::StatusCode;
 use tonic::Code;
 
+use crate::live;
 use nomad_core::{
     group::{ModeError, control::ControlError},
     model::{
@@ -152,8 +153,16 @@ macro_rules! invalid_fields {
 invalid_fields! {
     ObjectIdError: "id";
     VersionError: "version";
-    ModeError: "mode";
     PositionError: "position";
+}
+
+impl From<ModeError> for ApiError {
+    fn from(error: ModeError) -> Self {
+        match &*error.given {
+            live::MODE => Self::invalid("mode", format!("{error}; {}", live::SCOPE)),
+            _ => Self::invalid("mode", error.to_string()),
+        }
+    }
 }
 
 impl From<ServiceError> for ApiError {

@@ -4,15 +4,18 @@
 //! Invariants:
 //! - An edge never touches the store. It calls the `service` crate, as embedding programs do.
 //! - Every request holds an admission permit until its response is sent, or is rejected at once.
+//!   A watch holds one while it opens, and one for each batch of moves.
 //! - REST and gRPC share one table of error codes.
 //! - Protobuf types go no further than this crate.
 
 pub mod backend;
 mod batch;
+pub mod demo;
 pub mod error;
 pub mod groups;
 pub mod grpc;
 mod listing;
+mod live;
 pub mod metrics;
 pub mod request_id;
 pub mod rest;
@@ -22,4 +25,5 @@ pub mod startup;
 pub mod status;
 #[cfg(test)]
 pub mod test_backend;
+mod watch;
 mod world;

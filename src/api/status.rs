@@ -7,7 +7,10 @@ use serde::Serialize;
 use super::{
     backend::{Backend, NodePhase},
     groups::NetworkGroup,
-    metrics::storage::{LedgerStatus, OutboxStatus, RepairStatusShown},
+    metrics::{
+        storage::{LedgerStatus, OutboxStatus, RepairStatusShown},
+        watch::WatchStatus,
+    },
 };
 use nomad_core::{
     group::{
@@ -106,6 +109,7 @@ impl Backend {
             ledger: ledger_status.into(),
             repair: self.storage_stats.repair.read().into(),
             conflicts: self.storage_stats.conflicts.found(),
+            watches: self.service.watch_stats().into(),
             network: self.config.network.name.clone(),
             overlay: network.overlay.listens.clone(),
             silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
@@ -243,6 +247,8 @@ pub struct NodeStatus {
     /// Conflicts that this node has found since it started: objects changed concurrently in two
     /// groups that merged.
     pub conflicts: u64,
+    /// The watches and live positions of this node's clients.
+    pub watches: WatchStatus,
     /// The name of the network.
     pub network: String,
     /// The overlay's listen addresses, as multiaddrs for `--bootstrap`.

@@ -287,6 +287,7 @@ impl TestNode {
             connection_slots: ConnectionSlots::new(limits.connections, clock.clone()),
             store_stats,
             started: nomad_ports::Clock::monotonic(&*clock),
+            demo: Default::default(),
             config,
         });
         let mut children = vec![membership_spec];

@@ -12,6 +12,7 @@ use http::HeaderValue;
 use super::{
     bench::{BenchArgs, RestBase},
     help,
+    watch::args::WatchArgs,
     world::PointArg,
 };
 use nomad_core::{
@@ -69,6 +70,9 @@ pub(super) enum Command {
     /// List the objects in an area
     #[command(after_help = help::WITHIN)]
     Within(WithinArgs),
+    /// Print the changes of objects as they happen: by id, by prefix or in an area
+    #[command(after_help = help::WATCH)]
+    Watch(Box<WatchArgs>),
     /// Change an object's position, leaving its value and version unchanged
     #[command(after_help = help::MOVE)]
     Move(MoveArgs),
@@ -302,8 +306,8 @@ pub(super) struct MoveArgs {
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub to: Spot,
     /// When the move is acknowledged [default: the node's setting]
-    #[arg(long, value_parser = storage_mode())]
-    pub mode: Option<StorageMode>,
+    #[arg(long, value_parser = move_mode())]
+    pub mode: Option<HeaderValue>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
@@ -654,13 +658,23 @@ pub(super) enum GetOutput {
     Json,
 }
 
-/// Parser for write modes, with help for each value.
-fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
-    PossibleValuesParser::new([
+fn write_modes() -> [PossibleValue; 2] {
+    [
         PossibleValue::new("fast").help("Once durable on this node"),
         PossibleValue::new("safe").help("Once durable on a quorum of the replicas"),
-    ])
-    .try_map(|text| text.parse::<StorageMode>())
+    ]
+}
+
+/// Parser for write modes, with help for each value.
+fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
+    PossibleValuesParser::new(write_modes()).try_map(|text| text.parse::<StorageMode>())
+}
+
+/// Parser for the modes of a move, with help for each value.
+fn move_mode() -> impl TypedValueParser<Value = HeaderValue> {
+    let live = PossibleValue::new("live").help("Once in this node's memory; persisted later");
+    PossibleValuesParser::new(write_modes().into_iter().chain([live]))
+        .try_map(|text| HeaderValue::from_str(&text))
 }
 
 /// Parser for read modes, with help for each value.
@@ -682,7 +696,7 @@ fn spatial_mode() -> impl TypedValueParser<Value = RetrievalMode> {
     .try_map(|text| text.parse::<RetrievalMode>())
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let span = humantime::parse_duration(text)
         .map_err(|error| format!("{error}; write a number with a unit, such as 10s or 1h"))?;
     if span.is_zero() { Err("it must be above 0".to_owned()) } else { Ok(span) }

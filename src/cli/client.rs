@@ -1,11 +1,14 @@
-//! REST client of the CLI: sends one HTTP/1.1 request at a time, reads the whole response, and
-//! passes on the node's errors.
+//! REST client of the CLI: sends one HTTP/1.1 request at a time, reads the whole response or a
+//! stream of events, and passes on the node's errors.
 
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
+};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
@@ -18,6 +21,7 @@ use super::{bench::RestBase, error::CliError};
 
 /// Maximum response size: the largest object in base64, plus slack.
 const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
+const EVENT_STREAM: &str = "text/event-stream";
 
 /// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
 /// path.
@@ -36,7 +40,7 @@ pub(super) struct ApiClient {
     client: Client<HttpConnector, Full<Bytes>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct CliRequest {
     method: Method,
     path: String,
@@ -174,11 +178,54 @@ impl ApiClient {
         self.send_within(request, self.timeout.saturating_add(wait)).await
     }
 
+    /// Sends a request for server-sent events, and returns the body for [`Self::next_chunk`].
+    pub(super) async fn open_event_stream(
+        &self,
+        request: CliRequest,
+    ) -> Result<Incoming, CliError> {
+        let request = request.header(header::ACCEPT, HeaderValue::from_static(EVENT_STREAM));
+        let (head, body) = self.within(self.timeout, self.open(request)).await?.into_parts();
+        let kind = head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+        match kind.is_some_and(|kind| kind.starts_with(EVENT_STREAM.as_bytes())) {
+            true => Ok(body),
+            false => Err(self.unexpected(format!("its type is not {EVENT_STREAM}"))),
+        }
+    }
+
+    /// Returns the next bytes of a stream, or `None` at its end. The timeout is extended by `wait`.
+    pub(super) async fn next_chunk(
+        &self,
+        stream: &mut Incoming,
+        wait: Duration,
+    ) -> Result<Option<Bytes>, CliError> {
+        let read = async {
+            let frame = stream.frame().await.transpose();
+            let frame = frame.map_err(|error| self.connection_error(&error))?;
+            Ok(frame.and_then(|frame| frame.into_data().ok()))
+        };
+        self.within(self.timeout.saturating_add(wait), read).await
+    }
+
+    /// Returns the error for a response that a node would not send.
+    pub(super) fn unexpected(&self, reason: impl fmt::Display) -> CliError {
+        CliError::UnexpectedResponse { url: self.base.to_string(), reason: reason.to_string() }
+    }
+
     async fn send_within(
         &self,
-        cli_request: CliRequest,
+        request: CliRequest,
         limit: Duration,
     ) -> Result<CliResponse, CliError> {
+        let url = format!("{}{}", self.base, request.path);
+        let exchange = async {
+            let (head, body) = self.open(request).await?.into_parts();
+            Ok(CliResponse { headers: head.headers, body: self.read(body).await?, url })
+        };
+        self.within(limit, exchange).await
+    }
+
+    /// Sends a request, and reads the body only if the status is an error.
+    async fn open(&self, cli_request: CliRequest) -> Result<Response<Incoming>, CliError> {
         let url = format!("{}{}", self.base, cli_request.path);
         let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| {
             CliError::InvalidRequest { what: "the address", reason: format!("{url}: {error}") }
@@ -187,24 +234,29 @@ impl ApiClient {
         *request.method_mut() = cli_request.method;
         *request.uri_mut() = uri;
         *request.headers_mut() = cli_request.headers;
-        let exchange = async {
-            let response = self
-                .client
-                .request(request)
-                .await
-                .map_err(|error| self.connection_error(&error))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| self.connection_error(&*error))?.to_bytes();
-            Ok::<_, CliError>((head, body))
-        };
-        let timed_out = |_| CliError::Timeout { url: self.base.clone(), waited: limit };
-        let (head, body) = tokio::time::timeout(limit, exchange).await.map_err(timed_out)??;
-        if head.status.is_success() {
-            return Ok(CliResponse { headers: head.headers, body, url });
+        let response = self.client.request(request).await;
+        let response = response.map_err(|error| self.connection_error(&error))?;
+        if response.status().is_success() {
+            return Ok(response);
         }
+        let (head, body) = response.into_parts();
+        let body = self.read(body).await?;
         let refused = Box::new(CliRefusal::read(head.status, &head.headers, &body));
         Err(CliError::Refused { what: cli_request.action, refused, hint: "" })
+    }
+
+    async fn read(&self, body: Incoming) -> Result<Bytes, CliError> {
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+        Ok(body.map_err(|error| self.connection_error(&*error))?.to_bytes())
+    }
+
+    async fn within<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        let timed_out = |_| CliError::Timeout { url: self.base.clone(), waited: limit };
+        tokio::time::timeout(limit, work).await.map_err(timed_out)?
     }
 
     fn connection_error(&self, error: &(dyn std::error::Error + 'static)) -> CliError {

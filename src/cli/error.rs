@@ -62,6 +62,9 @@ pub(super) enum CliError {
         /// Suggested alternative; empty or begins with `; `.
         hint: &'static str,
     },
+    /// The stream of a watch has ended.
+    #[error("the stream of the watch has ended: {reason}")]
+    WatchEnded { reason: String },
     /// Some of several objects were not found; each has already been reported.
     #[error("{missing} of {count} objects are not there")]
     SomeMissing { missing: usize, count: usize },
@@ -181,10 +184,7 @@ impl CliError {
             | Self::NoneSelected { .. }
             | Self::NoObject { .. }
             | Self::NotFound { .. } => PRECONDITION_FAILED,
-            Self::NoNode { .. }
-            | Self::NoNodeIn { .. }
-            | Self::Connection { .. }
-            | Self::Timeout { .. } => UNAVAILABLE,
+            _ if self.is_unreachable() => UNAVAILABLE,
             Self::Refused { refused, .. } => match refused.status {
                 StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {
                     PRECONDITION_FAILED
@@ -195,6 +195,18 @@ impl CliError {
             Self::Bench(error) => error.exit_code(),
             _ => FAILED,
         })
+    }
+
+    /// Whether no node was found, or the connection to it has failed or ended.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(
+            self,
+            Self::NoNode { .. }
+                | Self::NoNodeIn { .. }
+                | Self::Connection { .. }
+                | Self::Timeout { .. }
+                | Self::WatchEnded { .. }
+        )
     }
 
     /// Whether a retry may succeed.

@@ -18,6 +18,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
             "move",
             "nearby",
             "within",
+            "watch",
             "locate",
             "move-home",
             "lost",
@@ -168,10 +169,26 @@ Examples:
 
 An area includes its border.";
 
+pub(super) const WATCH: &str = "\
+Examples:
+  nomad watch --id item:99 --value
+  nomad watch --prefix player: --output json
+  nomad watch --bbox 0,0,5,5 --kinds enter,exit
+  nomad watch --around player:3 --radius 2 --max-hz 1
+  nomad watch --id job:7 --no-snapshot --count 1      wait for the next change
+  nomad watch --prefix item: --resume \"$TOKEN\"
+
+The objects that match come first, then snapshotEnd, then the changes: put, move, delete and expire, or in
+an area enter, put, move and exit. Changes in quick succession may be reported as one. After gap, a new
+snapshot replaces the old state. Between degraded and recovered, changes may be late or missing.
+If the stream ends, the command reconnects and continues from its last bookmark, which may repeat events.
+When it ends, also by Ctrl-C, it prints the token for --resume on standard error.";
+
 pub(super) const MOVE: &str = "\
 Examples:
   nomad move player:3 0.5,0.3
   nomad move bird:1 0.1,0.2,35 --mode safe
+  nomad move player:3 0.5,0.4 --mode live
 
 The world spans 0,0 to node.world.width,node.world.height; the third number is the height. A move changes
 neither the value nor its version.";

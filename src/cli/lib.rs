@@ -33,6 +33,7 @@ mod stateful_set;
 mod status;
 mod systemd;
 mod trace;
+mod watch;
 mod world;
 
 use std::{
@@ -117,6 +118,7 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Within(args) => run_and_print(&args.spatial.connection, async |client| {
             nearby::within(&client, &args).await
         })?,
+        Command::Watch(args) => watch::run(&args)?,
         Command::Move(args) => {
             run_and_print(&args.connection, async |client| objects::move_to(&client, &args).await)?
         }
@@ -194,9 +196,14 @@ fn with_client(
     connection: &ConnectionArgs,
     command: impl AsyncFnOnce(ApiClient) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let base = node_address::find(connection, std::env::var_os("NOMAD_URL"), &cwd()?)?;
-    let client = ApiClient::new(base, connection.timeout);
+    let client = find_client(connection)?;
     runtime(Builder::new_current_thread())?.block_on(command(client))
+}
+
+/// Returns a client of the node that `connection` names.
+fn find_client(connection: &ConnectionArgs) -> Result<ApiClient, CliError> {
+    let base = node_address::find(connection, std::env::var_os("NOMAD_URL"), &cwd()?)?;
+    Ok(ApiClient::new(base, connection.timeout))
 }
 
 /// `nomad config check`.

@@ -1,6 +1,6 @@
 //! `nomad nearby` and `nomad within`: spatial queries.
 
-use std::{collections::BTreeSet, fs, io::Read as _, path::Path};
+use std::{collections::BTreeSet, fmt, fs, io::Read as _, path::Path};
 
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
@@ -37,10 +37,17 @@ struct FoundItem {
 }
 
 #[derive(Debug, Deserialize)]
-struct FoundPoint {
+pub(super) struct FoundPoint {
     x: f64,
     y: f64,
     z: Option<f64>,
+}
+
+impl fmt::Display for FoundPoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{},{}", self.x, self.y)?;
+        self.z.map_or(Ok(()), |z| write!(f, ",{z}"))
+    }
 }
 
 /// Lists the objects near a point.
@@ -59,11 +66,7 @@ pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<
 pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
     let what = "run the within query";
     if let Some(file) = &args.polygon {
-        let corners = read_polygon(file).map_err(|reason| CliError::BadPolygon {
-            file: one_line(&file.display().to_string()),
-            reason,
-        })?;
-        let body = json!({ "polygon": corners }).to_string();
+        let body = json!({ "polygon": read_polygon(file)? }).to_string();
         let make_request = || {
             CliRequest::new(Method::POST, "/nomad/v1/within", what)
                 .body(body.clone())
@@ -76,7 +79,13 @@ pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<
     fetch_all(client, &args.spatial, make_request).await
 }
 
-fn read_polygon(file: &Path) -> Result<Vec<[f64; 2]>, String> {
+/// Reads the corners of a polygon from a JSON file.
+pub(super) fn read_polygon(file: &Path) -> Result<Vec<[f64; 2]>, CliError> {
+    let name = || one_line(&file.display().to_string());
+    read_corners(file).map_err(|reason| CliError::BadPolygon { file: name(), reason })
+}
+
+fn read_corners(file: &Path) -> Result<Vec<[f64; 2]>, String> {
     let mut bytes = Vec::new();
     let read =
         fs::File::open(file).and_then(|it| it.take(AREA_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -151,8 +160,7 @@ async fn fetch_all(
     })
 }
 
-fn line(FoundItem { id, position: FoundPoint { x, y, z }, distance }: &FoundItem) -> String {
-    let height = z.map_or_else(String::new, |z| format!(",{z}"));
+fn line(FoundItem { id, position, distance }: &FoundItem) -> String {
     let distance_text = distance.map_or_else(String::new, |distance| format!("  {distance} away"));
-    format!("{id}  {x},{y}{height}{distance_text}")
+    format!("{id}  {position}{distance_text}")
 }

@@ -57,7 +57,7 @@ pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u
         .body(body)
         .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some(mode) = mode {
-        request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
+        request = request.header(MODE, mode.clone());
     }
     let response = client.send(request).await?;
     let (moved, durability) =

@@ -1,11 +1,12 @@
 //! Standard output. Its reader may go away at any time, which must be an error and never a panic.
 
 use std::{
-    io::{Write as _, stdout},
+    io::{self, Write as _, stdout},
     os::fd::AsFd,
 };
 
 use rustix::fs::{FileType, SeekFrom, fstat, ftruncate, seek};
+use tokio::{io::Interest, net::unix::pipe};
 
 use super::error::CliError;
 
@@ -14,6 +15,18 @@ pub(super) fn write(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = stdout().lock();
     stdout.write_all(bytes)?;
     Ok(stdout.flush()?)
+}
+
+/// Completes with the error of a write once the reader has gone, even if nothing is written.
+pub(super) async fn closed() -> CliError {
+    // The checked constructor would make the output non-blocking. A regular file fails here.
+    let copy = stdout().as_fd().try_clone_to_owned();
+    match copy.and_then(pipe::Sender::from_owned_fd_unchecked) {
+        Ok(pipe) if pipe.ready(Interest::ERROR).await.is_ok() => {
+            io::Error::from(io::ErrorKind::BrokenPipe).into()
+        }
+        _ => std::future::pending().await,
+    }
 }
 
 /// The length of an output file before a command wrote to it.
@@ -32,8 +45,8 @@ impl<F: AsFd> FileMark<F> {
 
     /// Removes what was written since.
     pub(super) fn roll_back(self) -> Result<(), CliError> {
-        ftruncate(&self.file, self.size_bytes).map_err(std::io::Error::from)?;
-        seek(&self.file, SeekFrom::Start(self.size_bytes)).map_err(std::io::Error::from)?;
+        ftruncate(&self.file, self.size_bytes).map_err(io::Error::from)?;
+        seek(&self.file, SeekFrom::Start(self.size_bytes)).map_err(io::Error::from)?;
         Ok(())
     }
 }

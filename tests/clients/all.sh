@@ -75,16 +75,5 @@ NOMAD_EXAMPLES=${NOMAD_EXAMPLES:-15} "$here/schemathesis.sh" "$rest"
 if [ -n "${CHROMIUM:-$(command -v chromium || true)}" ]; then
     echo "== Swagger UI"
     "$here/swagger.sh" "$rest"
-    echo "== the map"
-    export NODE_POSITION_X=8 NODE_POSITION_Y=7
-    start 3 --type super-peer --bootstrap "$first"
-    tries=0
-    until curl --silent "http://$rest/nomad/v1/world" | grep -q '"neighbours":\["'; do
-        tries=$((tries + 1))
-        [ "$tries" -lt 300 ] || { echo "the second group is not on the map" >&2; exit 1; }
-        sleep 0.1
-    done
-    # The third node is killed; the first one leads and the second one serves the map.
-    "$here/world.sh" "$rest" "$rest" "$(echo "$nodes" | cut -d' ' -f4)"
 fi
 echo "all clients passed"

@@ -11,6 +11,7 @@ use crate::support::{
     load::{AckCounter, LoadClient, Writer, listed},
     node::Node,
     seed,
+    watch::{Mover, Watcher, on_prefix},
 };
 use serde_json::Value;
 
@@ -121,6 +122,39 @@ async fn replica_reader_killed_under_load_loses_no_acknowledged_write() {
 async fn group_table_and_its_supervisor_killed_under_load_lose_no_acknowledged_write() {
     kill_under_load("group_table", 1).await;
     kill_under_load("group", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_agrees_with_the_store_after_each_of_its_actors_is_killed() {
+    let node = node_that_allows_kill();
+    let address = node.storage.clone();
+    nomad(["put", "p:1", "x", "--at", "0,0"]).on(&node).ok().await;
+    let mut watcher = Watcher::start(&address, on_prefix("p:")).await;
+    for (name, x) in [("feed", 1.0), ("live_positions", 2.0), ("watcher", 3.0)] {
+        let mut mover = Mover::connect(&address).await.unwrap();
+        mover.move_to("p:1", (x, 0.0)).await;
+        mover.move_to("p:1", (x, 1.0)).await;
+        watcher.until("the move", |mirror| mirror.position("p:1") == Some((x, 1.0))).await;
+        nomad(["debug", "kill", name]).on(&node).ok().await;
+        let restarted = async || actor(&node, name).await.filter(|actor| restarts(actor) > 0);
+        eventually("the restart", RECOVERY, restarted).await;
+        if name == "watcher" {
+            let (start, mirror) = watcher.disconnect();
+            watcher = Watcher::resume(&address, start, mirror).await;
+        }
+        nomad(["put", &format!("p:{name}"), "x"]).on(&node).ok().await;
+        watcher.until("the put", |mirror| mirror.ids().contains(&&*format!("p:{name}"))).await;
+        // The last move is persisted, or else rewound.
+        eventually("the same position", RECOVERY, async || {
+            let path = "/nomad/v1/objects/p:1/position";
+            let stored =
+                node.http().call("GET", path).header("nomad-mode", "safe").send().await.ok();
+            watcher.catch_up();
+            (watcher.mirror.position("p:1") == stored["x"].as_f64().zip(stored["y"].as_f64()))
+                .then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

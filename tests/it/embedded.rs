@@ -3,9 +3,11 @@
 use std::{thread, time::Duration};
 
 use crate::support::{RESPONSE_TIMEOUT, http::Http, within};
+use futures::StreamExt as _;
 use nomad::{
-    Condition, Config, DurabilityScope, ErrorKind, Node, Position, ReadOptions, SpatialQuery, Spot,
-    StartOptions, StorageMode, WriteOptions,
+    Condition, Config, DurabilityScope, ErrorKind, ExitCause, Node, Position, ReadOptions,
+    Selector, SpatialQuery, Spot, StartOptions, StorageMode, Watch, WatchError, WatchEvent,
+    WatchSpec, WriteOptions,
 };
 
 #[path = "../../examples/embedded_network.rs"]
@@ -129,5 +131,46 @@ async fn embedded_calls_are_traced_as_embedded() {
     };
     assert_eq!(step("client", "embedded")["kind"], "put");
     assert_eq!(step("embedded", "replica_writer-")["kind"], "Write");
+    node.stop().await;
+}
+
+/// Returns a watch's next event that is not a bookmark.
+async fn next_change(watch: &mut Watch) -> WatchEvent {
+    let mut changes = watch.filter(|it| std::future::ready(!matches!(it, WatchEvent::Bookmark(_))));
+    within("an event arrives", RESPONSE_TIMEOUT, changes.next()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_watch_sees_live_moves_and_a_stop_persists_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir).await;
+    let at = |x| Spot::of(Position { x, y: 1.0 });
+    for (id, x) in [("me", 1.0), ("other", 9.0)] {
+        let options = WriteOptions { spot: Some(at(x)), ..WriteOptions::safe() };
+        node.put(id, "x", options).await.unwrap();
+    }
+    let around = |radius| Selector::Around { id: "me".parse().unwrap(), radius };
+    let refused = node.watch(WatchSpec::new(around(-1.0))).await.unwrap_err();
+    assert_eq!((refused.kind(), refused.field()), (ErrorKind::Invalid, Some("radius")));
+    let mut watch = node.watch(WatchSpec::new(around(2.0))).await.unwrap();
+    assert_eq!(next_change(&mut watch).await, WatchEvent::SnapshotEnd);
+
+    node.move_live("other", at(2.5)).await.unwrap();
+    let event = next_change(&mut watch).await;
+    assert!(matches!(event, WatchEvent::Enter { distance: Some(1.5), .. }), "{event:?}");
+    watch.update(around(1.0)).await.unwrap();
+    let exit = WatchEvent::Exit { id: "other".parse().unwrap(), cause: ExitCause::Area };
+    assert_eq!(next_change(&mut watch).await, exit);
+    assert_eq!(node.move_live("nobody", at(1.0)).await.unwrap_err().kind(), ErrorKind::Missing);
+
+    node.move_live("other", at(7.0)).await.unwrap();
+    node.stop().await;
+    let last: Vec<_> = watch.collect().await;
+    let has_ended =
+        matches!(last[..], [.., WatchEvent::Bookmark(_), WatchEvent::Failed(WatchError::Stopping)]);
+    assert!(has_ended, "{last:?}");
+    let node = start(&dir).await;
+    let object = node.get("other", ReadOptions::safe()).await.unwrap().unwrap();
+    assert_eq!(object.position.unwrap().spot, Some(at(7.0)));
     node.stop().await;
 }

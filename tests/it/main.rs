@@ -26,6 +26,7 @@ mod clocks;
 mod cluster_harness;
 mod command_line;
 mod command_line_process;
+mod command_line_watch;
 mod crash;
 mod crash_actors;
 mod damaged_disk;
@@ -72,4 +73,7 @@ mod spatial_pages;
 mod stalled_calls;
 #[path = "../support/mod.rs"]
 mod support;
+mod watch_edges;
+mod watch_network;
+mod watches;
 mod world;

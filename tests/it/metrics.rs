@@ -78,6 +78,8 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     const OUTBOX: &str = "src/actors/outbox/tests.rs";
     const STORE: &str = "tests/store/objects.rs";
     const ACTORS: &str = "src/runtime/supervisor.rs";
+    const WATCHED: Expectation =
+        TestedBy("tests/it/watch_edges.rs", "metrics_and_status_count_watches_and_live_moves");
     let members = MEMBERS as f64;
     let is_write = |method: &str, status| method != "GET" && status < 300;
     let safe = request_count(|method, mode, status| is_write(method, status) && mode == "safe");
@@ -317,12 +319,30 @@ fn rows() -> Vec<(&'static str, Expectation)> {
             ),
         ),
         ("conflicts_dropped", Exactly(0.0)),
+        ("watch_active", WATCHED),
+        ("watch_connections", WATCHED),
+        ("watch_objects", WATCHED),
+        ("watch_sources", WATCHED),
+        ("watch_events", WATCHED),
+        ("watch_degraded", Exactly(0.0)),
+        ("watch_gaps", WATCHED),
+        ("watch_resyncs", Exactly(0.0)),
+        (
+            "watch_stalls",
+            TestedBy(
+                "src/api/watch/tests/limits.rs",
+                "stalled_clients_get_the_reason_while_another_goes_on",
+            ),
+        ),
+        ("live_objects", Exactly(0.0)),
+        ("live_moves", WATCHED),
+        ("live_persists", WATCHED),
     ]
 }
 
 /// The source of each number in the status document: the metric that it equals, or a description.
 /// The members' numbers (positions and times) are left out.
-const STATUS_FIELDS: [(&str, &str); 46] = [
+const STATUS_FIELDS: [(&str, &str); 51] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
     ("/tolerates", "group_tolerates"),
@@ -361,6 +381,11 @@ const STATUS_FIELDS: [(&str, &str); 46] = [
     ("/repair/oldest", "the clock"),
     ("/outbox/oldest", "the clock"),
     ("/conflicts", "conflicts"),
+    ("/watches/active", "watch_active"),
+    ("/watches/degraded", "watch_degraded"),
+    ("/watches/connections", "watch_connections"),
+    ("/watches/objects", "watch_objects"),
+    ("/watches/liveObjects", "live_objects"),
     ("/knownGroups", "known_groups"),
     ("/at", "the clock"),
     ("/pid", "the operating system"),

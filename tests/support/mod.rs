@@ -27,6 +27,7 @@ pub mod objects;
 pub mod raw;
 pub mod relay;
 pub mod shared;
+pub mod watch;
 
 use std::{
     io::Write as _,

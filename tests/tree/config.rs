@@ -204,6 +204,7 @@ fn non_default_value(key: &ConfigKey) -> String {
         ValueType::Bool => (key.default_text() == "false").to_string(),
         ValueType::Count { max, .. } => (max - 1).to_string(),
         ValueType::Real { .. } => "0.25".to_owned(),
+        ValueType::Duration { max, .. } if max.as_millis() < 1234 => "123ms".to_owned(),
         ValueType::Duration { .. } => "1234ms".to_owned(),
         ValueType::Size { max, .. } => (max - 1).to_string(),
         ValueType::Choice(choices) => choices.last().unwrap().to_string(),

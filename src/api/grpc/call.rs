@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use tokio::time::Sleep;
 use tonic::{Code, Extensions, Request, Response, Status, metadata::MetadataMap};
@@ -22,6 +22,7 @@ use super::{metadata, status};
 use crate::{
     backend::{Call, durability_header, set_placement_headers},
     error::{ApiError, ErrorCode},
+    live,
     server::connection::RetainedBytes,
 };
 use nomad_core::{group::ModeError, model::trace::TraceId};
@@ -57,6 +58,8 @@ pub(super) struct GrpcCall {
     timeout: Option<Duration>,
     /// Size of the object values in the response.
     value_bytes: usize,
+    /// Whether the response is about live moves.
+    is_live: bool,
 }
 
 /// Responses with at most this many value bytes are not charged to admission: a message frame costs
@@ -72,7 +75,7 @@ impl GrpcCall {
             return Err(Status::internal("the request has no call; it bypassed the edge"));
         };
         let headers = metadata.into_headers();
-        Ok((Self { call, headers, timeout, value_bytes: 0 }, message))
+        Ok((Self { call, headers, timeout, value_bytes: 0, is_live: false }, message))
     }
 
     /// Splits a unary request and, if it has an idempotency key, records its fingerprint.
@@ -89,6 +92,16 @@ impl GrpcCall {
         metadata::mode(&self.headers)
     }
 
+    /// Returns whether `nomad-mode` is `live`.
+    pub(super) fn has_live_mode(&self) -> bool {
+        live::is_requested(&self.headers)
+    }
+
+    /// Has the response state the durability of a live move.
+    pub(super) fn set_live(&mut self) {
+        self.is_live = true;
+    }
+
     /// Sets the size of the object values in the response, for admission accounting.
     pub(super) fn set_value_bytes(&mut self, value_bytes: usize) {
         self.value_bytes = value_bytes;
@@ -96,9 +109,13 @@ impl GrpcCall {
 
     /// Finishes the call and builds its response.
     pub(super) fn respond<M>(self, result: Result<M, ApiError>) -> GrpcResult<M> {
-        let Self { call, value_bytes, .. } = self;
+        let Self { call, value_bytes, is_live, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
-        response_headers.insert(DURABILITY, durability_header(call.durability()));
+        let durability = match is_live {
+            true => HeaderValue::from_static(live::DURABILITY),
+            false => durability_header(call.durability()),
+        };
+        response_headers.insert(DURABILITY, durability);
         set_placement_headers(&mut response_headers, &call);
         let (code, result) = match result {
             Ok(message) => {

@@ -31,6 +31,7 @@ mod status;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::{convert::Infallible, future::Future, net::TcpListener, sync::Arc, time::Duration};
 
@@ -51,7 +52,7 @@ use tonic_reflection::pb::{
 use self::{
     call::CallSlot,
     health::HealthService,
-    route::{LINK, PEER, Route, STORAGE, Server},
+    route::{LINK, PEER, Route, STORAGE, STREAM_POSITIONS, Server, WATCH},
 };
 use super::{
     backend::{Backend, Call, durability_header},
@@ -61,6 +62,7 @@ use super::{
         body::{BoxError, LimitedBody},
         listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
     },
+    watch::MESSAGE_BYTES_MAX,
 };
 use nomad_core::model::trace::TraceId;
 use nomad_ports::LinkAcceptor;
@@ -106,6 +108,7 @@ struct Servers {
     group_storage: GroupStorageServiceServer<Services>,
     peer_storage: PeerStorageServiceServer<Services>,
     spatial: SpatialServiceServer<Services>,
+    spatial_session: SpatialServiceServer<Services>,
     peer: PeerServiceServer<Services>,
     super_peer: SuperPeerServiceServer<Services>,
     health: HealthServer<Services>,
@@ -143,6 +146,8 @@ impl Servers {
             peer_storage: PeerStorageServiceServer::from_arc(services())
                 .max_decoding_message_size(max),
             spatial: SpatialServiceServer::from_arc(services()).max_decoding_message_size(max),
+            spatial_session: SpatialServiceServer::from_arc(services())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             peer: PeerServiceServer::from_arc(services()).max_decoding_message_size(max),
             super_peer: SuperPeerServiceServer::from_arc(services()).max_decoding_message_size(max),
             health: HealthServer::from_arc(services()).max_decoding_message_size(max),
@@ -169,6 +174,7 @@ impl Servers {
             Server::GroupStorage => self.group_storage.clone().call(request),
             Server::PeerStorage => self.peer_storage.clone().call(request),
             Server::Spatial => self.spatial.clone().call(request),
+            Server::SpatialSession => self.spatial_session.clone().call(request),
             Server::Peer => self.peer.clone().call(request),
             Server::SuperPeer => self.super_peer.clone().call(request),
             Server::Health => self.health.clone().call(request),
@@ -322,6 +328,10 @@ impl Edge for GrpcEdge {
 
     fn is_stream(&self, path: &str) -> bool {
         path.ends_with("Watch") || path.ends_with("/ServerReflectionInfo")
+    }
+
+    fn is_session(&self, path: &str) -> bool {
+        [WATCH, STREAM_POSITIONS].contains(&path)
     }
 
     fn is_link(&self, path: &str) -> bool {

@@ -6,6 +6,8 @@ pub enum Server {
     GroupStorage,
     PeerStorage,
     Spatial,
+    /// The streams of `SpatialService`, which have their own limit on the message size.
+    SpatialSession,
     Peer,
     SuperPeer,
     /// `grpc.health.v1.Health`.
@@ -51,7 +53,7 @@ pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
 }
 
 /// The routes of the storage listener, most frequent first.
-pub static STORAGE: [Route; 23] = [
+pub static STORAGE: [Route; 25] = [
     route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/update", Server::GroupStorage),
@@ -66,6 +68,8 @@ pub static STORAGE: [Route; 23] = [
     route("/nomad.spatial.v1.SpatialService/Within", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/SetPosition", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/GetWorld", Server::Spatial),
+    route(WATCH, Server::SpatialSession),
+    route(STREAM_POSITIONS, Server::SpatialSession),
     route("/grpc.groupstorage.GroupStorageService/list", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/addToGroupLedger", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/removePeerGroupLedger", Server::GroupStorage),
@@ -79,6 +83,10 @@ pub static STORAGE: [Route; 23] = [
         Server::ReflectionAlpha,
     ),
 ];
+
+/// The paths that open a session.
+pub const WATCH: &str = "/nomad.spatial.v1.SpatialService/Watch";
+pub const STREAM_POSITIONS: &str = "/nomad.spatial.v1.SpatialService/StreamPositions";
 
 /// The path that opens a link between two nodes.
 pub const LINK: &str = "/nomad.link.v1.Link/Open";

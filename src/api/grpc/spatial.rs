@@ -1,17 +1,18 @@
-//! `SpatialService`: spatial queries, moves and the world map.
+//! `SpatialService`: spatial queries, moves, watches and the world map.
 
-use tonic::Request;
+use tonic::{Request, Streaming};
 
 use super::{
     Services,
-    call::{GrpcCall, GrpcResult, unary_service},
-    object,
+    call::{GrpcCall, GrpcResult, MessageStream, unary_service},
+    object, watch,
 };
 use crate::{
-    error::ApiError,
-    groups,
+    error::{ApiError, ErrorCode},
+    groups, live,
     spatial::{self, SpatialHit, SpatialParams},
     status::PositionStatus,
+    watch::shape,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
 use nomad_core::{
@@ -19,12 +20,13 @@ use nomad_core::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Tier},
     },
-    world::{Bounds, Circle, Position, Shape},
+    world::{Circle, Position, Shape},
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
-    NetworkGroup, Node, QueryResponse, SetPositionRequest, SetPositionResponse, WithinRequest,
-    World, area, spatial_service_server::SpatialService,
+    NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
+    SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World,
+    spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -34,7 +36,24 @@ unary_service! {
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
-    } {}
+    } {
+        type WatchStream = MessageStream<WatchResponse>;
+        type StreamPositionsStream = MessageStream<PositionAck>;
+
+        async fn watch(
+            &self,
+            request: Request<Streaming<WatchRequest>>,
+        ) -> GrpcResult<Self::WatchStream> {
+            watch::watch(request)
+        }
+
+        async fn stream_positions(
+            &self,
+            request: Request<Streaming<PositionBatch>>,
+        ) -> GrpcResult<Self::StreamPositionsStream> {
+            watch::stream_positions(request)
+        }
+    }
 }
 
 async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryResponse, ApiError> {
@@ -47,18 +66,7 @@ async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryRespo
 async fn within(ctx: &mut GrpcCall, request: WithinRequest) -> Result<QueryResponse, ApiError> {
     let WithinRequest { area, limit, filter } = request;
     let shape = match area.and_then(|Area { shape }| shape) {
-        Some(area::Shape::Box(given)) => Shape::Box(Bounds {
-            min: Position { x: given.min_x, y: given.min_y },
-            max: Position { x: given.max_x, y: given.max_y },
-        }),
-        Some(area::Shape::Circle(given)) => Shape::Circle(Circle {
-            centre: Position { x: given.x, y: given.y },
-            radius: given.radius,
-        }),
-        Some(area::Shape::Polygon(given)) => {
-            let corners = given.corners.into_iter();
-            Shape::Polygon(corners.map(|corner| Position { x: corner.x, y: corner.y }).collect())
-        }
+        Some(given) => shape(given)?,
         None => {
             let detail = "the request has no area; set a box, a circle or a polygon";
             return Err(ApiError::invalid("area", detail));
@@ -118,6 +126,17 @@ async fn set_position(
 ) -> Result<(bool, String), ApiError> {
     let SetPositionRequest { id, position, detail } = request;
     let id = ObjectId::parse(&id)?;
+    if ctx.has_live_mode() {
+        // Copied, because a slice would pin the whole message for as long as the position stands.
+        let spot = object::spot(position, detail.to_vec().into())?;
+        let spot = spot.ok_or_else(|| live::misuse("position", "remove a position"))?;
+        ctx.set_live();
+        return match live::move_one(&mut ctx.call, id, spot).await {
+            Ok(version) => Ok((true, version.to_string())),
+            Err(ApiError { code: ErrorCode::NotFound, .. }) => Ok((false, String::new())),
+            Err(error) => Err(error),
+        };
+    }
     let change = Change::Move { spot: object::spot(position, detail)?, version: None };
     let mode = ctx.mode()?;
     match ctx.call.write(Tier::Group, &id, change, mode).await? {

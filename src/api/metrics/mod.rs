@@ -6,6 +6,7 @@ pub mod homes;
 pub mod network;
 pub mod overlay;
 pub mod storage;
+pub mod watch;
 
 use std::{
     collections::BTreeMap,

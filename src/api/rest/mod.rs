@@ -17,6 +17,7 @@ mod body;
 mod compat;
 mod conflicts;
 mod cors;
+mod demo;
 mod etag;
 mod groups;
 mod header_check;
@@ -31,6 +32,7 @@ mod objects;
 mod openapi;
 mod openapi_parts;
 mod origin;
+mod pages;
 mod positions;
 mod preconditions;
 mod range;
@@ -43,6 +45,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod watch;
 mod world;
 
 use std::{convert::Infallible, error::Error, future::Future, net::TcpListener, sync::Arc};
@@ -128,6 +131,10 @@ impl Edge for RestEdge {
             &status::STATUS,
         ];
         path.starts_with("/nomad/debug/") || fixed.iter().any(|row| row.matches_path(path))
+    }
+
+    fn is_session(&self, path: &str) -> bool {
+        watch::WATCH.matches_path(path)
     }
 
     async fn call(&self, mut request: Request<LimitedBody<Incoming>>) -> Response {
@@ -266,6 +273,7 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &positions::POSITIONS, positions::positions),
         route(shared, &nearby::NEARBY, nearby::nearby),
         route(shared, &nearby::WITHIN, nearby::within),
+        watch::route(shared),
         route(shared, &conflicts::CONFLICTS, conflicts::lost),
         route(shared, &conflicts::CONFLICT, conflicts::lost_one),
         route(shared, &conflicts::LOST, conflicts::lost),
@@ -312,6 +320,12 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &actors::ACTORS, actors::actors),
         route(shared, &actors::KILL, actors::kill),
     ]);
+    let demo = first_of([
+        route(shared, &demo::NODES, demo::nodes),
+        route(shared, &demo::KILL, demo::kill),
+        route(shared, &demo::RESTART, demo::restart),
+        route(shared, &demo::FILE, demo::file),
+    ]);
     first_of([
         nested("v1", v1),
         nested("storage", storage),
@@ -319,16 +333,17 @@ fn other_routes(shared: &RestContext) -> Routes {
         nested("overlay-storage", overlay_storage),
         nested("config", config),
         nested("debug", debug),
+        nested("demo", demo),
         route(shared, &status::HEALTHZ, status::healthz),
         route(shared, &status::READYZ, status::readyz),
         route(shared, &status::METRICS, status::metrics),
-        route(shared, &world::PAGE, world::page),
+        route(shared, &pages::MAP, pages::map),
         route(shared, &openapi::OPENAPI, openapi::document),
         route(shared, &openapi::SWAGGER, openapi::swagger),
         route(shared, &openapi::SWAGGER_UI, openapi::swagger),
         route(shared, &openapi::SWAGGER_BARE, openapi::to_swagger),
         route(shared, &openapi::SWAGGER_UI_BARE, openapi::to_swagger),
-        route(shared, &openapi::ROOT, openapi::to_swagger),
+        route(shared, &pages::ROOT, pages::root),
     ])
 }
 

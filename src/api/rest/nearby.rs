@@ -145,12 +145,12 @@ pub async fn nearby(request: RestRequest) -> Response {
     request
         .respond(async |call, request| {
             let coordinate = |name| {
-                number(request, name)?.ok_or_else(|| {
+                request.query_float(name)?.ok_or_else(|| {
                     ApiError::invalid(name, format!("{name} is missing; give x and y"))
                 })
             };
             let centre = Position { x: coordinate("x")?, y: coordinate("y")? };
-            let radius = number(request, "radius")?;
+            let radius = request.query_float("radius")?;
             let shape = radius.map(|radius| Shape::Circle(Circle { centre, radius }));
             if shape.is_none()
                 && request.query("limit")?.is_none()
@@ -247,14 +247,6 @@ fn body(request: &RestRequest) -> Result<Shape, ApiError> {
     }
 }
 
-fn number(request: &RestRequest, name: &'static str) -> Result<Option<f64>, ApiError> {
-    let Some(text) = request.query(name)? else { return Ok(None) };
-    let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
-    number.map(Some).ok_or_else(|| {
-        ApiError::invalid(name, format!("{name} is {:?}, but must be a number", shorten(&text)))
-    })
-}
-
 async fn run_query(
     call: &mut Call,
     request: &RestRequest,
@@ -274,7 +266,7 @@ async fn run_query(
         from,
         shape,
         prefix: request.query("prefix")?.unwrap_or_default(),
-        heights: (number(request, "minZ")?, number(request, "maxZ")?),
+        heights: (request.query_float("minZ")?, request.query_float("maxZ")?),
         limit: request.query_number("limit", 1..=page_size_max)?.map(|limit| limit as usize),
         cursor: request.query("cursor")?.unwrap_or_default(),
         with_values: request.query_flag("value")?.unwrap_or_default(),

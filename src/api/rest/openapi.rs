@@ -27,7 +27,7 @@ use super::{
     request::{RestRequest, RestResult},
     response::{self, Problem},
     route::RestRoute,
-    settings, status, trace, world,
+    settings, status, trace, watch, world,
 };
 use crate::error::{ApiError, ErrorCode};
 
@@ -37,7 +37,6 @@ pub static SWAGGER_UI: RestRoute =
     RestRoute::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
 pub static SWAGGER_BARE: RestRoute = RestRoute::get(&["GET /swagger"]).with_any_query();
 pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"]).with_any_query();
-pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
 
 #[derive(OpenApi)]
 #[openapi(
@@ -52,7 +51,7 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
     paths(
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
-        nearby::nearby, nearby::within_box, nearby::within,
+        nearby::nearby, nearby::within_box, nearby::within, watch::watch,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
         conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
         compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,
@@ -68,13 +67,13 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
     components(schemas(Problem)),
     modifiers(&DefaultErrorResponse),
     tags(
-        (name = "objects", description = "Objects as raw bytes under their own URLs"),
+        (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
+        (name = "node", description = "Status and administration of the node"),
+        (name = "config", description = "Settings that can be changed while the node runs"),
+        (name = "debug", description = "Actors and request traces"),
         (name = "storage", description = "Objects as JSON, in the group's storage"),
         (name = "group-storage", description = "Objects as JSON, with the mode in the path"),
         (name = "overlay-storage", description = "Objects as JSON, in the overlay tier"),
-        (name = "config", description = "Settings that can be changed while the node runs"),
-        (name = "node", description = "Status and administration of the node"),
-        (name = "debug", description = "Actors and request traces"),
     )
 )]
 struct Api;

@@ -50,6 +50,26 @@ pub struct WriteHeaders {
     request_id: Option<String>,
 }
 
+/// The mode and idempotency key of a move.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct MoveHeaders {
+    /// The write mode for this request: respond from this node's memory (`live`), or once durable on
+    /// this node (`fast`) or on a quorum (`safe`); defaults to the node's setting. A live move takes
+    /// no expiry.
+    #[param(rename = "Nomad-Mode", pattern = "^(fast|safe|live)$")]
+    mode: Option<String>,
+    /// Idempotency key, as for other writes. A live move is applied each time that it is sent.
+    #[param(
+        rename = "Nomad-Request-Id",
+        min_length = 32,
+        max_length = 32,
+        pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
+    )]
+    request_id: Option<String>,
+}
+
 /// The precondition of a write.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]

@@ -23,7 +23,6 @@ pub fn check(
     listen: IpAddr,
     origins: &[String],
 ) -> Result<(), ApiError> {
-    let host = headers.get(header::HOST);
     if let Some(foreign) = values(headers, &header::HOST)
         .find(|host| listen.to_canonical().is_loopback() && !is_ip_or_localhost(host))
     {
@@ -37,6 +36,15 @@ pub fn check(
     if !matches!(*method, Method::PUT | Method::POST | Method::DELETE) {
         return Ok(());
     }
+    check_writer(headers, origins)
+}
+
+/// Checks that a request comes from no browser, from this node's own page, or from one of `origins`.
+///
+/// # Errors
+/// [`ErrorCode::PermissionDenied`] for any other origin.
+pub fn check_writer(headers: &HeaderMap, origins: &[String]) -> Result<(), ApiError> {
+    let host = headers.get(header::HOST);
     let is_own = |origin: &HeaderValue| {
         let page =
             std::str::from_utf8(origin.as_bytes()).ok().and_then(|text| text.split_once("://"));

@@ -16,8 +16,8 @@ use super::{
     object_json::{AsText, PointJson, read_spot},
     objects::{expiry, set_position_version},
     openapi_parts::{
-        BadInput, ExpiryHeaders, IdPath, MediaType, Missing, ReadModeHeader, RequestIdReused,
-        TooLarge, WriteHeaders,
+        BadInput, ExpiryHeaders, IdPath, MediaType, Missing, MoveHeaders, ReadModeHeader,
+        RequestIdReused, TooLarge, WriteHeaders,
     },
     request::{RestRequest, RestResult},
     response,
@@ -27,6 +27,7 @@ use crate::{
     backend::Call,
     batch::{self, WarnedItem},
     error::{ApiError, ErrorCode},
+    live::{self, LiveMove, MOVES_MAX},
 };
 use nomad_core::model::{
     change::{Change, Written},
@@ -47,8 +48,6 @@ pub static POSITION: RestRoute = RestRoute::new(
 );
 pub static POSITIONS: RestRoute = RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
 
-/// Maximum moves per request.
-const MOVES_MAX: usize = 10_000;
 /// The members of a move in bulk. A single move has no id.
 const MOVE_MEMBERS: [&str; 6] = ["id", "x", "y", "z", "detail", "positionVersion"];
 
@@ -180,7 +179,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 /// of the same value, which gives it a new `ETag`.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
-    params(IdPath, WriteHeaders, ExpiryHeaders), request_body = NewPosition,
+    params(IdPath, MoveHeaders, ExpiryHeaders), request_body = NewPosition,
     responses(
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
          ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
@@ -220,13 +219,33 @@ fn new_expiry(request: &RestRequest) -> Result<Option<Option<Expiry>>, ApiError>
     is_given.then(|| expiry(request)).transpose()
 }
 
+/// Returns whether the request is in mode `live`, which takes no expiry.
+fn is_live(request: &RestRequest) -> Result<bool, ApiError> {
+    let is_live = live::is_requested(request.headers());
+    if is_live && new_expiry(request)?.is_some() {
+        return Err(live::misuse("mode", "set an expiry"));
+    }
+    Ok(is_live)
+}
+
+fn with_live_durability(mut response: Response) -> Response {
+    response.headers_mut().insert(response::DURABILITY, HeaderValue::from_static(live::DURABILITY));
+    response
+}
+
 async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
+    let mut response = response::empty(StatusCode::NO_CONTENT);
+    if is_live(request)? {
+        let spot = spot.ok_or_else(|| live::misuse("mode", "remove a position"))?;
+        let version = live::move_one(call, request.id()?, spot).await?;
+        set_position_version(response.headers_mut(), version);
+        return Ok(with_live_durability(response));
+    }
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let written = match new_expiry(request)? {
         Some(expires_at) => call.move_with_expiry(&id, spot, expires_at).await?,
         None => call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?,
     };
-    let mut response = response::empty(StatusCode::NO_CONTENT);
     if let Written::Stored { version, .. } = written? {
         set_position_version(response.headers_mut(), version);
     }
@@ -239,7 +258,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
-    params(WriteHeaders, ExpiryHeaders), request_body = Vec<NewMove>,
+    params(MoveHeaders, ExpiryHeaders), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
         BadInput, TooLarge, MediaType, RequestIdReused
@@ -249,13 +268,19 @@ pub async fn positions(request: RestRequest) -> Response {
     request.respond(async |call, request| move_many(call, request).await).await
 }
 
-fn read_move(
+/// Parses a move, and returns it with its warnings.
+fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError> {
+    let warnings = members.check_names(&MOVE_MEMBERS)?;
+    let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
+    Ok(((id, read(members)?), warnings))
+}
+
+fn read_operation(
     members: &Members<'_>,
     expiry: Option<Option<Expiry>>,
 ) -> Result<WarnedItem, ApiError> {
-    let warnings = members.check_names(&MOVE_MEMBERS)?;
-    let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
-    let spot = Some(read(members)?);
+    let ((id, spot), warnings) = read_move(members)?;
+    let spot = Some(spot);
     let operation = match expiry {
         Some(expires_at) => BatchOperation::MoveAndExpire(spot, expires_at),
         None => BatchOperation::Change(Change::Move { spot, version: None }),
@@ -264,10 +289,14 @@ fn read_move(
 }
 
 async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
+    if is_live(request)? {
+        return move_many_live(call, request).await;
+    }
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());
     let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, new_expiry(request)?);
-    let (items, warnings) = batch::split_warnings(moves.iter().map(|it| read_move(it, expiry)));
+    let (items, warnings) =
+        batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry)));
     let results = batch::run_all(call, items, mode).await?;
     let shown = results.iter().zip(warnings).map(|(result, warnings)| MoveResult {
         warnings,
@@ -277,8 +306,34 @@ async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
         code: result.error.as_ref().map(|error| error.code.as_str()),
         detail: result.error.as_ref().map(|error| &*error.detail),
     });
-    Ok(match use_ndjson {
-        true => response::ndjson(shown),
-        false => response::ok(&MoveResults { results: shown.collect() }),
-    })
+    Ok(results_response(shown, use_ndjson))
+}
+
+async fn move_many_live(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (body, use_ndjson) = (request.body()?, is_ndjson(request.headers()));
+    let moves = array(&body, use_ndjson, MOVES_MAX)?;
+    let (items, warnings) = batch::split_warnings(moves.iter().map(read_move));
+    let results = live::move_all(call, items.into_iter()).await?;
+    let shown = results.iter().zip(warnings).map(|(result, warnings)| {
+        let error = result.as_ref().err();
+        MoveResult {
+            warnings,
+            status: error.map_or(StatusCode::NO_CONTENT, |error| error.code.http()).as_u16(),
+            position_version: result.as_ref().ok().copied().map(AsText),
+            durability: live::DURABILITY.into(),
+            code: error.map(|error| error.code.as_str()),
+            detail: error.map(|error| &*error.detail),
+        }
+    });
+    Ok(with_live_durability(results_response(shown, use_ndjson)))
+}
+
+fn results_response<'a>(
+    results: impl Iterator<Item = MoveResult<'a>>,
+    use_ndjson: bool,
+) -> Response {
+    match use_ndjson {
+        true => response::ndjson(results),
+        false => response::ok(&MoveResults { results: results.collect() }),
+    }
 }

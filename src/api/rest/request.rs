@@ -152,19 +152,35 @@ impl RestRequest {
 
     /// Returns a query parameter, if present. It must be unique and UTF-8.
     pub fn query(&self, name: &'static str) -> Result<Option<String>, ApiError> {
-        let mut found = None;
-        for pair in self.query.split('&') {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if key != name {
-                continue;
-            }
-            if found.is_some() {
-                let detail = format!("the query parameter {name} is there twice; give it once");
-                return Err(ApiError::invalid(name, detail));
-            }
-            found = Some(decode(name, &value.replace('+', " "))?.into_owned());
+        let mut values = self.query_all(name)?;
+        if values.len() > 1 {
+            let detail = format!("the query parameter {name} is there twice; give it once");
+            return Err(ApiError::invalid(name, detail));
         }
-        Ok(found)
+        Ok(values.pop())
+    }
+
+    /// Returns all values of a query parameter. They must be UTF-8.
+    pub fn query_all(&self, name: &'static str) -> Result<Vec<String>, ApiError> {
+        let values = self.query_pairs().filter(|(key, _)| *key == name);
+        values.map(|(_, value)| Ok(decode(name, &value.replace('+', " "))?.into_owned())).collect()
+    }
+
+    pub fn has_query(&self, name: &str) -> bool {
+        self.query_pairs().any(|(key, _)| key == name)
+    }
+
+    fn query_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    }
+
+    /// Returns a query parameter that is a finite number, if present.
+    pub fn query_float(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
+        let Some(text) = self.query(name)? else { return Ok(None) };
+        let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
+        number.map(Some).ok_or_else(|| {
+            ApiError::invalid(name, format!("{name} is {:?}, but must be a number", shorten(&text)))
+        })
     }
 
     /// Returns an integer query parameter, if present. It must be within `range`.

@@ -114,8 +114,9 @@ pub fn set_request_id(response: &mut Response, request_id: TraceId) {
     }
 }
 
+/// Sets `Nomad-Durability`, unless the handler already has.
 pub fn set_durability(response: &mut Response, durability: DurabilityGuarantee) {
-    response.headers_mut().insert(DURABILITY, durability_header(durability));
+    response.headers_mut().entry(DURABILITY).or_insert_with(|| durability_header(durability));
 }
 
 #[cfg(test)]

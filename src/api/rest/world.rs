@@ -1,11 +1,6 @@
-//! Endpoints for the world: cells, object density, the map page, and this node's position.
+//! Endpoints for the world: cells, object density and this node's position.
 
-use std::sync::LazyLock;
-
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderValue, header};
 use serde::Serialize;
-use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 use warp::reply::Response;
 
@@ -32,27 +27,6 @@ pub static POSITION: RestRoute = RestRoute::new(
     &["GET /nomad/v1/position", "PUT /nomad/v1/position"],
     BodyKind::Small,
 );
-pub static PAGE: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
-
-/// The map page. Script and style are inline, and it queries the node that served it.
-static HTML: &str = include_str!("world.html");
-
-/// Content security policy of the page: only its inline script and style, and requests to its own
-/// node.
-static POLICY: LazyLock<String> = LazyLock::new(|| {
-    let hash = |tag: &str| {
-        let begin = format!("<{tag}>");
-        let inside = HTML.split_once(&begin).and_then(|(_, rest)| rest.split_once("</"));
-        let inside = inside.map_or("", |(inside, _)| inside);
-        STANDARD.encode(Sha256::digest(inside.as_bytes()))
-    };
-    format!(
-        "default-src 'none'; connect-src 'self'; img-src data:; script-src 'sha256-{}'; style-src 'sha256-{}'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'self'",
-        hash("script"),
-        hash("style")
-    )
-});
 
 /// Object counts on a grid. They are exact at rest, and approximate while objects move or if there
 /// are very many.
@@ -167,17 +141,4 @@ async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let peer = view.this.node.to_string();
     call.control(ControlRequest::PositionOf { peer, position }).await??;
     Ok(response::ok(&PositionStatus::of(position)))
-}
-
-/// Serves the map page.
-pub async fn page(request: RestRequest) -> Response {
-    let mut response = Response::new(HTML.into());
-    let headers = response.headers_mut();
-    let kind = HeaderValue::from_static("text/html; charset=utf-8");
-    headers.insert(header::CONTENT_TYPE, kind);
-    if let Ok(policy) = HeaderValue::from_str(&POLICY) {
-        headers.insert(header::CONTENT_SECURITY_POLICY, policy);
-    }
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    request.respond_untraced(Ok(response))
 }

@@ -30,6 +30,7 @@ const GUARANTEED_BYTES: u64 = 8 << 20;
 pub struct Admission {
     requests: AtomicU64,
     bytes: AtomicU64,
+    sessions: AtomicU64,
     requests_max: u64,
     bytes_max: u64,
     refused: AtomicU64,
@@ -50,13 +51,15 @@ pub struct ClientShare {
     address: IpAddr,
     requests: AtomicU64,
     bytes: AtomicU64,
+    sessions: AtomicU64,
 }
 
-/// Admission of one request. Released on drop.
+/// Admission of one request or session. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
     client: Arc<ClientShare>,
     bytes: AtomicU64,
+    is_session: bool,
 }
 
 impl Admission {
@@ -65,6 +68,7 @@ impl Admission {
         Self {
             requests: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            sessions: AtomicU64::new(0),
             requests_max: requests_max as u64,
             bytes_max,
             refused: AtomicU64::new(0),
@@ -82,9 +86,8 @@ impl Admission {
         if let Some(client) = clients.get(&address).and_then(Weak::upgrade) {
             return client;
         }
-        let (requests, bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        let client =
-            Arc::new(ClientShare { admission: Arc::clone(self), address, requests, bytes });
+        let (admission, (requests, bytes, sessions)) = (Arc::clone(self), Default::default());
+        let client = Arc::new(ClientShare { admission, address, requests, bytes, sessions });
         clients.insert(address, Arc::downgrade(&client));
         client
     }
@@ -155,7 +158,7 @@ impl ClientShare {
             )));
         };
         let own = self.requests.fetch_add(1, Relaxed);
-        let permit = Permit { client: Arc::clone(self), bytes: AtomicU64::new(0) };
+        let permit = Permit::new(self, false);
         let free = admission.requests_max - requests;
         if own >= GUARANTEED_REQUESTS && own >= free {
             return Err(self.over_share_error(&format!("{own} requests"), "limits.requests"));
@@ -169,6 +172,24 @@ impl ClientShare {
             let reason =
                 admission.reason.get().map_or("the node accepts no requests", |why| &**why);
             return Err(ApiError::new(ErrorCode::Unavailable, reason));
+        }
+        Ok(permit)
+    }
+
+    /// Admits a session, which is no request in flight. As with requests, a client may hold as many
+    /// as are still free: at most `connections_max`, and all clients together twice that.
+    ///
+    /// # Errors
+    /// [`ErrorCode::ResourceExhausted`] with a retry hint.
+    pub(super) fn admit_session(
+        self: &Arc<Self>,
+        connections_max: usize,
+    ) -> Result<Permit, ApiError> {
+        let all = self.admission.sessions.fetch_add(1, Relaxed);
+        let own = self.sessions.fetch_add(1, Relaxed);
+        let permit = Permit::new(self, true);
+        if own >= (2 * connections_max as u64).saturating_sub(all) {
+            return Err(self.over_share_error(&format!("{own} streams"), "limits.connections"));
         }
         Ok(permit)
     }
@@ -203,6 +224,14 @@ impl Drop for ClientShare {
 }
 
 impl Permit {
+    fn new(client: &Arc<ClientShare>, is_session: bool) -> Self {
+        Self { client: Arc::clone(client), bytes: AtomicU64::new(0), is_session }
+    }
+
+    pub(super) fn client(&self) -> &Arc<ClientShare> {
+        &self.client
+    }
+
     /// Reserves more bytes for the request.
     ///
     /// # Errors
@@ -232,8 +261,13 @@ impl Drop for Permit {
         let (client, bytes) = (&self.client, *self.bytes.get_mut());
         let admission = &client.admission;
         client.bytes.fetch_sub(bytes, Relaxed);
-        client.requests.fetch_sub(1, Relaxed);
         admission.bytes.fetch_sub(bytes, Relaxed);
+        if self.is_session {
+            client.sessions.fetch_sub(1, Relaxed);
+            admission.sessions.fetch_sub(1, Relaxed);
+            return;
+        }
+        client.requests.fetch_sub(1, Relaxed);
         let before = admission.requests.fetch_sub(1, SeqCst);
         if before == 1 && admission.closed.load(SeqCst) {
             admission.empty.notify_waiters();
@@ -305,6 +339,24 @@ mod tests {
         let taken = bodies.iter().filter(|body| body.grow(4 * MIB).is_ok()).count();
         assert_eq!(taken, 8);
         other.admit().unwrap().grow(4 * MIB).unwrap();
+    }
+
+    #[test]
+    fn sessions_are_shared_fairly_and_are_no_requests() {
+        let admission = Arc::new(Admission::new(1, 1_000));
+        let open_all = |host| {
+            let client = client(&admission, host);
+            std::iter::from_fn(|| client.admit_session(8).ok()).collect::<Vec<_>>()
+        };
+        let (first, second) = (open_all(1), open_all(2));
+        assert_eq!((first.len(), second.len(), admission.in_flight()), (8, 4, 0));
+        let refused = client(&admission, 1).admit_session(8).unwrap_err();
+        assert!(refused.detail.starts_with("10.0.0.1 has 8 streams"), "{refused}");
+        first[0].grow(1_000).unwrap();
+        assert!(client(&admission, 3).admit().is_err(), "their buffers count");
+        drop((first, second));
+        assert!(client(&admission, 3).admit().is_ok());
+        assert_eq!(open_all(1).len(), 8);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Sleep;
 
-use super::admission::Permit;
+use super::{admission::Permit, session::SessionContext};
 use crate::error::{ApiError, ErrorCode};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
@@ -35,6 +35,8 @@ enum BodyLimit {
     Request { permit: Arc<Permit>, timeout: Duration, timer: Option<Pin<Box<Sleep>>> },
     /// No limit once the peer is authenticated.
     Link(AuthenticatedFlag),
+    /// No limit on the total. The session's decoder limits each message.
+    Session(SessionContext),
 }
 
 /// Lifts the size limit of a link's body. Passed in the request's extensions.
@@ -62,11 +64,16 @@ impl<B> LimitedBody<B> {
         Self { inner, remaining_bytes: max_bytes, max_bytes, limit: BodyLimit::Link(authenticated) }
     }
 
+    /// Charges the endless body of a session to its context.
+    pub(super) fn for_session(inner: B, session: SessionContext) -> Self {
+        Self { inner, remaining_bytes: 0, max_bytes: 0, limit: BodyLimit::Session(session) }
+    }
+
     fn consume(&mut self, len: u64) -> Result<(), ApiError> {
-        if let BodyLimit::Link(authenticated) = &self.limit
-            && authenticated.0.load(Relaxed)
-        {
-            return Ok(());
+        match &self.limit {
+            BodyLimit::Link(authenticated) if authenticated.0.load(Relaxed) => return Ok(()),
+            BodyLimit::Session(session) => return session.on_input(len),
+            _ => {}
         }
         self.remaining_bytes = self.remaining_bytes.checked_sub(len).ok_or_else(|| {
             let detail =
@@ -75,7 +82,7 @@ impl<B> LimitedBody<B> {
         })?;
         match &self.limit {
             BodyLimit::Request { permit, .. } => permit.grow(len),
-            BodyLimit::Link(_) => Ok(()),
+            BodyLimit::Link(_) | BodyLimit::Session(_) => Ok(()),
         }
     }
 }

@@ -30,6 +30,7 @@ use super::{
     body::{AuthenticatedFlag, LimitedBody},
     listener::{Edge, HttpProtocol, ListenerLimits},
     parse_error::ParseErrorRewriter,
+    session::{SessionContext, UpgradeSlot},
     timeouts::{CloseMode, ConnectionTimer, InFlightGuard, TimeoutWatcher, UnreadGuard},
 };
 use nomad_ports::{SharedTask, TaskSpawner, TaskYield};
@@ -40,6 +41,10 @@ const STREAMS_MAX: usize = 1_024;
 
 /// Response chunk size: the granularity at which the client's reading is tracked.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// Maximum unsent bytes per HTTP/2 stream before its body is no longer polled. The socket takes no
+/// more than this at once, and a stalled watcher holds all of it.
+const SEND_BUFFER_BYTES: usize = 128 << 10;
 
 /// HTTP/2 headers are read up to this multiple of `limits.headerBytes`, so that the edge can reject
 /// them with its own error format.
@@ -62,6 +67,14 @@ impl RemoteClient {
             (listener_limits.admission.client(address), listener_limits.exempt.client(address));
         Self { listener_limits: Arc::clone(listener_limits), client, exempt }
     }
+}
+
+/// The state that the requests of a connection share.
+struct Connection {
+    remote: RemoteClient,
+    timer: Arc<ConnectionTimer>,
+    task: TaskSpawner,
+    upgrade_slot: Arc<UpgradeSlot>,
 }
 
 /// Returns the stream limit per connection for a limit of `requests` in flight.
@@ -132,8 +145,7 @@ pub(crate) async fn serve<E: Edge>(
     };
     let Some(protocol) = protocol else { return };
     let limits = remote.listener_limits.limits.clone();
-    let remote = Arc::new(remote);
-    let task = SharedTask::default();
+    let (task, upgrade_slot) = (SharedTask::default(), Arc::<UpgradeSlot>::default());
     let io = TokioIo::new(MonitoredStream::new(
         stream,
         Arc::clone(&timer),
@@ -142,11 +154,12 @@ pub(crate) async fn serve<E: Edge>(
         task.spawner(),
     ));
     let service = {
-        let timer = Arc::clone(&timer);
+        let (timer, upgrade_slot) = (Arc::clone(&timer), Arc::clone(&upgrade_slot));
+        let shared = Arc::new(Connection { remote, timer, task: task.spawner(), upgrade_slot });
         service_fn(move |request: Request<Incoming>| {
-            let (remote, edge, in_flight) =
-                (Arc::clone(&remote), edge.clone(), InFlightGuard::new(&timer));
-            async move { Ok::<_, Infallible>(handle_request(&remote, &edge, request, in_flight).await) }
+            let (shared, edge, in_flight) =
+                (Arc::clone(&shared), edge.clone(), InFlightGuard::new(&shared.timer));
+            async move { Ok::<_, Infallible>(handle_request(&shared, &edge, request, in_flight).await) }
         })
     };
     // Connection errors are ignored: requests are recorded where they are handled.
@@ -156,8 +169,14 @@ pub(crate) async fn serve<E: Edge>(
                 .header_read_timeout(None)
                 .max_buf_size((limits.header_bytes as usize).max(8 << 10))
                 .half_close(true)
-                .serve_connection(io, service);
-            drive(connection, |connection| connection.graceful_shutdown(), watch).await;
+                .serve_connection(io, service)
+                .with_upgrades();
+            drive(connection, |connection| connection.graceful_shutdown(), &mut watch).await;
+            let upgraded = upgrade_slot.lock().take();
+            if let Some(upgraded) = upgraded {
+                // A session notices a stop by itself.
+                drive(upgraded, |_| {}, &mut watch).await;
+            }
         }
         HttpProtocol::Http2 => {
             let connection =
@@ -169,8 +188,10 @@ pub(crate) async fn serve<E: Edge>(
                     .max_header_list_size((limits.header_bytes * HEADER_READ_FACTOR) as u32)
                     .initial_stream_window_size(1 << 20)
                     .initial_connection_window_size(4 << 20)
+                    .max_send_buf_size(SEND_BUFFER_BYTES)
                     .serve_connection(io, service);
-            task.run(drive(connection, |connection| connection.graceful_shutdown(), watch)).await;
+            let served = drive(connection, |connection| connection.graceful_shutdown(), &mut watch);
+            task.run(served).await;
         }
     }
 }
@@ -189,7 +210,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
 async fn drive<C: Future>(
     connection: C,
     finish: impl Fn(Pin<&mut C>),
-    mut watch: TimeoutWatcher<'_>,
+    watch: &mut TimeoutWatcher<'_>,
 ) {
     let mut connection = std::pin::pin!(connection);
     loop {
@@ -207,14 +228,18 @@ async fn drive<C: Future>(
 /// Admits a request and calls the edge, or rejects it at once. The permit is held until the
 /// response has been sent.
 async fn handle_request<E: Edge>(
-    remote: &RemoteClient,
+    connection: &Connection,
     edge: &E,
     request: Request<Incoming>,
     in_flight: InFlightGuard,
 ) -> Response<GuardedBody<E::Body>> {
-    let path = request.uri().path();
+    let (remote, path) = (&connection.remote, request.uri().path());
     if edge.is_link(path) {
         return handle_link(remote, edge, request, in_flight).await;
+    }
+    if edge.is_session(path) {
+        // Boxed, so that it does not add to the size of every request's future.
+        return Box::pin(handle_session(connection, edge, request, in_flight)).await;
     }
     let is_stream = edge.is_stream(path);
     let client = if edge.is_exempt(path) { &remote.exempt } else { &remote.client };
@@ -236,6 +261,31 @@ async fn handle_request<E: Edge>(
     permit.hold(response.body().size_hint().lower().max(retained_bytes));
     let permit = (!is_stream).then_some(permit);
     response.map(|body| GuardedBody::new(body, permit, in_flight))
+}
+
+/// Opens a session. Only the opening holds a request permit.
+async fn handle_session<E: Edge>(
+    Connection { remote, timer, task, upgrade_slot }: &Connection,
+    edge: &E,
+    mut request: Request<Incoming>,
+    in_flight: InFlightGuard,
+) -> Response<GuardedBody<E::Body>> {
+    let connections_max = remote.listener_limits.connection_slots.max();
+    let admit_session = |opening| Ok((opening, remote.client.admit_session(connections_max)?));
+    let (_opening, permit) = match remote.client.admit().and_then(admit_session) {
+        Ok(permits) => permits,
+        Err(error) => {
+            return edge
+                .refuse(&request, &error)
+                .map(|body| GuardedBody::new(body, None, in_flight));
+        }
+    };
+    let upgrade = (upgrade_slot, request.extensions_mut().remove());
+    let session = SessionContext::new(permit, timer, task.clone(), upgrade);
+    request.extensions_mut().insert(session.clone());
+    let limited = |body| LimitedBody::for_session(body, session.clone());
+    let response = edge.call(request.map(limited)).await;
+    response.map(|body| GuardedBody::for_session(body, session, InFlightGuard::for_session(timer)))
 }
 
 /// Opens a link to another node.
@@ -275,6 +325,8 @@ pub(crate) struct GuardedBody<B> {
     remaining: Bytes,
     permit: Option<Arc<Permit>>,
     in_flight: InFlightGuard,
+    /// Holds the permit of a session until its response ends.
+    _session: Option<SessionContext>,
     /// Links detect an unresponsive peer themselves.
     is_link: bool,
 }
@@ -295,7 +347,11 @@ impl AsRef<[u8]> for UnreadChunk {
 
 impl<B> GuardedBody<B> {
     fn new(inner: B, permit: Option<Arc<Permit>>, in_flight: InFlightGuard) -> Self {
-        Self { inner, remaining: Bytes::new(), permit, in_flight, is_link: false }
+        Self { inner, remaining: Bytes::new(), permit, in_flight, _session: None, is_link: false }
+    }
+
+    fn for_session(inner: B, session: SessionContext, in_flight: InFlightGuard) -> Self {
+        Self { _session: Some(session), ..Self::new(inner, None, in_flight) }
     }
 
     fn for_link(inner: B, in_flight: InFlightGuard) -> Self {

@@ -64,6 +64,13 @@ pub trait Edge: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
+    /// Returns whether a path opens a session: a stream of any duration and size, in one or both
+    /// directions. Its handler finds a `SessionContext` in the request's extensions.
+    fn is_session(&self, path: &str) -> bool {
+        let _ = path;
+        false
+    }
+
     /// Returns whether a path opens a link between nodes: a long-lived bidirectional stream.
     fn is_link(&self, path: &str) -> bool {
         let _ = path;

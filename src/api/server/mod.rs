@@ -7,4 +7,5 @@ pub mod connection;
 pub mod connection_limit;
 pub mod listener;
 pub(crate) mod parse_error;
+pub(crate) mod session;
 pub(crate) mod timeouts;

@@ -3,6 +3,8 @@
 //! One timer per connection ticks a few times per limit and checks the timestamps that the stream
 //! and the requests have set. Limits are therefore accurate to a quarter of their length, and a
 //! request needs no timer of its own.
+//!
+//! A client may leave a session unread for longer than a response: see [`session_timeout`].
 
 use std::{
     sync::{
@@ -13,7 +15,7 @@ use std::{
 };
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use nomad_config::LimitsConfig;
 
@@ -22,26 +24,78 @@ const UNREAD_BUCKETS: u32 = 4;
 /// Size of the bucket ring: one timeout, plus a graceful shutdown after it.
 const BUCKET_COUNT: usize = 8;
 
+/// The time that a client has to read the end of its session when the listener stops.
+pub(crate) const SESSION_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns how long a client may leave a session unread. The node ends its watches after
+/// `limits.watchStall`; the client then has the usual time to read the rest, with the reason.
+pub(crate) fn session_timeout(limits: &LimitsConfig) -> Duration {
+    limits.watch_stall + limits.body_timeout
+}
+
+/// The chunks that the peer has not read, and the time limit for them.
+#[derive(Debug)]
+struct UnreadChunks {
+    /// By the bucket in which they became ready.
+    counts: [AtomicU32; BUCKET_COUNT],
+    limit_ticks: u32,
+}
+
+impl UnreadChunks {
+    fn new(limit_ticks: u32) -> Self {
+        Self { counts: Default::default(), limit_ticks }
+    }
+
+    /// Returns the counter of a bucket.
+    fn count(&self, bucket: u32) -> Option<&AtomicU32> {
+        self.counts.get(bucket as usize % BUCKET_COUNT)
+    }
+
+    /// Returns the bucket of a tick.
+    fn bucket(&self, tick: u32) -> u32 {
+        tick / (self.limit_ticks / UNREAD_BUCKETS).max(1)
+    }
+
+    /// Detects a peer that leaves a response unread although the socket is writable, by not opening
+    /// its HTTP/2 window. Its other requests may finish first.
+    fn check_timeout(&self, now: u32) -> Option<CloseMode> {
+        let bucket = self.bucket(now);
+        let is_unread = |age: u32| {
+            let count = bucket.checked_sub(age).and_then(|bucket| self.count(bucket));
+            count.is_some_and(|count| count.load(Relaxed) != 0)
+        };
+        // A chunk from the end of a bucket has waited one bucket less than the bucket's age.
+        let over = UNREAD_BUCKETS + 1;
+        match is_unread(BUCKET_COUNT as u32 - 1) {
+            true => Some(CloseMode::Abort),
+            false => (over..BUCKET_COUNT as u32).any(is_unread).then_some(CloseMode::Graceful),
+        }
+    }
+}
+
 /// Progress timestamps of a connection, in ticks. In fields where 0 means unset, a time is stored
 /// as its tick plus one.
 #[derive(Debug)]
 pub(crate) struct ConnectionTimer {
     tick: AtomicU32,
     requests: AtomicU32,
+    /// The requests that are sessions.
+    sessions: AtomicU32,
+    /// Stays set after the session, whose last messages may still be in the buffers.
+    has_had_session: AtomicBool,
     /// Since when a request head, or the HTTP/2 preface, has been awaited.
     head_since: AtomicU32,
     /// Since when a write has been blocked on the peer.
     write_since: AtomicU32,
     idle_since: AtomicU32,
-    /// Response chunks that the peer has not read, by the bucket in which they became ready.
-    unread: [AtomicU32; BUCKET_COUNT],
+    unread_responses: UnreadChunks,
+    unread_sessions: UnreadChunks,
     /// Cancelled to close the connection. Each has its own token, because polling a token takes its
     /// lock.
     end: CancellationToken,
     is_evicted: AtomicBool,
     period: Duration,
     head_ticks: u32,
-    write_ticks: u32,
     idle_ticks: u32,
 }
 
@@ -54,15 +108,17 @@ impl ConnectionTimer {
         Self {
             tick: AtomicU32::new(0),
             requests: AtomicU32::new(0),
+            sessions: AtomicU32::new(0),
+            has_had_session: AtomicBool::new(false),
             head_since: AtomicU32::new(1),
             write_since: AtomicU32::new(0),
             idle_since: AtomicU32::new(0),
-            unread: Default::default(),
+            unread_responses: UnreadChunks::new(ticks(limits.body_timeout)),
+            unread_sessions: UnreadChunks::new(ticks(session_timeout(limits))),
             end: stop.child_token(),
             is_evicted: AtomicBool::new(false),
             period,
             head_ticks: ticks(limits.header_timeout),
-            write_ticks: ticks(limits.body_timeout),
             idle_ticks: ticks(limits.idle_timeout),
         }
     }
@@ -114,6 +170,11 @@ impl ConnectionTimer {
         self.end.cancel();
     }
 
+    /// Completes when the connection is to be closed, because of a stop or an eviction.
+    pub(super) fn closing(&self) -> WaitForCancellationFutureOwned {
+        self.end.clone().cancelled_owned()
+    }
+
     fn idle_ticks_elapsed(&self) -> u32 {
         self.tick.load(Relaxed).saturating_sub(self.idle_since.load(Relaxed))
     }
@@ -125,33 +186,22 @@ impl ConnectionTimer {
         }
     }
 
-    /// Returns the counter of unread chunks for a bucket.
-    fn unread_count(&self, bucket: u32) -> Option<&AtomicU32> {
-        self.unread.get(bucket as usize % BUCKET_COUNT)
+    fn unread(&self, is_session: bool) -> &UnreadChunks {
+        if is_session { &self.unread_sessions } else { &self.unread_responses }
     }
 
-    /// Returns the bucket of a tick.
-    fn bucket(&self, tick: u32) -> u32 {
-        tick / (self.write_ticks / UNREAD_BUCKETS).max(1)
+    /// Returns whether the connection has served a session, and has no other request in flight.
+    fn awaits_only_sessions(&self) -> bool {
+        self.has_had_session.load(Relaxed)
+            && self.requests.load(Relaxed) == self.sessions.load(Relaxed)
     }
 
-    /// Detects a peer that leaves a response unread although the socket is writable, by not opening
-    /// its HTTP/2 window. Its other requests may finish first.
+    /// Checks the unread chunks, unless the socket is what holds them up.
     fn check_unread_timeout(&self, now: u32) -> Option<CloseMode> {
         if self.write_since.load(Relaxed) != 0 {
             return None;
         }
-        let bucket = self.bucket(now);
-        let is_unread = |age: u32| {
-            let count = bucket.checked_sub(age).and_then(|bucket| self.unread_count(bucket));
-            count.is_some_and(|count| count.load(Relaxed) != 0)
-        };
-        // A chunk from the end of a bucket has waited one bucket less than the bucket's age.
-        let over = UNREAD_BUCKETS + 1;
-        match is_unread(BUCKET_COUNT as u32 - 1) {
-            true => Some(CloseMode::Abort),
-            false => (over..BUCKET_COUNT as u32).any(is_unread).then_some(CloseMode::Graceful),
-        }
+        self.unread_responses.check_timeout(now).max(self.unread_sessions.check_timeout(now))
     }
 
     /// Advances one tick and returns how to close the connection if a timeout has expired.
@@ -161,9 +211,8 @@ impl ConnectionTimer {
             let since = since.load(Relaxed);
             since != 0 && now.saturating_sub(since - 1) >= limit
         };
-        if is_over(&self.head_since, self.head_ticks)
-            || is_over(&self.write_since, self.write_ticks)
-        {
+        let write_ticks = self.unread(self.has_had_session.load(Relaxed)).limit_ticks;
+        if is_over(&self.head_since, self.head_ticks) || is_over(&self.write_since, write_ticks) {
             return Some(CloseMode::Abort);
         }
         if let Some(close_mode) = self.check_unread_timeout(now) {
@@ -190,7 +239,7 @@ pub(crate) struct Idleness {
     awaits_head: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CloseMode {
     /// Finish the requests in flight, then close.
     Graceful,
@@ -220,10 +269,17 @@ impl<'a> TimeoutWatcher<'a> {
                 biased;
                 () = timer.end.cancelled(), if !self.ending => {
                     self.ending = true;
+                    if timer.has_had_session.load(Relaxed) {
+                        self.ticks.reset_after(SESSION_CLOSE_TIMEOUT);
+                    }
                     let is_evicted = timer.is_evicted.load(Relaxed);
                     return if is_evicted { CloseMode::Abort } else { CloseMode::Graceful };
                 }
                 _ = self.ticks.tick() => {
+                    // A client that does not read its session must not delay the drain.
+                    if self.ending && timer.awaits_only_sessions() {
+                        return CloseMode::Abort;
+                    }
                     if let Some(close_mode) = timer.on_tick() {
                         return close_mode;
                     }
@@ -234,24 +290,39 @@ impl<'a> TimeoutWatcher<'a> {
 }
 
 /// Counts a request as in flight on a connection until its response has been sent.
-pub(crate) struct InFlightGuard(Arc<ConnectionTimer>);
+pub(crate) struct InFlightGuard {
+    timer: Arc<ConnectionTimer>,
+    is_session: bool,
+}
 
 impl InFlightGuard {
     pub(crate) fn new(timer: &Arc<ConnectionTimer>) -> Self {
         timer.requests.fetch_add(1, Relaxed);
         timer.head_since.store(0, Relaxed);
-        Self(Arc::clone(timer))
+        Self { timer: Arc::clone(timer), is_session: false }
+    }
+
+    /// Counts a session as in flight.
+    pub(crate) fn for_session(timer: &Arc<ConnectionTimer>) -> Self {
+        let mut guard = Self::new(timer);
+        guard.is_session = true;
+        timer.sessions.fetch_add(1, Relaxed);
+        timer.has_had_session.store(true, Relaxed);
+        guard
     }
 
     /// Starts tracking one chunk of the response.
     pub(crate) fn unread(&self) -> UnreadGuard {
-        UnreadGuard::new(&self.0)
+        UnreadGuard::new(&self.timer, self.is_session)
     }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let timer = &self.0;
+        let timer = &self.timer;
+        if self.is_session {
+            timer.sessions.fetch_sub(1, Relaxed);
+        }
         timer.idle_since.store(timer.tick.load(Relaxed), Relaxed);
         timer.requests.fetch_sub(1, Relaxed);
     }
@@ -260,22 +331,24 @@ impl Drop for InFlightGuard {
 /// Counts a response chunk as unread until it is dropped.
 pub(crate) struct UnreadGuard {
     timer: Arc<ConnectionTimer>,
+    is_session: bool,
     bucket: u32,
 }
 
 impl UnreadGuard {
-    fn new(timer: &Arc<ConnectionTimer>) -> Self {
-        let bucket = timer.bucket(timer.tick.load(Relaxed));
-        if let Some(count) = timer.unread_count(bucket) {
+    fn new(timer: &Arc<ConnectionTimer>, is_session: bool) -> Self {
+        let unread = timer.unread(is_session);
+        let bucket = unread.bucket(timer.tick.load(Relaxed));
+        if let Some(count) = unread.count(bucket) {
             count.fetch_add(1, Relaxed);
         }
-        Self { timer: Arc::clone(timer), bucket }
+        Self { timer: Arc::clone(timer), is_session, bucket }
     }
 }
 
 impl Drop for UnreadGuard {
     fn drop(&mut self) {
-        if let Some(count) = self.timer.unread_count(self.bucket) {
+        if let Some(count) = self.timer.unread(self.is_session).count(self.bucket) {
             count.fetch_sub(1, Relaxed);
         }
     }
@@ -290,6 +363,7 @@ mod tests {
             header_timeout: Duration::from_secs(4),
             body_timeout: Duration::from_secs(8),
             idle_timeout: Duration::from_secs(16),
+            watch_stall: Duration::from_secs(32),
             ..LimitsConfig::default()
         };
         Arc::new(ConnectionTimer::new(&limits, &CancellationToken::new()))
@@ -339,19 +413,47 @@ mod tests {
     fn unread_response_closes_connection_unless_writes_progress() {
         let connection = timer();
         let _busy = InFlightGuard::new(&connection);
-        let unread = UnreadGuard::new(&connection);
+        let unread = UnreadGuard::new(&connection, false);
         assert_eq!(ticks(&connection, 9), []);
         assert_eq!(ticks(&connection, 4), [CloseMode::Graceful; 4]);
         assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
         drop(unread);
         assert_eq!(ticks(&connection, 100), []);
-        let _unread = UnreadGuard::new(&connection);
+        let _unread = UnreadGuard::new(&connection, false);
         for _ in 0..100 {
             // The peer slowly reads earlier data.
             connection.on_write(false);
             connection.on_write(true);
             assert_eq!(connection.on_tick(), None);
         }
+    }
+
+    #[test]
+    fn session_may_be_unread_for_stall_limit_and_body_timeout() {
+        let connection = timer();
+        let session = InFlightGuard::for_session(&connection);
+        assert_eq!(ticks(&connection, 100), []);
+        let unread = session.unread();
+        assert_eq!(ticks(&connection, 49), []);
+        assert_eq!(ticks(&connection, 20), [CloseMode::Graceful; 20]);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
+        drop(unread);
+        connection.on_write(true);
+        assert_eq!(ticks(&connection, 39), []);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stop_aborts_session_once_other_requests_have_finished() {
+        let stop = CancellationToken::new();
+        let timer = Arc::new(ConnectionTimer::new(&LimitsConfig::default(), &stop));
+        let (_session, request) = (InFlightGuard::for_session(&timer), InFlightGuard::new(&timer));
+        let mut watcher = TimeoutWatcher::new(&timer);
+        stop.cancel();
+        assert_eq!(watcher.next().await, CloseMode::Graceful);
+        assert!(tokio::time::timeout(Duration::from_secs(60), watcher.next()).await.is_err());
+        drop(request);
+        assert_eq!(watcher.next().await, CloseMode::Abort);
     }
 
     #[tokio::test]

@@ -63,7 +63,7 @@ fn trace_parses_filters_and_capture_subcommand() {
 
 #[test]
 fn invalid_command_line_is_rejected_with_value() {
-    let cases: [(&[&str], &str); 25] = [
+    let cases: [(&[&str], &str); 34] = [
         (&["start", "--type", "hyper-peer"], "hyper-peer"),
         (&["start", "--bootstrap"], "--bootstrap"),
         (&["dev", "--peers", "101"], "101"),
@@ -84,6 +84,15 @@ fn invalid_command_line_is_rejected_with_value() {
         (&["delete", "a", "--group", "g"], "--group"),
         (&["list", "--all", "--group", "g"], "--group"),
         (&["adopt"], "<GROUP>"),
+        (&["put", "a", "x", "--mode", "live"], "live"),
+        (&["watch"], "--prefix"),
+        (&["watch", "--id", "a", "--prefix", "b"], "--prefix"),
+        (&["watch", "--bbox", "0,0,1,1", "--circle", "1,1,1"], "--circle"),
+        (&["watch", "--around", "a"], "--radius"),
+        (&["watch", "--bbox", "0,0,1,1", "--radius", "1"], "--radius"),
+        (&["watch", "--prefix", "", "--radius", "1"], "--around"),
+        (&["watch", "--id", "a", "--count", "0"], "0 is not"),
+        (&["watch", "--id", "a", "--until-snapshot", "--resume", "t"], "--resume"),
         (&["list", "--limit", "0"], "0 is not"),
         (&["get", "a", "--url", "ftp://h"], "ftp://h"),
         (&["get", "a", "--url", "http://h:1", "--data-dir", "d"], "--data-dir"),

@@ -3,7 +3,9 @@
 //! The first node starts alone; the others bootstrap from its overlay address. The command waits a
 //! limited time for all nodes to join a group, then prints their addresses.
 
+mod crowd;
 mod demo;
+mod node;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,9 +18,8 @@ use std::{
 };
 
 use futures::future::{join_all, select_all};
-use tokio::time::{MissedTickBehavior, interval};
 
-use self::demo::Crowd;
+use self::{demo::DemoRunner, node::DevNode};
 use super::{
     args::DevArgs,
     error::CliError,
@@ -29,8 +30,8 @@ use super::{
     signals::Signals,
     start,
 };
-use nomad_config::{Config, Loaded, Origin, Position};
-use nomad_node::{Node, StartError, StartOptions};
+use nomad_config::{Config, Loaded, Origin, PortsConfig, Position};
+use nomad_node::{Node, StartOptions};
 
 /// Time to wait for the groups to converge before the network is shown anyway.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,7 +43,7 @@ const NODES_MAX: u32 = 100;
 /// Runs a network until a signal arrives or one of its nodes fails.
 pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let (count, super_peers) = match args.demo {
-        true => ((demo::GROUPS * demo::GROUP_SIZE) as u32, demo::GROUPS as u32),
+        true => (demo::NODES as u32, demo::GROUPS as u32),
         false => (args.super_peers + args.peers, args.super_peers),
     };
     match count {
@@ -53,12 +54,9 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let mut loaded = load_config(args.config, Vec::new())?;
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
-    if args.demo {
-        loaded.config.node.max_peers = demo::GROUP_SIZE;
-        loaded.config.node.group.voronoi_grouping = true;
-    }
+    let ports = if args.demo { demo::prepare(&mut loaded.config) } else { Vec::new() };
     let (count, super_peers) = (count as usize, super_peers as usize);
-    let plan = DevPlan { config: loaded.config, count, super_peers, is_demo: args.demo };
+    let plan = DevPlan { config: loaded.config, count, super_peers, ports, is_demo: args.demo };
     start::run_logged(&plan.config, async |signals| serve(&plan, &dir, signals).await)
 }
 
@@ -68,6 +66,8 @@ struct DevPlan {
     count: usize,
     /// The first `super_peers` nodes are super-peers.
     super_peers: usize,
+    /// The preferred ports of each node, if it has any.
+    ports: Vec<PortsConfig>,
     is_demo: bool,
 }
 
@@ -106,7 +106,6 @@ fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     let config = &mut loaded.config;
     config.node.name = None;
     config.node.listen = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    config.node.ports = Default::default();
     config.limits.lame_duck = Duration::ZERO;
     config.node.network_hostnames = Default::default();
     config.bootstrap.mdns = false;
@@ -128,19 +127,18 @@ fn prepare(loaded: &mut Loaded, dir: &DataDir) {
 }
 
 impl DevPlan {
-    fn options(&self, index: usize, dir: &Path, first: Option<&Node>) -> StartOptions {
+    /// Returns the options of a node that bootstraps from the overlay address `peer`.
+    fn options(&self, index: usize, dir: &Path, peer: Option<String>) -> StartOptions {
         let mut config = self.config.clone();
         let name = format!("node-{index}");
         config.node.data_dir = Some(dir.join(&name));
         config.node.name = Some(name);
-        if self.is_demo {
-            config.node.position = demo::node_position(index, self.corner());
-            config.node.ports.rest = demo::FIRST_REST_PORT + index as u16;
-            config.node.ports.storage = demo::FIRST_STORAGE_PORT + index as u16;
-        } else {
-            config.node.position = spiral_position(index, self.count, &config);
-        }
-        config.bootstrap.peers.extend(first.map(|node| node.addresses().overlay.clone()));
+        config.node.ports = self.ports.get(index).cloned().unwrap_or_default();
+        config.node.position = match self.is_demo {
+            true => demo::node_position(index, self.corner()),
+            false => spiral_position(index, self.count, &config),
+        };
+        config.bootstrap.peers.extend(peer);
         StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
     }
 
@@ -176,6 +174,7 @@ async fn serve(plan: &DevPlan, dir: &DataDir, signals: &mut Signals) -> Result<E
             ExitCode::FAILURE
         }),
     };
+    let nodes: Vec<_> = nodes.into_iter().flatten().collect();
     print_status(&format!("stopping {} nodes; a second signal stops at once", nodes.len()));
     tokio::select! {
         biased;
@@ -186,64 +185,56 @@ async fn serve(plan: &DevPlan, dir: &DataDir, signals: &mut Signals) -> Result<E
             // Exit immediately: flush nothing, join no thread.
             std::process::exit(code)
         }
-        _ = join_all(nodes.into_iter().map(Node::stop)) => ended,
+        _ = join_all(nodes.into_iter().map(DevNode::stop)) => ended,
     }
 }
 
 /// Starts and shows the network, and returns the reason once a node has failed. `nodes` holds the
-/// started nodes, even after an error.
-async fn run_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Result<String, CliError> {
+/// started nodes, even after an error, and `None` for a killed one.
+async fn run_nodes(
+    plan: &DevPlan,
+    dir: &Path,
+    nodes: &mut Vec<Option<DevNode>>,
+) -> Result<String, CliError> {
     start_nodes(plan, dir, nodes).await?;
     let link = DevLink::create(Path::new(""), dir);
-    let mut crowd = plan.is_demo.then(|| Crowd::new(plan.corner()));
-    if let Some(crowd) = &crowd {
-        print_status(&format!("creating {} walkers", demo::WALKERS));
-        crowd.create(nodes).await.unwrap_or_else(|reason| print_status(&reason));
-    }
-    output::write(page(nodes, plan.is_demo, link.is_some()).as_bytes())?;
-    let Some(crowd) = &mut crowd else { return Ok(first_exit(nodes).await) };
-    let mut steps = interval(demo::STEP_INTERVAL);
-    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            reason = first_exit(nodes) => return Ok(reason),
-            _ = steps.tick() => crowd.step(nodes).await,
-        }
-    }
+    let demo = match plan.is_demo {
+        true => Some(DemoRunner::new(plan, dir, &Vec::from_iter(nodes.iter().flatten())).await),
+        false => None,
+    };
+    output::write(page(&running(nodes), plan.is_demo, link.is_some()).as_bytes())?;
+    Ok(match demo {
+        Some(demo) => demo.run(nodes).await,
+        None => first_exit(nodes).await,
+    })
 }
 
-/// Starts a node, on a free port wherever the preferred one is in use.
-async fn start_node(index: usize, mut options: StartOptions) -> Result<Node, CliError> {
-    loop {
-        let error = match Node::start(options.clone()).await {
-            Ok(node) => return Ok(node),
-            Err(error) => error,
-        };
-        let ports = &mut options.config.node.ports;
-        let preferred = [&mut ports.rest, &mut ports.storage].into_iter().find(
-            |port| matches!(&error, StartError::Bind { address, .. } if address.port() == **port),
-        );
-        match preferred {
-            Some(port) if *port != 0 => *port = 0,
-            _ => return Err(CliError::DevNodeStart { index, reason: error.to_string() }),
-        }
-    }
+fn running(nodes: &[Option<DevNode>]) -> Vec<&Node> {
+    nodes.iter().flatten().map(|dev| &dev.node).collect()
 }
 
 /// Starts all nodes and waits for convergence or its timeout.
-async fn start_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Result<(), CliError> {
+async fn start_nodes(
+    plan: &DevPlan,
+    dir: &Path,
+    nodes: &mut Vec<Option<DevNode>>,
+) -> Result<(), CliError> {
     let count = plan.count;
     print_status(&format!("starting {count} nodes, with their data in {}", dir.display()));
-    nodes.push(start_node(0, plan.options(0, dir, None)).await?);
+    let start = |index, peer: Option<String>| {
+        DevNode::start(index, plan.options(index, dir, peer), plan.is_demo)
+    };
+    let first = start(0, None).await?;
+    let overlay = first.node.addresses().overlay.clone();
+    nodes.push(Some(first));
     // The demo's peers start once they can choose among all sites.
     let waves = if plan.is_demo { vec![plan.super_peers, count] } else { vec![count] };
     for end in waves {
-        let wave = (nodes.len()..end)
-            .map(|index| start_node(index, plan.options(index, dir, nodes.first())));
+        let wave = (nodes.len()..end).map(|index| start(index, Some(overlay.clone())));
         let mut error = None;
         for started in join_all(wave).await {
             match started {
-                Ok(node) => nodes.push(node),
+                Ok(node) => nodes.push(Some(node)),
                 Err(first) => error = error.or(Some(first)),
             }
         }
@@ -252,11 +243,11 @@ async fn start_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Resul
         }
         // Groups from an earlier run have no majority before their peers start.
         if end < count && !dir.join(format!("node-{end}")).exists() {
-            wait_until_groups_know_each_other(nodes).await;
+            wait_until_groups_know_each_other(&running(nodes)).await;
         }
     }
     let groups_max = plan.groups(count);
-    if !wait_for_convergence(nodes, groups_max).await {
+    if !wait_for_convergence(&running(nodes), groups_max).await {
         let limit = humantime::format_duration(CONVERGENCE_TIMEOUT);
         print_status(&format!(
             "not every node has joined its group within {limit}; the network keeps running"
@@ -266,8 +257,8 @@ async fn start_nodes(plan: &DevPlan, dir: &Path, nodes: &mut Vec<Node>) -> Resul
 }
 
 /// Waits until each of these super-peers knows the groups of all others, or until the timeout.
-async fn wait_until_groups_know_each_other(super_peers: &[Node]) {
-    let is_aware = |node: &Node| node.status().known_groups + 1 >= super_peers.len() as u64;
+async fn wait_until_groups_know_each_other(super_peers: &[&Node]) {
+    let is_aware = |node: &&Node| node.status().known_groups + 1 >= super_peers.len() as u64;
     let all_aware = async {
         while !super_peers.iter().all(is_aware) {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -278,7 +269,7 @@ async fn wait_until_groups_know_each_other(super_peers: &[Node]) {
 }
 
 /// Waits until every node is in a group that knows all its members, and there are no more groups than needed.
-async fn wait_for_convergence(nodes: &[Node], groups_max: usize) -> bool {
+async fn wait_for_convergence(nodes: &[&Node], groups_max: usize) -> bool {
     let mut watches: Vec<_> =
         nodes.iter().map(|node| node.backend().service.view.watch()).collect();
     let converged = async {
@@ -299,7 +290,7 @@ async fn wait_for_convergence(nodes: &[Node], groups_max: usize) -> bool {
     tokio::time::timeout(CONVERGENCE_TIMEOUT, converged).await.is_ok()
 }
 
-fn has_converged(nodes: &[Node], groups_max: usize) -> bool {
+fn has_converged(nodes: &[&Node], groups_max: usize) -> bool {
     let mut members: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for node in nodes {
         let backend = node.backend();
@@ -316,16 +307,16 @@ fn has_converged(nodes: &[Node], groups_max: usize) -> bool {
 }
 
 /// Waits for the first node to fail, and returns its index and reason as a message.
-async fn first_exit(nodes: &mut [Node]) -> String {
-    let ends = nodes.iter_mut().enumerate().map(|(index, node)| {
-        Box::pin(async move { format!("node {index} has ended: {}", node.ended().await) })
+async fn first_exit(nodes: &mut [Option<DevNode>]) -> String {
+    let ends = nodes.iter_mut().flatten().enumerate().map(|(index, dev)| {
+        Box::pin(async move { format!("node {index} has ended: {}", dev.node.ended().await) })
     });
     select_all(ends).await.0
 }
 
 /// Renders the nodes' addresses and example commands. `is_linked` says whether other commands find
 /// the network by themselves.
-fn page(nodes: &[Node], is_demo: bool, is_linked: bool) -> String {
+fn page(nodes: &[&Node], is_demo: bool, is_linked: bool) -> String {
     const HEADINGS: [&str; 7] = ["node", "state", "group", "REST", "peer", "storage", "overlay"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
     let mut groups = BTreeSet::new();
@@ -349,7 +340,9 @@ fn page(nodes: &[Node], is_demo: bool, is_linked: bool) -> String {
     let url = if is_linked { String::new() } else { format!(" --url http://{last}") };
     let (map, walkers) = match is_demo {
         true => (
-            format!("The map: http://{first}/nomad/world\n\n"),
+            format!(
+                "The map: http://{first}/nomad/world\nA game: http://{first}/nomad/demo/game\n\n"
+            ),
             format!("  nomad get walker:7{url}\n  nomad nearby 5,5 --limit 5{url}\n"),
         ),
         false => Default::default(),
@@ -389,6 +382,7 @@ mod tests {
             config: Config::default(),
             count: 12,
             super_peers,
+            ports: Vec::new(),
             is_demo: false,
         };
         assert_eq!(plan(1).groups(4), 1);

@@ -16,6 +16,7 @@ use nomad_api::{
         network::NetworkCollector,
         overlay::OverlayCollector,
         storage::StorageCollector,
+        watch::WatchCollector,
     },
     rest,
     server::{
@@ -86,6 +87,7 @@ pub fn backend(
         limits: service_limits(config),
         latencies,
     });
+    let metrics = metrics.with_collector(Box::new(WatchCollector(Arc::clone(&service))));
     Arc::new(Backend {
         service,
         storage_stats: storage.stats,
@@ -98,6 +100,7 @@ pub fn backend(
         metrics,
         store_stats,
         started: system.clock.monotonic(),
+        demo: Default::default(),
     })
 }
 

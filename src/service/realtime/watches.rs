@@ -81,17 +81,6 @@ impl WatchControl {
     }
 }
 
-impl WatchBatches {
-    /// Waits until the node has closed the stream, even if nobody polls it.
-    pub fn closed(&self) -> impl Future<Output = WatchError> + Send + use<> {
-        let mut closed = self.closed.clone();
-        async move {
-            let reason = closed.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-            reason.unwrap_or(WatchError::Interrupted)
-        }
-    }
-}
-
 impl Stream for WatchBatches {
     type Item = Result<EventBatch, WatchError>;
 

@@ -12,7 +12,7 @@ use crate::{
     error::{ApiError, ErrorCode},
     grpc::{
         GrpcEdge,
-        route::{PEER, Route, STORAGE},
+        route::{PEER, Route, STORAGE, Server},
     },
     test_backend::TestNode,
 };
@@ -28,6 +28,11 @@ fn is_reflection(route: &Route) -> bool {
 /// Link frames are decoded by the link acceptor, which these tests do not have.
 fn is_link(route: &Route) -> bool {
     route.path.ends_with("Link/Open")
+}
+
+/// A session needs a listener; its malformed messages are tested in `crate::watch`.
+fn is_session(route: &Route) -> bool {
+    route.server == Server::SpatialSession
 }
 
 async fn refused(edge: &GrpcEdge, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Status {
@@ -81,7 +86,8 @@ async fn unary_calls_reject_malformed_bodies() {
         b"\0\0\0\0\x02\x0a\x09",
     ];
     for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
-        for route in routes.iter().filter(|route| !is_reflection(route) && !is_link(route)) {
+        let is_decoded_first = |it: &&Route| !is_reflection(it) && !is_link(it) && !is_session(it);
+        for route in routes.iter().filter(is_decoded_first) {
             for body in bodies {
                 let status = refused(edge, route.path, &[], body).await;
                 assert_eq!(status.code(), Code::InvalidArgument, "{} {body:?}", route.path);
@@ -113,7 +119,7 @@ async fn body_limit_error_preserves_code_and_detail() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let limit = ApiError::new(ErrorCode::RequestTimeout, "the body took 7 s");
-    for route in STORAGE.iter().filter(|route| !is_reflection(route)) {
+    for route in STORAGE.iter().filter(|route| !is_reflection(route) && !is_session(route)) {
         let frames = [Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\x09ab"))), Err(limit.clone())];
         let body = StreamBody::new(futures::stream::iter(frames));
         let request = Request::post(route.path).header("content-type", "application/grpc");
@@ -163,7 +169,7 @@ proptest! {
             let mut body = if framed { vec![0, 0, 0, 0, message.len() as u8] } else { vec![] };
             body.extend(&message);
             for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
-                let unary = |route: &&Route| !is_reflection(route) && !is_link(route) && !route.path.ends_with("Watch");
+                let unary = |route: &&Route| !is_reflection(route) && !is_link(route) && !is_session(route) && !route.path.ends_with("Watch");
                 for route in routes.iter().filter(unary) {
                     let result = send(edge, route.path, &[], body.clone().into()).await.1;
                     let code = result.map_or_else(|status| status.code(), |_| Code::Ok);

@@ -8,6 +8,7 @@ mod fingerprint;
 mod groups;
 mod if_none_match;
 mod large_pages;
+mod live;
 mod move_expiry;
 mod network;
 mod node;
@@ -32,7 +33,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 50] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -53,6 +54,7 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &super::positions::POSITIONS,
     &super::nearby::NEARBY,
     &super::nearby::WITHIN,
+    &super::watch::WATCH,
     &super::conflicts::CONFLICTS,
     &super::conflicts::CONFLICT,
     &super::conflicts::LOST,

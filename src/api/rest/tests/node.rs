@@ -204,6 +204,24 @@ async fn actors_are_listed_and_kill_requires_opt_in() {
 }
 
 #[tokio::test]
+async fn root_leads_browsers_to_map_and_api_docs() {
+    let client = Client::start().await;
+    let page = client.send("GET /", &[("accept", "text/html,*/*;q=0.8")], "").await;
+    assert_eq!((page.status, page.header("content-type")), (200, "text/html; charset=utf-8"));
+    let text = String::from_utf8_lossy(&page.body);
+    let links = text.split("<a href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let links: Vec<_> = links.collect();
+    assert_eq!(links[..2], ["/nomad/world", "/swagger/index.html"]);
+    for link in links {
+        assert_eq!(client.get(link).await.status, 200, "{link}");
+    }
+    let redirect = client.send("GET /", &[("accept", "*/*")], "").await;
+    assert_eq!((redirect.status, redirect.header("location")), (307, "/swagger/index.html"));
+    assert_eq!([page.header("vary"), redirect.header("vary")], ["Accept"; 2]);
+    client.node.stop().await;
+}
+
+#[tokio::test]
 async fn swagger_ui_is_served_with_openapi_document() {
     let client = Client::start().await;
     for page in ["/swagger/index.html", "/nomad/swagger-ui/", "/swagger/"] {

@@ -1,9 +1,15 @@
-//! Tests of the world endpoints: cells, the map page and the node's position.
+//! Tests of the world endpoints: cells, the map page, the demo and the node's position.
+
+use std::sync::Arc;
 
 use serde_json::json;
+use tokio::sync::watch;
 
 use super::Client;
-use crate::test_backend::TestNode;
+use crate::{
+    demo::{Demo, DemoNode, DemoState},
+    test_backend::TestNode,
+};
 use nomad_core::{
     group::control::ControlRequest,
     network::table::{EntryState, GroupInfo},
@@ -71,8 +77,66 @@ async fn map_page_is_small_and_restricted_by_csp() {
     assert_eq!((page.status, page.header("content-type")), (200, "text/html; charset=utf-8"));
     assert!(page.body.len() <= 60_000, "{} bytes", page.body.len());
     let policy = page.header("content-security-policy");
-    assert!(policy.contains("default-src 'none'; connect-src 'self'"), "{policy}");
-    // The hash of the empty string, which would mean that a tag was not found.
-    assert!(!policy.contains("47DEQpj8HBSa"), "{policy}");
+    assert!(policy.contains("default-src 'none'; connect-src 'self';"), "{policy}");
+    assert!(policy.contains("script-src 'sha256-") && policy.contains("style-src 'sha256-"));
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn ordinary_node_has_no_demo_endpoints() {
+    let client = Client::start().await;
+    for call in [
+        "GET /nomad/demo/nodes",
+        "GET /nomad/demo/game",
+        "POST /nomad/demo/nodes/node-0/kill",
+        "POST /nomad/demo/nodes/node-0/restart",
+    ] {
+        let (status, _, detail) = client.send(call, &[], "").await.problem();
+        assert!(status == 404 && detail.contains("nomad dev --demo"), "{call}: {status} {detail}");
+    }
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn demo_kills_and_restarts_only_on_valid_requests() {
+    use DemoState::{Killed, Running, Starting, Stopping};
+    let client = Client::start().await;
+    let node = |(index, state)| DemoNode {
+        name: format!("node-{index}"),
+        node_id: String::new(),
+        url: format!("http://127.0.0.1:808{index}"),
+        overlay: String::new(),
+        position: Position { x: 0.0, y: 0.0 },
+        state,
+        error: None,
+    };
+    let nodes = [Running, Running, Killed].into_iter().enumerate().map(node).collect();
+    let demo = Arc::new(Demo { nodes: watch::Sender::new(nodes), files: &[] });
+    client.node.backend.demo.set(Arc::clone(&demo)).unwrap();
+    let states = || demo.nodes.borrow().iter().map(|node| node.state).collect::<Vec<_>>();
+
+    let foreign = [("host", "127.0.0.1:8080"), ("origin", "https://other.example")];
+    for call in ["POST /nomad/demo/nodes/node-0/kill", "POST /nomad/demo/nodes/node-2/restart"] {
+        assert_eq!(client.send(call, &foreign, "").await.problem().0, 403);
+    }
+    assert_eq!(client.get("/nomad/demo/nodes/node-0/kill").await.problem().0, 404);
+    assert_eq!(states(), [Running, Running, Killed]);
+    for (path, status, text, expected) in [
+        ("node-0/kill", 202, "stopping", [Stopping, Running, Killed]),
+        ("node-0/kill", 202, "stopping", [Stopping, Running, Killed]),
+        ("node-0/restart", 412, "still being killed", [Stopping, Running, Killed]),
+        ("node-1/kill", 412, "the last running node", [Stopping, Running, Killed]),
+        ("node-9/kill", 404, "node-9", [Stopping, Running, Killed]),
+        ("node-2/restart", 202, "starting", [Stopping, Running, Starting]),
+        ("node-2/kill", 412, "still starting", [Stopping, Running, Starting]),
+    ] {
+        let response = client.send(&format!("POST /nomad/demo/nodes/{path}"), &[], "").await;
+        assert_eq!((response.status, states()), (status, expected.to_vec()), "{path}");
+        assert!(response.json().to_string().contains(text), "{path}: {}", response.json());
+    }
+
+    let page = client.get("/nomad/world").await;
+    let policy = page.header("content-security-policy");
+    assert!(policy.contains(" http://127.0.0.1:8082 ws://127.0.0.1:8080 "), "{policy}");
     client.node.stop().await;
 }

@@ -1,0 +1,45 @@
+//! Loads objects with positions into a node.
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use nomad::proto::{
+    groupstorage::{
+        BatchOperation, BatchPut, BatchRequest, batch_operation::Operation,
+        group_storage_service_client::GroupStorageServiceClient,
+    },
+    models::{GameObjectGrpc, Position},
+};
+
+use super::name;
+
+/// Objects per batch request while filling, and concurrent batches.
+pub const BATCH_SIZE: u64 = 1_000;
+const CONCURRENT_BATCHES: u64 = 8;
+
+/// Puts the objects into a node.
+pub async fn fill(storage: &str, objects: u64, position: fn(u64) -> (f64, f64)) -> Result<()> {
+    let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
+    let put = |number| {
+        let (x, y) = position(number);
+        let position = Some(Position { x, y, z: None });
+        let object = GameObjectGrpc { id: name(number), position, ..GameObjectGrpc::default() };
+        let put = BatchPut { object: Some(object), create: true };
+        BatchOperation { operation: Some(Operation::Put(put)) }
+    };
+    try_join_all((0..CONCURRENT_BATCHES).map(|worker| {
+        let mut client = client.clone();
+        async move {
+            for first in
+                (worker * BATCH_SIZE..objects).step_by((CONCURRENT_BATCHES * BATCH_SIZE) as usize)
+            {
+                let operations = (first..(first + BATCH_SIZE).min(objects)).map(put).collect();
+                let response = client.batch(BatchRequest { operations }).await?.into_inner();
+                let refused = response.results.into_iter().find(|result| result.status != 201);
+                ensure!(refused.is_none(), "an object was not put: {refused:?}");
+            }
+            anyhow::Ok(())
+        }
+    }))
+    .await?;
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! What the nodes of `nomad dev --demo` share, so that the map can kill and restart them.
+//!
+//! A request only changes a node's state to `Stopping` or `Starting`. The command that runs the
+//! nodes watches the states, does the work, and sets `Killed` or `Running`.
+
+use serde::Serialize;
+use tokio::sync::watch;
+
+use crate::error::{ApiError, ErrorCode};
+use nomad_core::world::Position;
+
+/// The state of a demo.
+#[derive(Debug)]
+pub struct Demo {
+    pub nodes: watch::Sender<Vec<DemoNode>>,
+    pub files: &'static [DemoFile],
+}
+
+/// A file that the demo's nodes serve under `/nomad/demo/`.
+#[derive(Debug)]
+pub struct DemoFile {
+    pub name: &'static str,
+    pub content_type: &'static str,
+    pub text: &'static str,
+}
+
+/// A node of the demo.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DemoNode {
+    pub name: String,
+    pub node_id: String,
+    /// The origin of its REST listener.
+    pub url: String,
+    /// Its overlay address, from which a restarted node bootstraps.
+    pub overlay: String,
+    pub position: Position,
+    pub state: DemoState,
+    /// Why its last restart failed.
+    pub error: Option<String>,
+}
+
+/// The states of a node, in the order of their cycle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DemoState {
+    Running,
+    Stopping,
+    Killed,
+    Starting,
+}
+
+impl Demo {
+    /// Requests the kill of a node. Does nothing if it is killed already.
+    ///
+    /// # Errors
+    /// Fails for an unknown or a starting node, and for the last one, without which nothing could
+    /// restart the others.
+    pub(crate) fn kill(&self, name: &str) -> Result<(), ApiError> {
+        self.transition(name, |state, running_count| match state {
+            DemoState::Running if running_count == 1 => {
+                Err("is the last running node; restart another one first")
+            }
+            DemoState::Running => Ok(DemoState::Stopping),
+            DemoState::Stopping | DemoState::Killed => Ok(state),
+            DemoState::Starting => Err("is still starting; retry in a moment"),
+        })
+    }
+
+    /// Requests the restart of a killed node. Does nothing if it runs.
+    ///
+    /// # Errors
+    /// Fails for an unknown or a stopping node.
+    pub(crate) fn restart(&self, name: &str) -> Result<(), ApiError> {
+        self.transition(name, |state, _| match state {
+            DemoState::Killed => Ok(DemoState::Starting),
+            DemoState::Starting | DemoState::Running => Ok(state),
+            DemoState::Stopping => Err("is still being killed; retry in a moment"),
+        })
+    }
+
+    /// Sets a node's state to `next(state, number of running nodes)`, atomically.
+    fn transition(
+        &self,
+        name: &str,
+        next: impl FnOnce(DemoState, usize) -> Result<DemoState, &'static str>,
+    ) -> Result<(), ApiError> {
+        let mut result = Ok(());
+        self.nodes.send_modify(|nodes| {
+            let running_count = nodes.iter().filter(|it| it.state == DemoState::Running).count();
+            result = match nodes.iter_mut().find(|node| node.name == name) {
+                Some(node) => next(node.state, running_count)
+                    .map(|state| node.state = state)
+                    .map_err(|reason| (ErrorCode::FailedPrecondition, reason)),
+                None => Err((ErrorCode::NotFound, "is no node; GET /nomad/demo/nodes lists them")),
+            };
+        });
+        result.map_err(|(code, reason)| ApiError::new(code, format!("{name:?} {reason}")))
+    }
+}

@@ -1,0 +1,75 @@
+//! Moves in mode `live`, shared by REST, gRPC and the streams.
+
+use http::{HeaderMap, HeaderValue};
+
+use crate::{
+    backend::Call,
+    error::{ApiError, ErrorCode},
+};
+use nomad_core::model::{
+    object::{ObjectId, Version},
+    position::Spot,
+};
+
+/// The value of `Nomad-Mode`.
+pub const MODE: &str = "live";
+
+/// The value of `Nomad-Durability`.
+pub const DURABILITY: &str = "memory";
+
+/// Maximum moves per request or batch, in any mode.
+pub const MOVES_MAX: usize = 10_000;
+
+/// Says where the mode applies.
+pub const SCOPE: &str = "the mode live applies only to setting a position without an expiry: PUT \
+    /nomad/v1/objects/{id}/position, POST /nomad/v1/positions and SetPosition";
+
+pub type LiveMove = (ObjectId, Spot);
+
+/// Returns whether a request has the mode `live`, and no other.
+pub fn is_requested(headers: &HeaderMap) -> bool {
+    headers.get_all("nomad-mode").iter().map(HeaderValue::as_bytes).eq([MODE.as_bytes()])
+}
+
+/// Returns the error for a request in mode `live` that would do `what`.
+pub fn misuse(field: &'static str, what: &str) -> ApiError {
+    ApiError::invalid(
+        field,
+        format!("a live move cannot {what}; use the mode fast or safe: {SCOPE}"),
+    )
+}
+
+/// Moves one object, and returns the version of its position.
+pub async fn move_one(call: &mut Call, id: ObjectId, spot: Spot) -> Result<Version, ApiError> {
+    let result = call.move_live(vec![(id, spot)]).await?.pop();
+    Ok(result.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the move has no result"))??)
+}
+
+/// Applies the moves that parsed, and returns one result per item, in order.
+///
+/// # Errors
+/// No move was applied.
+pub async fn move_all(
+    call: &mut Call,
+    items: impl Iterator<Item = Result<LiveMove, ApiError>>,
+) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
+    let (moves, mut results) = split_valid(items);
+    let applied = call.move_live(moves).await?;
+    for (result, applied) in results.iter_mut().filter(|result| result.is_ok()).zip(applied) {
+        *result = applied.map_err(ApiError::from);
+    }
+    Ok(results)
+}
+
+/// Returns the valid moves, and a result for each item. Those of the valid ones are placeholders.
+fn split_valid(
+    items: impl Iterator<Item = Result<LiveMove, ApiError>>,
+) -> (Vec<LiveMove>, Vec<Result<Version, ApiError>>) {
+    let mut moves = Vec::with_capacity(items.size_hint().0);
+    let results = items.map(|item| {
+        moves.push(item?);
+        Ok(Version::default())
+    });
+    let results = results.collect();
+    (moves, results)
+}

@@ -1,0 +1,106 @@
+// Requests and watches, through one node at a time.
+
+const REQUEST_TIMEOUT_MS = 12_000;
+const BACKOFF_MIN_MS = 100;
+const BACKOFF_MAX_MS = 5000;
+/** A watch gets a bookmark every 10 s, so a longer silence means that the socket is dead. */
+const SILENCE_MAX_MS = 25_000;
+
+/** @typedef {(event: WatchEvent) => void} WatchHandler */
+
+export class Connection {
+  /** The origin of the node in use. */
+  origin = location.origin;
+  /** @type {string[]} The nodes to fail over to. Only the demo has any. */
+  alternatives = [];
+  /** Consecutive sockets that closed before they delivered a snapshot. */
+  failures = 0;
+  /** @type {WebSocket | null} */
+  #socket = null;
+  /** @type {Map<number, WatchHandler>} */
+  #watches = new Map();
+  #lastWatch = 0;
+  #silenceTimer = 0;
+  #onChange;
+
+  /** @param {() => void} onChange called when the socket opens or closes; either way, no watch is running */
+  constructor(onChange) {
+    this.#onChange = onChange;
+  }
+
+  get isOpen() {
+    return this.#socket?.readyState === WebSocket.OPEN;
+  }
+
+  open() {
+    const socket = new WebSocket(`${this.origin.replace(/^http/, "ws")}/nomad/v1/watch`, "nomad.watch.v1");
+    this.#socket = socket;
+    this.#expectMessage();
+    socket.onopen = this.#onChange;
+    socket.onclose = () => this.reconnect();
+    socket.onmessage = ({ data }) => {
+      this.#expectMessage();
+      for (const event of /** @type {{events?: WatchEvent[]}} */ (JSON.parse(data)).events ?? []) {
+        if (event.kind === "snapshotEnd") this.failures = 0;
+        this.#watches.get(event.watch ?? 0)?.(event);
+      }
+    };
+  }
+
+  /** Drops the socket, and opens another one after a backoff, at the next node if there is one. */
+  reconnect() {
+    if (!this.#socket) return;
+    this.#socket.onopen = this.#socket.onclose = this.#socket.onmessage = null;
+    this.#socket.close();
+    this.#socket = null;
+    this.#watches.clear();
+    const { alternatives } = this;
+    this.origin = alternatives[(alternatives.indexOf(this.origin) + 1) % alternatives.length] ?? this.origin;
+    const backoff = Math.min(BACKOFF_MIN_MS * 2 ** this.failures++, BACKOFF_MAX_MS);
+    setTimeout(() => this.open(), backoff * (0.5 + Math.random() / 2));
+    this.#onChange();
+  }
+
+  #expectMessage() {
+    clearTimeout(this.#silenceTimer);
+    this.#silenceTimer = setTimeout(() => this.#watches.size > 0 && this.reconnect(), SILENCE_MAX_MS);
+  }
+
+  /** Starts a watch and returns its number. @param {object} spec @param {WatchHandler} handler */
+  start(spec, handler) {
+    const watch = ++this.#lastWatch;
+    this.#watches.set(watch, handler);
+    this.#expectMessage();
+    this.#send({ start: { ...spec, watch } });
+    return watch;
+  }
+
+  /** @param {number} watch @param {Box} box */
+  update(watch, box) {
+    this.#send({ update: { watch, area: { box } } });
+  }
+
+  /** @param {number | null} watch */
+  cancel(watch) {
+    if (watch !== null && this.#watches.delete(watch)) this.#send({ cancel: { watch } });
+  }
+
+  /** @param {object} request */
+  #send(request) {
+    if (this.isOpen) this.#socket?.send(JSON.stringify(request));
+  }
+
+  /**
+   * Sends a request, and throws the node's reason if it fails.
+   * @template T @param {string} path @returns {Promise<T>}
+   */
+  async request(path, method = "GET", origin = this.origin) {
+    const response = await fetch(origin + path, { method, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const body = await response.json();
+    if (!response.ok) throw new Error(body.detail ?? `status ${response.status}`);
+    return body;
+  }
+}
+
+/** @type {(error: unknown) => string} */
+export const reasonOf = (error) => error instanceof Error ? error.message : String(error);

@@ -1,0 +1,254 @@
+// Draws the scene on the canvas.
+
+import { squareBox } from "./objects.js";
+import { clamp, distance } from "./view.js";
+
+const NODE_RADIUS_PX = 8;
+const HATCH_SPACING_PX = 12;
+/** The radius of the hatched disc that stands for an unreachable group without a cell. */
+const LOST_RADIUS_PX = 90;
+/** With at most this many objects or nodes on the screen, each has a label. */
+const LABELS_MAX = 60;
+const LABEL_LENGTH_MAX = 32;
+/** A moving object has a tail as long as its way in this time. */
+const TAIL_MS = 1000;
+const TAIL_MAX_PX = 22;
+const TURN = 2 * Math.PI;
+
+/**
+ * @typedef {object} Scene
+ * @property {import("./view.js").View} view
+ * @property {import("./topology.js").Topology} topology
+ * @property {import("./objects.js").ObjectLayer} objects
+ * @property {import("./selection.js").SelectedObject | null} selected
+ *
+ * @typedef {{at: Point, node: MapNode}} DrawnNode
+ * @typedef {{at: Point, id: string}} DrawnObject
+ */
+
+export class Painter {
+  /** @type {DrawnNode[]} The last frame's nodes, for hit testing. */
+  nodes = [];
+  /** @type {DrawnObject[]} */
+  objects = [];
+  #theme = { back: "", text: "", soft: "", alert: "", tone: "" };
+  #pen;
+  #scene;
+
+  /** @param {CanvasRenderingContext2D} pen @param {Scene} scene */
+  constructor(pen, scene) {
+    this.#pen = pen;
+    this.#scene = scene;
+    this.readTheme();
+  }
+
+  readTheme() {
+    const style = getComputedStyle(document.documentElement), read = (/** @type {string} */ name) => style.getPropertyValue(name).trim();
+    this.#theme = { back: read("--back"), text: read("--text"), soft: read("--soft"), alert: read("--alert"), tone: read("--tone") };
+  }
+
+  /** Draws a frame, and returns whether anything in it is moving. @param {number} now */
+  draw(now) {
+    const pen = this.#pen, { view, topology, objects } = this.#scene, ratio = devicePixelRatio;
+    const [width, height] = [Math.round(view.screen.width * ratio), Math.round(view.screen.height * ratio)];
+    if (pen.canvas.width !== width || pen.canvas.height !== height) Object.assign(pen.canvas, { width, height });
+    pen.setTransform(ratio, 0, 0, ratio, 0, 0);
+    pen.clearRect(0, 0, view.screen.width, view.screen.height);
+    pen.lineJoin = pen.lineCap = "round";
+    pen.textAlign = "center";
+    if (!topology.world) return false;
+    this.nodes = spread(topology.nodes().map((node) => ({ node, at: view.toScreen(node.position) })));
+    this.#drawCells(topology.world);
+    if (objects.fallback && objects.density) this.#drawDensity(objects.density);
+    const isMoving = this.#drawObjects(now);
+    this.#drawSelected(now);
+    const isLabelled = this.nodes.filter(({ at }) => this.#isOnScreen(at)).length <= LABELS_MAX;
+    for (const drawn of this.nodes) this.#drawNode(drawn, isLabelled);
+    this.#drawSites(topology.world);
+    return isMoving || (this.#scene.selected?.marker?.isMoving(now) ?? false);
+  }
+
+  /** @param {string | undefined} group */
+  #colour(group, alpha = 1) {
+    return `oklch(${this.#theme.tone} ${this.#scene.topology.hueOf(group)} / ${alpha})`;
+  }
+
+  /** @param {Point} pixel */
+  #isOnScreen({ x, y }) {
+    const { width, height } = this.#scene.view.screen;
+    return x >= 0 && y >= 0 && x <= width && y <= height;
+  }
+
+  /** @param {Path2D} path @param {string} colour @param {number} width @param {number[]} dash */
+  #stroke(path, colour, width, dash = []) {
+    Object.assign(this.#pen, { strokeStyle: colour, lineWidth: width });
+    this.#pen.setLineDash(dash);
+    this.#pen.stroke(path);
+    this.#pen.setLineDash([]);
+  }
+
+  /** @param {Path2D} path @param {string} colour */
+  #fill(path, colour) {
+    this.#pen.fillStyle = colour;
+    this.#pen.fill(path);
+  }
+
+  /** @param {string} text @param {Point} at @param {number} dy */
+  #label(text, { x, y }, dy, colour = this.#theme.text, weight = 400) {
+    const pen = this.#pen, shown = text.length > LABEL_LENGTH_MAX ? `${text.slice(0, LABEL_LENGTH_MAX)}…` : text;
+    Object.assign(pen, { font: `${weight} 12px system-ui, sans-serif`, lineWidth: 3, strokeStyle: this.#theme.back, fillStyle: colour });
+    pen.strokeText(shown, x, y + dy);
+    pen.fillText(shown, x, y + dy);
+  }
+
+  /** @param {World} world @param {string} group */
+  #isUnreachable({ lost }, group) {
+    return lost.some((it) => it.group === group) || this.#scene.objects.missing.includes(group);
+  }
+
+  /** @param {World} world */
+  #drawCells(world) {
+    const { toScreen } = this.#scene.view;
+    for (const { group, corners, site } of world.cells) {
+      const outline = polygon(corners.map(toScreen));
+      this.#fill(outline, this.#colour(group, 0.13));
+      this.#stroke(outline, this.#colour(group, 0.45), 1);
+      if (this.#isUnreachable(world, group)) this.#hatch(corners.length > 0 ? outline : disc(toScreen(site), LOST_RADIUS_PX));
+    }
+  }
+
+  /** @param {Path2D} area */
+  #hatch(area) {
+    const { width, height } = this.#scene.view.screen, lines = new Path2D();
+    for (let x = -height; x < width; x += HATCH_SPACING_PX) addLine(lines, { x, y: height }, { x: x + height, y: 0 });
+    this.#pen.save();
+    this.#pen.clip(area);
+    this.#pen.globalAlpha = 0.45;
+    this.#stroke(lines, this.#theme.alert, 1);
+    this.#pen.restore();
+  }
+
+  /** @param {Density} density */
+  #drawDensity({ cells, groups }) {
+    const { world, toScreen } = this.#scene.view;
+    const most = groups.flatMap(({ squares }) => squares).reduce((max, [, count]) => Math.max(max, count), 1);
+    for (const { group, squares } of groups) {
+      for (const [index, count] of squares) {
+        const { minX, minY, maxX, maxY } = squareBox(index, cells, world);
+        const [from, to] = [toScreen({ x: minX, y: maxY }), toScreen({ x: maxX, y: minY })];
+        this.#pen.fillStyle = this.#colour(group, 0.1 + 0.6 * Math.log1p(count) / Math.log1p(most));
+        this.#pen.fillRect(from.x, from.y, to.x - from.x, to.y - from.y);
+      }
+    }
+  }
+
+  /** @param {number} now */
+  #drawObjects(now) {
+    const { view, topology, objects, selected } = this.#scene, radius = clamp(2.6 + Math.log2(view.zoom), 2.6, 5.5);
+    /** @type {Map<string | undefined, {dots: Path2D, tails: Path2D}>} Two paths per colour are faster than two per object. */
+    const layers = new Map();
+    let isMoving = false;
+    this.objects = [];
+    for (const [id, listed] of objects.markers) {
+      const marker = (id === selected?.id && selected.marker) || listed, at = view.toScreen(marker.at(now));
+      isMoving ||= marker.isMoving(now);
+      if (!this.#isOnScreen(at)) continue;
+      this.objects.push({ id, at });
+      const group = topology.cellAt(marker.to)?.group, layer = layers.get(group) ?? { dots: new Path2D(), tails: new Path2D() };
+      layers.set(group, layer);
+      disc(at, radius, layer.dots);
+      const [from, to] = [view.toScreen(marker.from), view.toScreen(marker.to)];
+      const stretch = Math.min(TAIL_MS / marker.glideMs, TAIL_MAX_PX / distance(from, to));
+      if (marker.isMoving(now)) addLine(layer.tails, at, { x: at.x + (from.x - to.x) * stretch, y: at.y + (from.y - to.y) * stretch });
+    }
+    for (const [group, { dots, tails }] of layers) {
+      this.#stroke(tails, this.#colour(group, 0.3), radius);
+      this.#fill(dots, this.#colour(group));
+    }
+    if (this.objects.length <= LABELS_MAX) {
+      for (const { id, at } of this.objects) if (id !== selected?.id) this.#label(id, at, -radius - 5, this.#theme.soft);
+    }
+    return isMoving;
+  }
+
+  /** Draws the selected object, with a line to each of its replicas. @param {number} now */
+  #drawSelected(now) {
+    const { view, selected } = this.#scene;
+    if (!selected?.marker) return;
+    const at = view.toScreen(selected.marker.at(now)), lines = new Path2D();
+    const replicas = typeof selected.location === "string" ? [] : selected.location.replicas;
+    for (const drawn of this.nodes) if (replicas.some(({ nodeId }) => nodeId === drawn.node.nodeId)) addLine(lines, at, drawn.at);
+    this.#stroke(lines, this.#theme.soft, 1, [3, 5]);
+    this.#fill(disc(at, 4), this.#theme.text);
+    this.#stroke(disc(at, 9), this.#theme.text, 1.5);
+    this.#label(selected.id, at, -15, this.#theme.text, 600);
+  }
+
+  /** @param {DrawnNode} drawn @param {boolean} isLabelled */
+  #drawNode({ node, at }, isLabelled) {
+    const { back, alert } = this.#theme, { x, y } = at, reach = NODE_RADIUS_PX + 4;
+    const isDown = ["dead", "stopping", "killed"].includes(node.state), colour = isDown ? alert : this.#colour(node.group);
+    const target = this.#scene.topology.world?.cells.find(({ group }) => group === node.cell);
+    if (target && !isDown) this.#stroke(addLine(new Path2D(), at, this.#scene.view.toScreen(target.site)), colour, 1.5, [6, 5]);
+    const diamond = [{ x, y: y - reach }, { x: x + reach, y }, { x, y: y + reach }, { x: x - reach, y }];
+    const shape = node.role === "super-peer" ? polygon(diamond) : disc(at, NODE_RADIUS_PX);
+    this.#stroke(shape, back, 7);
+    this.#fill(shape, node.state === "alive" || node.state === "leaving" ? colour : back);
+    this.#stroke(shape, colour, 2);
+    if (isDown) this.#stroke(cross(at, 3.5, 3.5), alert, 2);
+    if (node.state === "leaving" || node.state === "starting") this.#stroke(disc(at, reach + 3), colour, 1.5, [3, 4]);
+    if (isLabelled) this.#label(node.name, at, reach + 15, isDown ? alert : undefined);
+  }
+
+  /** @param {World} world */
+  #drawSites(world) {
+    for (const { group, site, members, capacity } of world.cells) {
+      const at = this.#scene.view.toScreen(site);
+      if (this.nodes.every((drawn) => distance(drawn.at, at) > NODE_RADIUS_PX)) this.#stroke(cross(at, 5, 0), this.#theme.text, 1);
+      if (world.cells.length <= LABELS_MAX || this.#scene.view.zoom > 2) this.#label(`${group} ${members}/${capacity}`, at, 44, this.#colour(group), 600);
+      if (this.#isUnreachable(world, group)) this.#label("does not respond", at, 60, this.#theme.alert, 600);
+    }
+  }
+}
+
+/** @type {(path: Path2D, from: Point, to: Point) => Path2D} */
+function addLine(path, from, to) {
+  path.moveTo(from.x, from.y);
+  path.lineTo(to.x, to.y);
+  return path;
+}
+
+/** @type {(centre: Point, radius: number, path?: Path2D) => Path2D} */
+function disc({ x, y }, radius, path = new Path2D()) {
+  path.moveTo(x + radius, y);
+  path.arc(x, y, radius, 0, TURN);
+  return path;
+}
+
+/** @type {(corners: Point[]) => Path2D} */
+function polygon(corners) {
+  const path = new Path2D();
+  for (const { x, y } of corners) path.lineTo(x, y);
+  path.closePath();
+  return path;
+}
+
+/** Returns two lines at a right angle, one of which reaches (dx, dy) from the centre. @type {(centre: Point, dx: number, dy: number) => Path2D} */
+function cross({ x, y }, dx, dy) {
+  const first = addLine(new Path2D(), { x: x - dx, y: y - dy }, { x: x + dx, y: y + dy });
+  return addLine(first, { x: x + dy, y: y - dx }, { x: x - dy, y: y + dx });
+}
+
+/** Spreads overlapping nodes on a circle around their position. @type {(nodes: DrawnNode[]) => DrawnNode[]} */
+function spread(nodes) {
+  /** @type {Map<string, DrawnNode[]>} */
+  const crowds = new Map();
+  for (const drawn of nodes) {
+    const key = `${Math.round(drawn.at.x / 16)} ${Math.round(drawn.at.y / 16)}`;
+    crowds.set(key, [...crowds.get(key) ?? [], drawn]);
+  }
+  return [...crowds.values()].flatMap((crowd) => crowd.map(({ node, at }, index) => {
+    const [radius, angle] = [crowd.length > 1 ? Math.max(36, crowd.length * 8) : 0, TURN * index / crowd.length];
+    return { node, at: { x: at.x + radius * Math.sin(angle), y: at.y - radius * Math.cos(angle) } };
+  }));
+}

@@ -1,0 +1,269 @@
+// The live map: connects the view, the data and the panel.
+//
+// A node serves all modules as one inline script, without the lines that import. So an import fits
+// on one line and renames nothing, and top-level names are unique across the modules.
+
+import { Connection, reasonOf } from "./connection.js";
+import { Painter } from "./draw.js";
+import { ObjectLayer } from "./objects.js";
+import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showSuggestions, showText } from "./panel.js";
+import { SelectedObject } from "./selection.js";
+import { Topology } from "./topology.js";
+import { View, ZOOM_STEP, attachKeys, attachPointer, distance } from "./view.js";
+
+const POLL_MS = 1000;
+const SLOW_POLL_MS = 2000;
+/** The minimum time between two updates of the panel, and of the watched box. */
+const THROTTLE_MS = 150;
+const HIT_RADIUS_PX = 14;
+const SEARCH_ZOOM = 4;
+const SUGGESTIONS_MAX = 8;
+
+/**
+ * Returns a function that runs `action` soon, once for any number of calls.
+ * @param {() => void} action @param {(run: () => void) => void} schedule
+ */
+function coalesced(action, schedule = (run) => setTimeout(run, THROTTLE_MS)) {
+  let isScheduled = false;
+  return () => {
+    if (isScheduled) return;
+    isScheduled = true;
+    schedule(() => {
+      isScheduled = false;
+      action();
+    });
+  };
+}
+
+const canvas = byId("map", HTMLCanvasElement);
+const search = byId("search", HTMLInputElement);
+const pen = canvas.getContext("2d");
+if (!pen) throw new Error("the browser cannot draw on a canvas");
+/** The origins of the demo's nodes; none outside the demo. */
+const demoOrigins = document.body.dataset.demo?.split(" ").filter(Boolean) ?? [];
+
+const view = new View();
+const topology = new Topology();
+const connection = new Connection(restartWatches);
+// The demo lists its nodes by address, but the page may have been loaded from localhost.
+connection.origin = demoOrigins.find((url) => url === location.origin.replace("localhost", "127.0.0.1")) ?? location.origin;
+connection.alternatives = demoOrigins;
+const objects = new ObjectLayer(connection, view, refresh);
+/** @type {import("./draw.js").Scene} */
+const scene = { view, topology, objects, selected: null };
+const painter = new Painter(pen, scene);
+
+/** The id of the node or the name of the group whose details are shown. */
+let inspected = "";
+/** @type {"off" | "pending" | "on"} Whether the view stays centred on the selected object; pending until it has a position. */
+let following = "off";
+let isPaused = false;
+let pollError = "";
+/** @type {Point | null} */
+let pointer = null;
+/** What the event list last reported about the watch. */
+const logged = { origin: connection.origin, missing: "" };
+
+const syncWatch = coalesced(() => objects.sync());
+const updatePanel = coalesced(showPanel);
+const redraw = coalesced(() => {
+  const now = performance.now(), followed = following !== "off" && scene.selected?.marker;
+  if (followed && (following === "pending" || distance(view.centre, followed.at(now)) > 0)) {
+    if (following === "pending") view.zoom = Math.max(view.zoom, SEARCH_ZOOM);
+    following = "on";
+    view.moveTo(followed.at(now));
+    syncWatch();
+  }
+  if (painter.draw(now)) redraw();
+}, requestAnimationFrame);
+
+function refresh() {
+  redraw();
+  updatePanel();
+}
+
+function restartWatches() {
+  const isIdle = isPaused || document.hidden;
+  objects.restart(isIdle);
+  if (isIdle) scene.selected?.stop();
+  else scene.selected?.start();
+}
+
+/** @param {boolean} isPan */
+function onViewChange(isPan) {
+  if (isPan) following = "off";
+  syncWatch();
+  redraw();
+}
+
+/** Logs a change of the node in use, and of the members that the watch lacks. @param {string} node @param {string} missing */
+function logWatch(node, missing) {
+  if (connection.origin !== logged.origin) logEvent(`the map continues through ${node}`);
+  if (missing !== logged.missing) logEvent(missing ? `the watch is degraded: ${missing} missing` : "the watch has recovered");
+  Object.assign(logged, { origin: connection.origin, missing });
+}
+
+function showPanel() {
+  const { world } = topology, { selected } = scene, nodes = topology.nodes();
+  const missing = objects.missing.map((name) => name.includes("/") ? topology.nameOf(name.slice(name.indexOf("/") + 1)) : name).sort().join(", ");
+  const via = topology.demoNodes.find(({ url }) => url === connection.origin)?.name ?? topology.nameOf(world?.nodeId ?? "");
+  if (objects.isLive) logWatch(via, missing);
+  const watchState = !objects.isLive ? "connecting" : missing ? "degraded" : "live";
+  const state = isPaused ? "paused" : objects.fallback && !pollError ? "density" : watchState;
+  showText("status", state);
+  byId("status", HTMLElement).className = state;
+  showText("trouble", pollError || objects.fallback || (missing && `Changes from ${missing} may be late.`));
+  if (!world) return;
+  const total = objects.density?.groups.reduce((sum, group) => sum + group.objects, 0) ?? 0;
+  const count = objects.fallback ? counted(total, "object") : `${counted(objects.markers.size, "object")} in view`;
+  showText("summary", `${count}, ${counted(nodes.length, "node")}, ${counted(world.cells.length, "group")}, via ${via}`);
+  showGroups(topology);
+  const node = nodes.find(({ nodeId }) => nodeId === inspected), cell = world.cells.find(({ group }) => group === inspected);
+  showDetails(selected ? objectDetails(selected, topology) : node ? nodeDetails(node) : cell ? cellDetails(cell, world) : {});
+  showHover();
+}
+
+/** Returns the node at a pixel, else the nearest object. @param {Point} pixel @returns {{node?: MapNode, id?: string}} */
+function hitTest(pixel) {
+  /** @type {<T extends {at: Point}>(drawn: T[]) => T | undefined} */
+  const nearest = (drawn) => drawn.filter(({ at }) => distance(at, pixel) < HIT_RADIUS_PX).sort((a, b) => distance(a.at, pixel) - distance(b.at, pixel))[0];
+  return nearest(painter.nodes) ?? nearest(painter.objects) ?? {};
+}
+
+function showHover() {
+  const { node, id = "" } = pointer ? hitTest(pointer) : {}, action = node && actionOf(node);
+  const text = node ? `${node.name}: ${node.role}, ${node.state}${action ? `. Click to ${action} it.` : ""}` : id;
+  showText("hover", text);
+  canvas.classList.toggle("hit", text !== "");
+}
+
+/** Shows the details of an object, a node, a group or nothing. @param {{id?: string, nodeOrGroup?: string}} target */
+function inspect({ id, nodeOrGroup = "" }) {
+  scene.selected?.stop();
+  scene.selected = id === undefined ? null : new SelectedObject(id, connection, refresh);
+  scene.selected?.start();
+  inspected = nodeOrGroup;
+  following = "off";
+  refresh();
+}
+
+/** In the demo, kills or restarts a node. Elsewhere, shows its details. @param {MapNode} node */
+async function clickNode(node) {
+  const action = actionOf(node);
+  if (!action) return inspect({ nodeOrGroup: node.nodeId });
+  // A node that kills itself may not get to respond.
+  const origin = [connection.origin, ...connection.alternatives].find((url) => url !== node.demo?.url);
+  try {
+    setDemoNodes(await connection.request(`/nomad/demo/nodes/${node.name}/${action}`, "POST", origin));
+  } catch (error) {
+    logEvent(`cannot ${action} ${node.name}: ${reasonOf(error)}`);
+  }
+}
+
+/** @param {{nodes: DemoNode[]}} response */
+function setDemoNodes({ nodes }) {
+  for (const { name, state, error } of nodes) {
+    const last = topology.demoNodes.find((node) => node.name === name)?.state ?? state;
+    const wasUp = last === "running" || last === "starting", isUp = state === "running" || state === "starting";
+    if (wasUp && !isUp) logEvent(error ? `${name} did not start: ${error}` : `${name} was killed`);
+    if (isUp && !wasUp) logEvent(`${name} was restarted`);
+  }
+  topology.demoNodes = nodes;
+  connection.alternatives = nodes.filter(({ state }) => state === "running").map(({ url }) => url);
+  refresh();
+}
+
+async function pollWorld() {
+  /** @type {World} */
+  const world = await connection.request("/nomad/v1/world");
+  if (JSON.stringify(world.world) !== JSON.stringify(topology.world?.world)) {
+    view.world = world.world;
+    view.fit();
+  }
+  const isFirst = !topology.world;
+  topology.update(world).forEach(logEvent);
+  pollError = "";
+  if (isFirst) void poll(SLOW_POLL_MS, () => objects.poll());
+}
+
+/** Repeats `action` with a pause between its runs, while the map is active. @param {number} pauseMs @param {() => Promise<void>} action */
+async function poll(pauseMs, action) {
+  for (;;) {
+    const { origin } = connection;
+    try {
+      if (!isPaused && !document.hidden) await action();
+    } catch (error) {
+      if (origin === connection.origin) pollError = `The node does not respond: ${reasonOf(error)}`;
+    }
+    refresh();
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+  }
+}
+
+/** @param {string} id @param {(event: MouseEvent) => void} handler */
+const onClickOf = (id, handler) => byId(id, HTMLElement).addEventListener("click", handler);
+
+for (const [id, factor] of Object.entries({ "zoom-in": ZOOM_STEP, "zoom-out": 1 / ZOOM_STEP })) {
+  onClickOf(id, () => {
+    view.zoomBy(factor);
+    onViewChange(false);
+  });
+}
+onClickOf("fit", () => {
+  view.fit();
+  onViewChange(true);
+});
+onClickOf("pause", () => {
+  isPaused = !isPaused;
+  showText("pause", isPaused ? "Resume" : "Pause");
+  restartWatches();
+});
+onClickOf("close", () => inspect({}));
+onClickOf("groups", ({ target }) => {
+  const node = topology.nodes().find(({ nodeId }) => target instanceof HTMLElement && target.dataset.node === nodeId);
+  if (node) void clickNode(node);
+});
+search.addEventListener("input", () => {
+  showSuggestions([...objects.markers.keys()].filter((id) => id.startsWith(search.value)).sort().slice(0, SUGGESTIONS_MAX));
+});
+byId("find", HTMLFormElement).addEventListener("submit", (event) => {
+  event.preventDefault();
+  inspect({ id: search.value });
+  following = "pending";
+});
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape") inspect({});
+  if (event.key !== "/" || event.target === search) return;
+  event.preventDefault();
+  search.select();
+  search.focus();
+});
+attachKeys(view, onViewChange);
+attachPointer(canvas, view, {
+  onChange: onViewChange,
+  onHover(pixel) {
+    pointer = pixel;
+    showHover();
+  },
+  onClick(pixel) {
+    const { node, id } = hitTest(pixel);
+    if (node) void clickNode(node);
+    else inspect(id === undefined ? { nodeOrGroup: topology.cellAt(view.toWorld(pixel))?.group } : { id });
+  },
+});
+new ResizeObserver(() => {
+  view.screen = { width: Math.max(canvas.clientWidth, 1), height: Math.max(canvas.clientHeight, 1) };
+  onViewChange(false);
+}).observe(canvas);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
+  painter.readTheme();
+  redraw();
+});
+document.addEventListener("visibilitychange", restartWatches);
+
+connection.open();
+void poll(POLL_MS, pollWorld);
+if (demoOrigins.length > 0) {
+  byId("demo", HTMLElement).hidden = false;
+  void poll(POLL_MS, async () => setDemoNodes(await connection.request("/nomad/demo/nodes")));
+}

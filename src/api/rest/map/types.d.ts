@@ -1,0 +1,75 @@
+// The parts of the REST API and of the watch protocol that the map uses.
+
+interface Point { x: number; y: number }
+interface Box { minX: number; minY: number; maxX: number; maxY: number }
+interface Size { width: number; height: number }
+
+/** `GET /nomad/v1/world`. */
+interface World {
+  world: Size;
+  nodeId: string;
+  cells: Cell[];
+  lost: { group: string; site: Point }[];
+  groups: { name: string; state: string; slots: number; unreachableSince: number | null }[];
+}
+
+interface Cell {
+  group: string;
+  superPeer: string | null;
+  members: number;
+  capacity: number;
+  site: Point;
+  corners: Point[];
+  neighbours: string[];
+  nodes: Member[] | null;
+}
+
+interface Member {
+  nodeId: string;
+  name: string | null;
+  role: string;
+  state: string;
+  position: Point;
+  cell: string | null;
+}
+
+/** `GET /nomad/v1/world/density`. */
+interface Density {
+  cells: number;
+  groups: { group: string; objects: number; squares: [number, number][] }[];
+}
+
+/** `GET /nomad/v1/objects/{id}/location`. */
+interface ObjectLocation {
+  home: { group: string } | null;
+  onItsWay: { from: string; to: string } | null;
+  replicas: { nodeId: string; state: string; version: string | null }[];
+}
+
+/** An item of `GET /nomad/demo/nodes`. */
+interface DemoNode {
+  name: string;
+  nodeId: string;
+  url: string;
+  position: Point;
+  state: "running" | "stopping" | "killed" | "starting";
+  error: string | null;
+}
+
+interface WatchEvent {
+  kind: string;
+  watch?: number;
+  id?: string;
+  object?: { version?: string; position?: Point; value?: string; contentType?: string };
+  missing?: string[];
+  code?: string;
+  message?: string;
+  valueOmitted?: boolean;
+}
+
+/** A node as the map shows it. In the demo, `state` may also be that of its `DemoNode`. */
+interface MapNode extends Member {
+  name: string;
+  group: string;
+  demo: DemoNode | undefined;
+}

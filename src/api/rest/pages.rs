@@ -1,0 +1,94 @@
+//! The pages for browsers: the entry page at `/`, and the map.
+//!
+//! Scripts and styles are inline and allowed by their hash. `script-src 'self'` would not do,
+//! because a node also serves whatever its clients store.
+
+use std::sync::LazyLock;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{HeaderValue, header};
+use sha2::{Digest as _, Sha256};
+use warp::reply::Response;
+
+use super::{openapi, request::RestRequest, route::RestRoute};
+
+pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
+pub static MAP: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
+
+const HTML: &str = "text/html; charset=utf-8";
+const ROOT_PAGE: &str = include_str!("root.html");
+
+/// The map's modules, each after those that it imports.
+const MAP_MODULES: [&str; 8] = [
+    include_str!("map/view.js"),
+    include_str!("map/connection.js"),
+    include_str!("map/objects.js"),
+    include_str!("map/selection.js"),
+    include_str!("map/topology.js"),
+    include_str!("map/draw.js"),
+    include_str!("map/panel.js"),
+    include_str!("map/main.js"),
+];
+
+/// The map with its style, and with its modules joined into one.
+static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
+    let lines = MAP_MODULES.iter().flat_map(|module| module.lines());
+    let script: Vec<_> =
+        lines.filter(|line| !line.starts_with("import ")).map(str::trim_start).collect();
+    include_str!("map/index.html").replacen("{script}", &script.join("\n"), 1).replacen(
+        "{style}",
+        include_str!("map/style.css"),
+        1,
+    )
+});
+
+/// Serves the entry page to a browser, and redirects any other client to the Swagger UI.
+pub async fn root(request: RestRequest) -> Response {
+    let accepted = request.headers().get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    let mut response = match accepted.is_some_and(|types| types.contains("text/html")) {
+        true => {
+            let page = serve(ROOT_PAGE.to_owned(), HTML, &policy(ROOT_PAGE, "'none'"));
+            request.respond_untraced(Ok(page))
+        }
+        false => openapi::to_swagger(request).await,
+    };
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
+    response
+}
+
+/// Serves the map. It may connect to this node only, or in the demo to any of its nodes.
+pub async fn map(request: RestRequest) -> Response {
+    let nodes = request.backend().demo.get().map(|demo| demo.nodes.borrow().clone());
+    let origins: Vec<_> = nodes.into_iter().flatten().map(|node| node.url).collect();
+    let origins = origins.join(" ");
+    let page = MAP_PAGE.replacen("{demo}", &origins, 1);
+    let sources = format!("'self' {origins} {}", origins.replace("http:", "ws:"));
+    let policy = policy(&page, sources.trim_end());
+    request.respond_untraced(Ok(serve(page, HTML, &policy)))
+}
+
+/// Returns a content security policy that allows only the page's own script and style, and
+/// connections to `connect_sources`.
+fn policy(page: &str, connect_sources: &str) -> String {
+    let source = |tag: &str| {
+        let (_, element) = page.split_once(&format!("<{tag}"))?;
+        let (content, _) = element.split_once('>')?.1.split_once(&format!("</{tag}>"))?;
+        Some(format!("'sha256-{}'", STANDARD.encode(Sha256::digest(content))))
+    };
+    let [script, style] = ["script", "style"].map(|tag| source(tag).unwrap_or("'none'".into()));
+    format!(
+        "default-src 'none'; connect-src {connect_sources}; img-src data:; script-src {script}; \
+         style-src {style}; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
+    )
+}
+
+/// Builds the response for a file that a browser runs.
+pub fn serve(text: String, content_type: &'static str, policy: &str) -> Response {
+    let mut response = Response::new(text.into());
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    let strictest = HeaderValue::from_static("default-src 'none'");
+    headers.insert(header::CONTENT_SECURITY_POLICY, policy.try_into().unwrap_or(strictest));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}

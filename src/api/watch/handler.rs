@@ -1,0 +1,212 @@
+//! Executes the requests of a session.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::{Semaphore, mpsc};
+
+use super::{EventOptions, QueuedReply, REPLY_BYTES_MAX, Reply, RequestError, State, request};
+use crate::{
+    backend::{Backend, Call},
+    error::ApiError,
+    live::{self, MOVES_MAX},
+    server::session::SessionContext,
+};
+use nomad_core::model::object::Version;
+use nomad_proto::spatial::{
+    Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
+    watch_request::Request,
+};
+use nomad_service::{Frontend, WatchControl};
+
+/// The name of a batch of moves in traces and metrics.
+const BATCH_KIND: &str = "PositionBatch";
+
+/// Only the first refusals of a batch have a message, so that the reply stays near its size.
+const REFUSAL_MESSAGES_MAX: usize = 100;
+
+/// The half of a session that takes the client's requests.
+pub(crate) struct RequestHandler {
+    backend: Arc<Backend>,
+    frontend: Frontend,
+    context: SessionContext,
+    control: WatchControl,
+    replies: mpsc::Sender<QueuedReply>,
+    /// One permit per byte that the queue of replies can still take.
+    reply_bytes: Arc<Semaphore>,
+    state: Arc<Mutex<State>>,
+}
+
+impl RequestHandler {
+    pub(super) fn new(
+        (backend, frontend): (&Arc<Backend>, Frontend),
+        context: SessionContext,
+        control: WatchControl,
+        replies: mpsc::Sender<QueuedReply>,
+        state: Arc<Mutex<State>>,
+    ) -> Self {
+        let (backend, reply_bytes) =
+            (Arc::clone(backend), Arc::new(Semaphore::new(REPLY_BYTES_MAX)));
+        Self { backend, frontend, context, control, replies, reply_bytes, state }
+    }
+
+    pub(crate) fn context(&self) -> &SessionContext {
+        &self.context
+    }
+
+    /// Completes when the responses have been dropped.
+    pub(crate) async fn closed(&self) {
+        self.replies.closed().await;
+    }
+
+    /// Executes a request of a multiplexed stream. A refusal becomes an `error` event.
+    pub(crate) async fn handle(&self, request: WatchRequest) {
+        let (watch, result) = match request.request {
+            Some(Request::Start(start)) => (start.watch, self.start(start).await),
+            Some(Request::Update(update)) => (update.watch, self.update(update).await),
+            Some(Request::Cancel(Cancel { watch })) => (watch, self.cancel(watch).await),
+            Some(Request::Positions(batch)) => {
+                let wants_ack = batch.seq != 0;
+                (0, self.move_batch(batch, wants_ack).await)
+            }
+            None => {
+                let detail = "the request is none of start, update, cancel and positions; set one";
+                (0, Err(ApiError::invalid("request", detail)))
+            }
+        };
+        if let Err(error) = result {
+            self.refuse(watch, error).await;
+        }
+    }
+
+    /// Sends an `error` event.
+    pub(crate) async fn refuse(&self, watch: u32, error: ApiError) {
+        let is_ended = !self.state.lock().watches.contains_key(&watch);
+        let size_bytes = error.detail.len();
+        self.reply(Reply::Refused(RequestError { watch, error, is_ended }), size_bytes).await;
+    }
+
+    /// Ends the session with an error, after the replies so far.
+    pub(crate) async fn end(self, error: ApiError) {
+        self.reply(Reply::End(error), 0).await;
+    }
+
+    /// Starts a watch.
+    pub(crate) async fn start(&self, start: Start) -> Result<(), ApiError> {
+        let _handling = Handling::new(&self.state);
+        let (watch, with_versions) = (start.watch, start.versions);
+        if self.state.lock().watches.contains_key(&watch) {
+            let detail = format!(
+                "watch is {watch}, which is in use on this stream; cancel it, or choose another \
+                 number"
+            );
+            return Err(ApiError::invalid("watch", detail));
+        }
+        let spec = request::spec(start)?;
+        // Before the start, because the first events may arrive before its result.
+        let options = EventOptions { with_values: spec.with_values, with_versions };
+        Arc::make_mut(&mut self.state.lock().watches).insert(watch, options);
+        let started = self.control.start(watch, spec).await;
+        Ok(started.inspect_err(|_| self.forget(watch))?)
+    }
+
+    async fn update(&self, Update { watch, area }: Update) -> Result<(), ApiError> {
+        let _handling = Handling::new(&self.state);
+        let selector = request::area_selector(area)?;
+        Ok(self.control.update(watch, selector).await?)
+    }
+
+    async fn cancel(&self, watch: u32) -> Result<(), ApiError> {
+        let _handling = Handling::new(&self.state);
+        self.control.cancel(watch).await?;
+        self.forget(watch);
+        Ok(())
+    }
+
+    fn forget(&self, watch: u32) {
+        Arc::make_mut(&mut self.state.lock().watches).remove(&watch);
+    }
+
+    /// Applies a batch of live moves, and acknowledges it if `wants_ack` or a move is refused.
+    ///
+    /// # Errors
+    /// The batch has too many moves; none was applied.
+    pub(crate) async fn move_batch(
+        &self,
+        PositionBatch { seq, moves }: PositionBatch,
+        wants_ack: bool,
+    ) -> Result<(), ApiError> {
+        let _handling = Handling::new(&self.state);
+        if moves.len() > MOVES_MAX {
+            let count = moves.len();
+            let detail = format!("the batch {seq} has {count} moves; send at most {MOVES_MAX}");
+            return Err(ApiError::invalid("moves", detail));
+        }
+        let refused = match self.apply(&moves).await {
+            Ok(results) => refusals(moves, results.iter().map(|result| result.as_ref().err())),
+            Err(error) => refusals(moves, std::iter::repeat(Some(&error))),
+        };
+        if wants_ack || !refused.is_empty() {
+            let ack = PositionAck { seq, refused };
+            let size_bytes = ack.encoded_len();
+            self.reply(Reply::Ack(ack), size_bytes).await;
+        }
+        Ok(())
+    }
+
+    /// Admits, executes and records a batch as one request.
+    async fn apply(&self, moves: &[Move]) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
+        let mut call = Call::begin(&self.backend, self.frontend, BATCH_KIND, None, None);
+        let results = match self.context.admit() {
+            Ok(_permit) => live::move_all(&mut call, moves.iter().map(request::live_move)).await,
+            Err(error) => Err(error),
+        };
+        let code = results.as_ref().err().map(|error| error.code);
+        call.finish(match self.frontend {
+            Frontend::Grpc => code.map_or(0, |code| code.grpc() as u16),
+            _ => code.map_or(200, |code| code.http().as_u16()),
+        });
+        results
+    }
+
+    /// Queues a reply, waiting for space. The reply is dropped if the session has ended.
+    async fn reply(&self, reply: Reply, size_bytes: usize) {
+        let permits = size_bytes.min(REPLY_BYTES_MAX) as u32;
+        if let Ok(share) = Arc::clone(&self.reply_bytes).acquire_many_owned(permits).await {
+            let _ = self.replies.send((reply, share)).await;
+        }
+    }
+}
+
+/// Pairs the moves with their errors.
+fn refusals<'a>(
+    moves: Vec<Move>,
+    errors: impl Iterator<Item = Option<&'a ApiError>>,
+) -> Vec<Refusal> {
+    let mut refused = Vec::new();
+    for ((index, Move { id, .. }), error) in (0..).zip(moves).zip(errors) {
+        let Some(error) = error else { continue };
+        let has_message = refused.len() < REFUSAL_MESSAGES_MAX;
+        let message = if has_message { error.detail.clone() } else { String::new() };
+        refused.push(Refusal { index, id, code: error.code.as_str().to_owned(), message });
+    }
+    refused
+}
+
+/// Suspends the idle timeout while a request is handled, and restarts it afterwards.
+struct Handling<'a>(&'a Mutex<State>);
+
+impl<'a> Handling<'a> {
+    fn new(state: &'a Mutex<State>) -> Self {
+        state.lock().is_handling = true;
+        Self(state)
+    }
+}
+
+impl Drop for Handling<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        (state.is_handling, state.idle_ticks) = (false, 0);
+    }
+}

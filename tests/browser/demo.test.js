@@ -1,0 +1,117 @@
+// The map and the game of `nomad dev --demo`.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+
+import { call, drawn, launchBrowser, movedFrom, notDrawn, openTab, shows, startDev } from "./support.js";
+
+/** A node's label is this far below it. */
+const LABEL_OFFSET_PX = 27;
+let browser, demo;
+
+before(async () => {
+  browser = await launchBrowser();
+  demo = await startDev(["--demo"]);
+});
+after(async () => {
+  await browser?.close();
+  await demo?.stop();
+});
+
+async function openMap(t, options) {
+  const page = await openTab(t, browser, demo.printed("The map"), options);
+  await shows(page, "#status", "live");
+  await shows(page, "#summary", "300 objects in view, 9 nodes, 3 groups");
+  return page;
+}
+
+/** Selects a walker, and waits until the map has seen it move. */
+async function seeWalking(page, id) {
+  await page.fill("#search", id);
+  await page.press("#search", "Enter");
+  await shows(page, "#details .position", ",");
+  await page.click("#fit");
+  await drawn(page, "node-0");
+  await drawn(page, "node-1");
+  await movedFrom(page, id, await drawn(page, id), 10);
+}
+
+test("walkers move, and show their value, home and replicas", async (t) => {
+  const page = await openMap(t);
+  await seeWalking(page, "walker:7");
+  await shows(page, "#details .value", '{"gold":100}');
+  await shows(page, "#details .home", "group-");
+  await shows(page, "#details .replicas", /^node-\d, node-\d, node-\d$/);
+});
+
+test("two tabs of the game see each other and the walkers", async (t) => {
+  const join = async () => {
+    const page = await openTab(t, browser, demo.printed("A game"));
+    await shows(page, "[role=status]", /In sight: [1-9]\d* walkers/);
+    return [page, (await page.textContent("[role=status]")).match(/player:\w+/)[0]];
+  };
+  const [[first, firstId], [second, secondId]] = [await join(), await join()];
+  await drawn(first, secondId);
+  const start = await drawn(second, firstId);
+  // A step of five frames, which is too short to leave the other's sight.
+  await first.evaluate(async () => {
+    dispatchEvent(new KeyboardEvent("keydown", { key: "ArrowRight" }));
+    for (let frames = 0; frames < 5; frames++) await new Promise(requestAnimationFrame);
+    dispatchEvent(new KeyboardEvent("keyup", { key: "ArrowRight" }));
+  });
+  assert.ok((await movedFrom(second, firstId, start, 3)).x > 0);
+  await first.keyboard.down("ArrowRight");
+  await notDrawn(second, firstId);
+  await first.keyboard.up("ArrowRight");
+
+  const { expiresAt } = await call("GET", `${demo.origin}/nomad/v1/objects/${firstId}/location`);
+  assert.ok(expiresAt > 0, "a player that does not leave expires");
+  const map = await openTab(t, browser, demo.printed("The map"));
+  await shows(map, "#summary", "302 objects");
+  await Promise.all([first.goto("about:blank"), second.goto("about:blank")]);
+  await shows(map, "#summary", "300 objects");
+});
+
+test("a click kills the node that serves the map, and another restarts it", async (t) => {
+  const { nodes } = await call("GET", `${demo.origin}/nomad/demo/nodes`);
+  // The browser itself reports a request that the kill cuts off.
+  const isExpected = (problem) => /net::ERR_|^WebSocket connection to/.test(problem) && problem.includes(new URL(demo.origin).host);
+  const errors = [];
+  const prepare = (tab) => tab.once("websocket", (socket) => socket.on("framereceived", ({ payload }) => {
+    errors.push(...JSON.parse(payload).events.filter(({ kind }) => kind === "error"));
+  }));
+  const page = await openMap(t, { isExpected, prepare });
+  const { x, y } = await drawn(page, "node-0");
+  await page.mouse.click(x, y - LABEL_OFFSET_PX);
+  await shows(page, "#events", "node-0 was killed");
+  await shows(page, "#events", /the map continues through node-[1-8]/);
+  await shows(page, "#events", /node-[36] is the new super-peer/);
+  await shows(page, "#status", "degraded");
+  await shows(page, "#trouble", "node-0");
+  await assert.rejects(fetch(`${demo.origin}/healthz`));
+  assert.deepEqual(errors, [], "only a graceful stop announces the end of a watch");
+
+  // This walker's moves went through the killed node.
+  const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=1`);
+  await seeWalking(page, items[0].id);
+
+  await shows(page, ".node.killed", "node-0");
+  await page.mouse.click(x, y - LABEL_OFFSET_PX);
+  await shows(page, "#events", "node-0 was restarted");
+  await shows(page, "#events", "the watch has recovered");
+  await shows(page, "#status", "live");
+  await shows(page, ".node.alive", "node-0");
+});
+
+test("a group whose nodes are all killed is hatched until they are back", async (t) => {
+  const names = ["node-2", "node-5", "node-8"];
+  const page = await openMap(t);
+  for (const name of names) await page.locator(".node.alive, .node.suspect", { hasText: name }).click();
+  await page.waitForFunction(() => window.frame.hatchings === 1);
+  await page.reload();
+  await drawn(page, "does not respond");
+  for (const name of names) await page.locator(".node.killed", { hasText: name }).click();
+  await page.waitForFunction(() => window.frame.hatchings === 0);
+  await shows(page, "#status", "live");
+  await shows(page, "#summary", "300 objects in view");
+});

@@ -1,0 +1,117 @@
+// Starts `nomad dev` and Chromium for the tests, and observes pages.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { createInterface } from "node:readline";
+
+import { chromium } from "playwright-core";
+
+/** Bounds every wait. Only a failing test waits this long. */
+export const TIMEOUT_MS = 60_000;
+
+export function launchBrowser() {
+  return chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
+}
+
+/** Starts `nomad dev`, and returns once it has printed its addresses. */
+export async function startDev(args, env = {}) {
+  const cwd = await mkdtemp(path.join(tmpdir(), "nomad-browser-"));
+  const child = spawn(process.env.NOMAD_BINARY, ["dev", ...args], { cwd, env: { PATH: process.env.PATH, ...env } });
+  const kill = () => child.kill("SIGKILL");
+  process.once("exit", kill);
+  const closed = once(child, "close");
+  let output = "";
+  child.stderr.on("data", (text) => (output += text));
+  const printed = new Promise((resolve) => createInterface(child.stdout).on("line", (line) => {
+    output += `${line}\n`;
+    if (line.startsWith("Ctrl-C")) resolve(true);
+  }));
+  const startTimer = setTimeout(kill, 2 * TIMEOUT_MS);
+  const hasStarted = await Promise.race([printed, closed.then(() => false)]);
+  clearTimeout(startTimer);
+  assert.ok(hasStarted, output);
+  return {
+    origin: output.match(/'a sword' (http:\/\/[^/]+)/)[1],
+    /** Returns the address that was printed after a label. */
+    printed: (label) => output.match(new RegExp(`^${label}: (.+)$`, "m"))[1],
+    async stop() {
+      const stopTimer = setTimeout(kill, TIMEOUT_MS);
+      child.kill("SIGINT");
+      const [code] = await closed;
+      clearTimeout(stopTimer);
+      await rm(cwd, { recursive: true });
+      assert.ok(code === 0 && !output.includes("panicked at"), `exit code ${code}\n${output}`);
+    },
+  };
+}
+
+/** Sends a request that must succeed. */
+export async function call(method, url, body, headers = {}) {
+  const response = await fetch(url, { method, body, headers: { "Content-Type": "application/json", ...headers }, signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const text = await response.text();
+  assert.ok(response.ok, `${method} ${url}: ${response.status} ${text}`);
+  return text && JSON.parse(text);
+}
+
+/** Runs in the page: records in `window.frame` what the latest frame has drawn on the canvas. */
+function recordFrames() {
+  const pen = CanvasRenderingContext2D.prototype;
+  const observe = (name, record) => {
+    const original = pen[name];
+    pen[name] = function (...args) {
+      record(...args);
+      return original.apply(this, args);
+    };
+  };
+  observe("clearRect", () => (window.frame = { labels: new Map(), squares: 0, hatchings: 0 }));
+  observe("fillText", (text, x, y) => window.frame.labels.set(text, { x, y }));
+  observe("fillRect", () => window.frame.squares++);
+  observe("clip", () => window.frame.hatchings++);
+}
+
+/**
+ * Opens a tab for the duration of a test, which fails on any error or warning in its console, except
+ * those that `isExpected` accepts. That includes whatever the content security policy blocks.
+ */
+export async function openTab(t, browser, url, { isExpected = () => false, prepare, ...options } = {}) {
+  const context = await browser.newContext({ viewport: { width: 1000, height: 700 }, ...options });
+  context.setDefaultTimeout(TIMEOUT_MS);
+  const page = await context.newPage(), problems = [];
+  page.on("pageerror", (error) => problems.push(`${error.stack}`));
+  page.on("console", (message) => {
+    if (["error", "warning"].includes(message.type())) problems.push(`${message.text()} ${message.location().url}`);
+  });
+  t.after(async () => {
+    const unexpected = problems.filter((problem) => !isExpected(problem));
+    if (!t.passed && !page.isClosed()) t.diagnostic(await page.locator("body").innerText());
+    await context.close();
+    assert.deepEqual(unexpected, []);
+  });
+  await page.addInitScript(recordFrames);
+  await prepare?.(page);
+  await page.goto(url);
+  return page;
+}
+
+/** Waits until an element contains a text. */
+export const shows = (page, selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+
+/** Waits until a label is drawn, and returns its position on the canvas. */
+export async function drawn(page, text) {
+  return (await page.waitForFunction((label) => window.frame?.labels.get(label), text)).jsonValue();
+}
+
+export const notDrawn = (page, text) => page.waitForFunction((label) => !window.frame.labels.has(label), text);
+
+/** Waits until a label is drawn more than `pixels` away from `from`, and returns the difference. */
+export async function movedFrom(page, text, from, pixels) {
+  const moved = await page.waitForFunction(([label, { x, y }, least]) => {
+    const at = window.frame.labels.get(label);
+    return at && Math.hypot(at.x - x, at.y - y) > least && { x: at.x - x, y: at.y - y };
+  }, [text, from, pixels]);
+  return moved.jsonValue();
+}
