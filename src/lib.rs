@@ -73,7 +73,9 @@ pub use nomad_core::{
     },
     world::{Area, Bounds, Circle, Position, Shape},
 };
-pub use nomad_node::{Node, NodeAddresses, NodeStatus, StartError, StartOptions, Watch, WriteReceipt};
+pub use nomad_node::{
+    Node, NodeAddresses, NodeStatus, StartError, StartOptions, Watch, WriteReceipt,
+};
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,
     WriteOptions,

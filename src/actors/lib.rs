@@ -31,6 +31,7 @@ pub mod publisher;
 pub mod repair_sweeper;
 pub mod replica_reader;
 pub mod replica_writer;
+pub mod revocations;
 pub mod rpc;
 pub mod settler;
 pub mod shared;

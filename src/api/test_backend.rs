@@ -17,6 +17,7 @@ use super::{
 };
 use nomad_actors::{
     membership::MembershipMsg,
+    revocations::{RevocationPeers, RevocationStore},
     shared::group_view::{GroupView, ViewCell},
     starts::SharedBootRegistry,
 };
@@ -227,7 +228,7 @@ impl TestNode {
             system: system.clone(),
             supervisor: "node",
             store: port.clone(),
-            transport: links,
+            transport: links.clone(),
             view: view.clone(),
             limits: OutboxLimits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
             ledger_cleanup: schedule.ledger_cleanup,
@@ -254,8 +255,19 @@ impl TestNode {
         let options = crate::backend::realtime_options(&config);
         let (realtime, specs) = nomad_service::Realtime::new("node", &storage, &map, options);
         storage.children.extend(specs);
+        let list = nomad_ports::RevocationSender::default();
+        let peers = RevocationPeers {
+            system: system.clone(),
+            store: RevocationStore::new(list, Box::new(|_| Ok(()))),
+            view: view.clone(),
+            transport: links,
+            remote: None,
+        };
+        let (revocations, spec) = nomad_service::RevocationsHandle::new("node", peers, false);
+        storage.children.push(spec);
         let service = Arc::new(NodeService {
             realtime,
+            revocations,
             system: system.clone(),
             store: storage.writer,
             reads: storage.reads,

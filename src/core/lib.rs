@@ -4,6 +4,7 @@
 //! randomness arrive as arguments; effects leave as data. `core` depends on no other crate of the
 //! workspace.
 
+pub mod access;
 pub mod boot;
 pub mod feed;
 pub mod group;
@@ -18,6 +19,7 @@ pub mod position;
 pub mod read;
 pub mod register;
 pub mod repair;
+pub mod revocation;
 #[cfg(test)]
 mod sim;
 pub mod spatial;

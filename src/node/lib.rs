@@ -18,6 +18,7 @@ mod membership_config;
 mod membership_file;
 mod network_file;
 mod resources;
+mod revocations_file;
 mod sockets;
 mod state_file;
 mod tree;

@@ -39,8 +39,8 @@ use nomad_network::{
     overlay::OverlayOptions,
 };
 use nomad_ports::{
-    Clock, GroupClock, MembershipStore as _, ObjectStore, OsEntropy, object_store::StoreError,
-    peer_transport::LinkEvent,
+    Clock, GroupClock, MembershipStore as _, ObjectStore, OsEntropy, RevocationSender,
+    object_store::StoreError, peer_transport::LinkEvent,
 };
 use nomad_runtime::{ActorSystem, Address, RequestContext, TraceRecorder, supervisor::ChildSpec};
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
@@ -65,6 +65,7 @@ pub struct Resources {
     pub boot: Boot,
     pub boots: Arc<SharedBootRegistry>,
     pub tables: Arc<TableStore>,
+    pub revocations: RevocationSender,
     /// Last, so that its lock is released last.
     pub data_dir: DataDir,
 }
@@ -84,6 +85,7 @@ impl Resources {
             warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
         }
         let identity = Identity::load_or_create(dir)?;
+        let revocations = crate::revocations_file::load(dir)?;
         let sockets = NodeSockets::bind(config.node.listen, &config.node.ports, &*system.entropy)?;
         let founder = membership_config::founder(&config, permanent, &identity, &sockets);
         let view = ViewCell::new(View::discovering(&founder));
@@ -133,6 +135,7 @@ impl Resources {
             boot,
             boots,
             tables,
+            revocations,
             data_dir,
         })
     }

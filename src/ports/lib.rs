@@ -14,6 +14,7 @@ pub mod overlay;
 pub mod peer_probe;
 pub mod peer_transport;
 pub mod register_client;
+pub mod revocations;
 pub mod shared_task;
 pub mod task_yield;
 
@@ -28,5 +29,6 @@ pub use overlay::{Overlay, OverlayRun};
 pub use peer_probe::PeerProbe;
 pub use peer_transport::{LinkAcceptor, LinkConnector, PeerHandler, PeerTransport};
 pub use register_client::RegisterClient;
+pub use revocations::{RevocationList, RevocationSender};
 pub use shared_task::{SharedTask, TaskSpawner};
 pub use task_yield::TaskYield;

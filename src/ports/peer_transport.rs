@@ -46,6 +46,10 @@ pub enum Service {
     Live = 14,
     /// Live moves for an object's home. Open to all nodes of the network.
     RemoteLive = 15,
+    /// Revocations, within a group.
+    Revocations = 16,
+    /// Revocations, between groups. Open to all nodes of the network.
+    RemoteRevocations = 17,
 }
 
 impl Service {
@@ -67,6 +71,8 @@ impl Service {
             Self::RemoteFeed,
             Self::Live,
             Self::RemoteLive,
+            Self::Revocations,
+            Self::RemoteRevocations,
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }

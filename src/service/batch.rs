@@ -15,9 +15,11 @@ use futures::{
 };
 
 use super::{
-    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome,
+    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, access::verb_of,
+    writes::WriteOutcome,
 };
 use nomad_core::{
+    access::Verb,
     group::{RetrievalMode, StorageMode},
     model::{
         change::{Change, Written},
@@ -144,6 +146,15 @@ impl ServiceCall {
                 }
                 (written.map(BatchOutput::Written).map_err(Into::into), scope)
             };
+            let verb = match &operation {
+                BatchOperation::Get => Verb::Read,
+                BatchOperation::Change(change) => verb_of(change),
+                BatchOperation::MoveAndExpire(..) => Verb::Move,
+            };
+            if let Err(denied) = self.check(verb, &id) {
+                done.push((index, Err(denied), DurabilityScope::Local));
+                continue;
+            }
             let ended = match operation {
                 BatchOperation::Get => {
                     let read = self.get_one(&id, mode, budget).await;
@@ -170,6 +181,7 @@ impl ServiceCall {
         ids: Vec<ObjectId>,
         mode: Option<RetrievalMode>,
     ) -> Result<Vec<Option<Bytes>>, ServiceError> {
+        ids.iter().try_for_each(|id| self.check(Verb::Read, id))?;
         let read = |id: ObjectId| async move { self.fetch(Tier::Group, &id, mode).await };
         let mut reads = stream::iter(ids).map(read).buffered(VALUE_READS_MAX);
         let (mut values, mut size_bytes) = (Vec::new(), 0);
@@ -196,7 +208,8 @@ impl ServiceCall {
             StorageMode::Safe => RetrievalMode::Safe,
         });
         budget.check()?;
-        let ((object, _), scope) = self.fetch(Tier::Group, id, mode).await?;
+        let ((mut object, _), scope) = self.fetch(Tier::Group, id, mode).await?;
+        self.hide_position(&mut object).await?;
         budget.take(object.as_ref())?;
         Ok((object, scope))
     }

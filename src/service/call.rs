@@ -11,12 +11,13 @@ use futures::FutureExt as _;
 
 use super::{
     DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source,
-    writes::WriteOutcome,
+    access::verb_of, writes::WriteOutcome,
 };
 use nomad_actors::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
 use nomad_core::{
+    access::{Access, Verb},
     group::{
         RetrievalMode, SettingChange, Settings, StorageMode,
         control::{ControlError, ControlRequest},
@@ -85,6 +86,8 @@ pub struct ServiceCall {
     pub(super) provenance: Option<Provenance>,
     /// The number of replicas of the written object; for a batch, the lowest.
     pub(super) replicas: Option<u32>,
+    /// The caller's grants; `None` if it may do everything.
+    pub(super) access: Option<Arc<Access>>,
     is_ended: bool,
     /// The exported root span of the request, which ends with the call.
     _span: tracing::Span,
@@ -128,6 +131,7 @@ impl ServiceCall {
             scope: DurabilityScope::Local,
             provenance: None,
             replicas: None,
+            access: None,
             is_ended: false,
             _span: nomad_telemetry::attach_to_trace(span, trace, own),
         }
@@ -194,7 +198,9 @@ impl ServiceCall {
     ) -> Result<Option<Object>, ServiceError> {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        let ((object, provenance), scope) = self.fetch(tier, id, mode).await?;
+        self.check(Verb::Read, id)?;
+        let ((mut object, provenance), scope) = self.fetch(tier, id, mode).await?;
+        self.hide_position(&mut object).await?;
         (self.scope, self.provenance) = (scope, provenance);
         Ok(object)
     }
@@ -202,6 +208,7 @@ impl ServiceCall {
     /// Returns whether an object exists; `None` if that is unknown. The response's durability and
     /// provenance are unaffected.
     pub async fn exists(&self, id: &ObjectId, mode: Option<RetrievalMode>) -> Option<bool> {
+        self.check(Verb::Read, id).ok()?;
         let ((object, _), _) = self.fetch(Tier::Group, id, mode).await.ok()?;
         Some(object.is_some())
     }
@@ -213,8 +220,23 @@ impl ServiceCall {
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Option<Object>, ServiceError> {
-        let found = self.get(Tier::Group, id, mode).await?;
-        if self.provenance.as_ref().is_none_or(|provenance| provenance.source != Source::Overlay) {
+        self.set_object(id);
+        (self.scope, self.provenance) = (DurabilityScope::Local, None);
+        self.check(Verb::Read, id)?;
+        let (found, scope) = self.fetch(Tier::Group, id, mode).await?;
+        let (mut object, provenance) = self.with_current_position(id, found).await?;
+        self.hide_position(&mut object).await?;
+        (self.scope, self.provenance) = (scope, provenance);
+        Ok(object)
+    }
+
+    /// Replaces a published copy with the home's object, if that responds in time.
+    pub(super) async fn with_current_position(
+        &self,
+        id: &ObjectId,
+        found: (Option<Object>, Option<Provenance>),
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
+        if found.1.as_ref().is_none_or(|provenance| provenance.source != Source::Overlay) {
             return Ok(found);
         }
         let asked = self.read(id, RetrievalMode::Safe);
@@ -222,8 +244,7 @@ impl ServiceCall {
         else {
             return Ok(found);
         };
-        self.provenance = provenance;
-        Ok(Some(self.service.reads.with_local_position(object)?))
+        Ok((Some(self.service.reads.with_local_position(object)?), provenance))
     }
 
     /// Reads an object, and returns it with its provenance and durability scope.
@@ -271,6 +292,7 @@ impl ServiceCall {
     ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
+        self.check(verb_of(&change), id)?;
         let ended = self.change(self.cx, tier, id, change, mode).await?;
         Ok(self.record_write(id, ended))
     }
@@ -396,6 +418,32 @@ impl ServiceCall {
     /// replicas, unless a single object has more.
     pub async fn ledger(
         &mut self,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<LedgerPage, ServiceError> {
+        let Some(access) = self.restriction() else { return self.whole_ledger(after, limit).await };
+        access.check_any(Verb::Read)?;
+        let (mut readable, mut left) = (LedgerPage::default(), limit);
+        let mut after = after.map(str::to_owned);
+        loop {
+            let page = self.whole_ledger(after.as_deref(), ENTRIES_MAX).await?;
+            for item in page.items.into_iter().filter(|item| access.may_read(&item.id)) {
+                if let Some(last) = readable.items.last().filter(|_| item.replicas.len() > left) {
+                    readable.next = Some(last.id.to_string());
+                    return Ok(readable);
+                }
+                left = left.saturating_sub(item.replicas.len());
+                readable.items.push(item);
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(readable);
+            }
+        }
+    }
+
+    async fn whole_ledger(
+        &self,
         after: Option<&str>,
         limit: usize,
     ) -> Result<LedgerPage, ServiceError> {

@@ -29,6 +29,7 @@ use nomad_actors::{
     },
 };
 use nomad_core::{
+    access::Verb,
     group::RetrievalMode,
     home::group_message::{HomeError, ObjectOp},
     model::{
@@ -466,16 +467,41 @@ impl ServiceCall {
         after: Option<&ConflictKey>,
         limit: usize,
     ) -> Result<ConflictPage, ServiceError> {
+        let Some(access) = self.restriction() else {
+            return self.all_conflicts(after, limit).await;
+        };
+        access.check_any(Verb::Read)?;
+        let limit = limit.min(self.service.limits.page_size);
+        let (mut items, mut after) = (Vec::new(), after.cloned());
+        loop {
+            let page = self.all_conflicts(after.as_ref(), usize::MAX).await?;
+            items.extend(page.items.into_iter().filter(|(_, it)| access.may_read(&it.id)));
+            after = page.next;
+            if items.len() > limit {
+                items.truncate(limit);
+                return Ok(ConflictPage { next: items.last().map(|(key, _)| key.clone()), items });
+            }
+            if after.is_none() {
+                return Ok(ConflictPage { items, next: None });
+            }
+        }
+    }
+
+    async fn all_conflicts(
+        &self,
+        after: Option<&ConflictKey>,
+        limit: usize,
+    ) -> Result<ConflictPage, ServiceError> {
         let after = after.map(ConflictKey::report_id);
         let prefix = ConflictKey::prefix();
         let page = self
             .list_all(Tier::Group, &prefix, after.as_ref().map(ObjectId::as_str), limit)
             .await?;
-        let this = &*self;
+
         let metadata = stream::iter(page.items).map(|item| async move {
             let Some(key) = ConflictKey::from_report_id(&item.id) else { return Ok(None) };
             Ok::<_, ServiceError>(
-                this.read_conflict(&item.id).await?.map(|conflict| (key, conflict)),
+                self.read_conflict(&item.id).await?.map(|conflict| (key, conflict)),
             )
         });
         let items: Vec<_> = metadata.buffered(READ_CONCURRENCY).try_collect().await?;
@@ -488,16 +514,32 @@ impl ServiceCall {
         &mut self,
         key: &ConflictKey,
     ) -> Result<Option<(Conflict, Option<Object>)>, ServiceError> {
-        let Some(conflict) = self.read_conflict(&key.report_id()).await? else { return Ok(None) };
-        Ok(Some((conflict, self.peek(&key.value_id()).await?)))
+        let Some(conflict) = self.readable_conflict(key).await? else { return Ok(None) };
+        let mut value = self.peek(&key.value_id()).await?;
+        self.hide_position(&mut value).await?;
+        Ok(Some((conflict, value)))
+    }
+
+    /// Returns a conflict, unless the caller may not read its object.
+    async fn readable_conflict(&self, key: &ConflictKey) -> Result<Option<Conflict>, ServiceError> {
+        let conflict = self.read_conflict(&key.report_id()).await?;
+        Ok(conflict.filter(|conflict| self.check(Verb::Read, &conflict.id).is_ok()))
     }
 
     /// Removes a conflict and its losing value. Returns `false` if it does not exist.
     pub async fn forget_conflict(&mut self, key: &ConflictKey) -> Result<bool, ServiceError> {
-        let delete = || Change::Delete { condition: Condition::Any };
+        if self.authorize(|access| access.check_all(Verb::Delete)).is_err() {
+            let Some(conflict) = self.readable_conflict(key).await? else { return Ok(false) };
+            self.check(Verb::Delete, &conflict.id)?;
+        }
         // The report is deleted last, so that a failed removal can be retried.
-        let _ = self.write(Tier::Group, &key.value_id(), delete(), None).await?;
-        Ok(self.write(Tier::Group, &key.report_id(), delete(), None).await?.is_ok())
+        let mut is_deleted = false;
+        for id in [key.value_id(), key.report_id()] {
+            let delete = Change::Delete { condition: Condition::Any };
+            let ended = self.change(self.cx, Tier::Group, &id, delete, None).await?;
+            is_deleted = self.record_write(&id, ended).is_ok();
+        }
+        Ok(is_deleted)
     }
 
     async fn read_conflict(&self, id: &ObjectId) -> Result<Option<Conflict>, ServiceError> {

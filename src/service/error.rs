@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::{ListingError, LossRefusal};
 use nomad_actors::outbox::OutboxError;
 use nomad_core::{
+    access::Denied,
     group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
     home::group_message::HomeError,
     model::{
@@ -18,6 +19,7 @@ use nomad_core::{
     network::status::NetworkError,
     outbox::OutboxRefusal,
     register::error::ReplicationError,
+    revocation::RevocationError,
     watch::WatchError,
     world::PositionError,
 };
@@ -105,6 +107,12 @@ pub enum ServiceError {
         /// The limit on the total size of the values.
         max_bytes: u64,
     },
+    /// The caller's grants do not allow the request. Embedders have all grants.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// A revocation failed.
+    #[error(transparent)]
+    Revocation(#[from] RevocationError),
     /// A watch was refused.
     #[error(transparent)]
     Watch(#[from] WatchError),
@@ -159,6 +167,7 @@ impl ServiceError {
             | Self::Position(_)
             | Self::Spot(_)
             | Self::Content(ContentError::ExpiryPassed { .. })
+            | Self::Denied(_)
             | Self::ReplicationFactor(_) => Kind::Invalid,
             Self::Content(ContentError::TooLarge { .. }) | Self::BatchFull { .. } => Kind::TooLarge,
             Self::Refused(refusal) => match refusal {
@@ -241,8 +250,13 @@ impl ServiceError {
             | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
             Self::LiveFull { .. } => Kind::Busy,
+            Self::Revocation(error) => match error {
+                RevocationError::Invalid(_) => Kind::Invalid,
+                RevocationError::Full => Kind::Unmet,
+                RevocationError::Unconfirmed { .. } => Kind::OutcomeUnknown,
+            },
             Self::Watch(error) => match error {
-                WatchError::Invalid { .. } => Kind::Invalid,
+                WatchError::Invalid { .. } | WatchError::Denied(_) => Kind::Invalid,
                 WatchError::TooManyGroups { .. } | WatchError::TooManyObjects { .. } => {
                     Kind::TooLarge
                 }

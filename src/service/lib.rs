@@ -9,6 +9,7 @@
 //! request gets one response within its deadline, and every failure says whether its outcome is
 //! known and whether to retry.
 
+mod access;
 mod batch;
 mod call;
 mod conflicts;
@@ -29,6 +30,7 @@ mod options;
 mod provenance;
 mod reads;
 mod realtime;
+mod revocations;
 mod spatial;
 #[cfg(test)]
 mod tests;
@@ -51,6 +53,7 @@ pub use self::{
     provenance::{Provenance, Source},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl, WatchStats},
+    revocations::RevocationsHandle,
     spatial::{
         group_reports::GroupReports,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
@@ -60,6 +63,7 @@ pub use self::{
     writes::WritePath,
 };
 use latency::OperationLatencies;
+pub use nomad_actors::revocations::RevocationReceipt;
 use nomad_actors::{
     ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
     repair_sweeper::RepairSweeperMsg, shared::group_view::GroupView,
@@ -98,6 +102,7 @@ pub struct NodeService {
     pub sweeper: Address<RepairSweeperMsg>,
     /// Watches and live moves.
     pub realtime: Realtime,
+    pub revocations: RevocationsHandle,
     /// Checks whether another node is reachable.
     pub probe: Arc<dyn PeerProbe>,
     pub limits: ServiceLimits,

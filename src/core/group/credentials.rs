@@ -9,7 +9,7 @@ use std::{cell::RefCell, collections::VecDeque, fmt};
 
 use libp2p_identity::ed25519::{Keypair, PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use sha2::{Digest as _, Sha256};
 
 use crate::{membership::group_name, model::node_id::NodeId};
 
@@ -95,10 +95,11 @@ impl GroupCredentials {
         Some((GroupCertificate { founder, incarnation, key: public, signature }, key.sign(text)))
     }
 
-    /// Returns the group token, by which members recognize each other. It reveals nothing useful
-    /// about the secret.
+    /// Returns the group token, by which members recognize each other. It reveals nothing about
+    /// the secret.
     pub fn token(&self) -> u128 {
-        xxh3_128(&self.secret)
+        let digest = Sha256::new_with_prefix(b"nomad group token\0").chain_update(self.secret);
+        digest.finalize().iter().take(16).fold(0, |token, byte| token << 8 | u128::from(*byte))
     }
 }
 

@@ -8,10 +8,13 @@ use strum::IntoStaticStr;
 use thiserror::Error;
 
 use super::ResumeToken;
-use crate::model::{
-    object::{Object, ObjectId, Version, optional_bytes},
-    position::Spot,
-    time::Expiry,
+use crate::{
+    access::Denied,
+    model::{
+        object::{Object, ObjectId, Version, optional_bytes},
+        position::Spot,
+        time::Expiry,
+    },
 };
 
 /// The largest value that an event includes. A client reads larger ones itself.
@@ -122,6 +125,9 @@ pub enum WatchError {
     /// A field of the request is invalid. `field` is its name in the APIs.
     #[error("{field} {reason}")]
     Invalid { field: &'static str, reason: String },
+    /// The client's grants do not allow the watch.
+    #[error(transparent)]
+    Denied(#[from] Denied),
     /// The node has reached `limits.watches`.
     #[error("this node has {max} watches, the limit set by limits.watches; use another node")]
     NodeFull { max: usize },

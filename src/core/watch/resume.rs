@@ -138,7 +138,9 @@ impl Watcher {
         {
             match response {
                 Some(FeedResponse::History(Some(ids))) => {
-                    resumption.changed.extend(ids.into_iter().filter(|id| !id.is_hidden()));
+                    let is_visible =
+                        |id: &ObjectId| !id.is_hidden() && watch.view.spec.may_read(id);
+                    resumption.changed.extend(ids.into_iter().filter(is_visible));
                     if resumption.pending.is_empty() {
                         self.finish_pass(&mut watch);
                     }

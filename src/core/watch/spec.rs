@@ -1,12 +1,16 @@
 //! What a client watches, and how it wants to be notified.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use strum::{EnumString, IntoStaticStr, VariantArray};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ResumeToken, WatchError};
-use crate::{model::object::ObjectId, world::Area};
+use crate::{
+    access::{Access, Verb},
+    model::object::ObjectId,
+    world::Area,
+};
 
 /// Maximum number of ids in one watch.
 pub const WATCH_IDS_MAX: usize = 1_000;
@@ -87,6 +91,9 @@ pub struct WatchSpec {
     pub dwell: Duration,
     /// The kinds of object events to report. Empty means all but [`ObjectEventKind::Inside`].
     pub kinds: Vec<ObjectEventKind>,
+    /// The client's grants, unless it may see everything.
+    #[doc(hidden)]
+    pub access: Option<Arc<Access>>,
 }
 
 impl WatchSpec {
@@ -104,6 +111,7 @@ impl WatchSpec {
             margin: 0.0,
             dwell: Duration::ZERO,
             kinds: Vec::new(),
+            access: None,
         }
     }
 
@@ -130,7 +138,20 @@ impl WatchSpec {
     pub(super) fn fingerprint(&self, with_area: bool) -> u64 {
         let selector = (with_area || !self.is_spatial()).then_some(&self.selector);
         let Self { prefix, heights, with_values, .. } = self;
-        xxh3_64(format!("{selector:?} {prefix:?} {heights:?} {with_values}").as_bytes())
+        let mut text = format!("{selector:?} {prefix:?} {heights:?} {with_values}");
+        if let Some(access) = &self.access {
+            text += &format!(" {:?} {:?}", access.ids(Verb::Read), access.bound());
+        }
+        xxh3_64(text.as_bytes())
+    }
+
+    pub(super) fn may_read(&self, id: &ObjectId) -> bool {
+        self.access.as_ref().is_none_or(|access| access.may_read(id))
+    }
+
+    /// Returns whether events may include an object's position. An area lies within the client's bound.
+    pub(super) fn may_locate(&self, id: &ObjectId) -> bool {
+        self.access.as_ref().is_none_or(|access| self.is_spatial() || access.may_locate(id))
     }
 
     /// Validates the watch.
@@ -142,6 +163,7 @@ impl WatchSpec {
         self.check_selector()?;
         self.check_filters()?;
         self.check_rates()?;
+        self.access.as_ref().map_or(Ok(()), |access| access.check_watch(self))?;
         let Self { margin, dwell, .. } = *self;
         if !(0.0..=1.0).contains(&margin) {
             return invalid(

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::{
+    access::{Access, Grant},
     feed::{
         Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, PriorState, RegisterChange, ScopeRange,
     },
@@ -156,7 +157,8 @@ impl Harness {
         let shown = |kind, object: &WatchedObject| {
             let value = object.value.as_ref().filter(|_| kind != "move");
             let value = value.map(|value| format!(" {} bytes", value.len())).unwrap_or_default();
-            format!("{kind} {} {}{value}", object.id, object.spot.as_ref().unwrap().at.x)
+            let x = object.spot.as_ref().map_or("nowhere".to_owned(), |spot| spot.at.x.to_string());
+            format!("{kind} {} {x}{value}", object.id)
         };
         let text = match event {
             WatchEvent::Bookmark(token) => return self.token = Some(token),
@@ -395,6 +397,52 @@ fn resumed_watch_gets_what_it_missed_or_a_gap_once_the_feed_has_forgotten() {
         events.sort();
         assert_eq!(events, expected);
     }
+}
+
+fn restricted(spec: WatchSpec, grants: &str) -> WatchSpec {
+    let grants: Vec<Grant> = grants.split(' ').map(|grant| grant.parse().unwrap()).collect();
+    WatchSpec { access: Some(Access::new("1", &grants).unwrap().into()), ..spec }
+}
+
+#[test]
+fn unreadable_objects_are_not_reported_even_on_resuming() {
+    let (mut h, spec) = (Harness::new(), restricted(WatchSpec::prefix(""), "read:p:{sub}"));
+    h.put("p:1", 1.0);
+    h.put("p:10", 2.0);
+    assert_eq!(h.start(spec.clone()), ["put p:1 1", "SnapshotEnd"]);
+    h.move_to("p:10", 3.0);
+    assert_eq!(h.wait(100), NONE);
+    h.step([WatcherEvent::Disconnected(0)]);
+    h.delete("p:10");
+    h.delete("p:1");
+    let mut events = h.start(WatchSpec { resume: h.token.clone(), ..spec });
+    events.extend(h.wait(5_000));
+    events.sort();
+    assert_eq!(events, ["SnapshotEnd", "delete p:1"]);
+    // With wider grants, the client would lack what it could not read before.
+    let wider = WatchSpec { resume: h.token.clone(), ..WatchSpec::prefix("") };
+    assert!(h.command((1, 0), WatchCommand::Start(Box::new(wider))).is_err());
+}
+
+#[test]
+fn bound_hides_the_positions_outside_it() {
+    let (mut h, grants) = (Harness::new(), "read:* within:5:me");
+    h.put("me", 10.0);
+    h.put("far", 80.0);
+    let mut events = h.start(restricted(WatchSpec::prefix(""), grants));
+    events.sort();
+    assert_eq!(events, ["SnapshotEnd", "put far nowhere", "put me 10"]);
+    h.move_to("far", 70.0);
+    h.move_to("me", 11.0);
+    assert_eq!(h.wait(100), ["move me 11"]);
+
+    let around = WatchSpec::new(Selector::Around { id: "me".parse().unwrap(), radius: 5.0 });
+    h.command((0, 1), WatchCommand::Start(Box::new(restricted(around, grants)))).unwrap();
+    let widened = h.command((0, 1), WatchCommand::Update(circle(70.0, 5.0)));
+    assert!(matches!(widened, Err(WatchError::Denied(_))), "{widened:?}");
+    assert_eq!(h.wait(200), ["SnapshotEnd"]);
+    h.move_to("far", 12.0);
+    assert_eq!(h.wait(100), ["enter far 12"]);
 }
 
 #[test]

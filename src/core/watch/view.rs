@@ -156,7 +156,8 @@ impl ClientView {
             }
             _ => is_member || object.id.as_str().starts_with(&self.spec.prefix),
         };
-        is_high && is_selected && self.centre != Some(slot)
+        let is_readable = is_member || self.spec.may_read(&object.id);
+        is_high && is_selected && is_readable && self.centre != Some(slot)
     }
 
     /// Compares an object with what the client has, and adds the event for any difference.
@@ -280,7 +281,10 @@ impl ClientView {
         if shown.version != version && self.wants(ObjectEventKind::Put) {
             return self.report_object(ObjectEventKind::Put, shown, batch);
         }
-        if shown.position_version != moved && self.wants(ObjectEventKind::Move) {
+        if shown.position_version != moved
+            && self.wants(ObjectEventKind::Move)
+            && self.spec.may_locate(&shown.id)
+        {
             let detail = shown.spot.as_ref().map_or(0, |spot| spot.detail.len());
             let (object, distance) = (Arc::clone(shown), self.distance(shown));
             batch.bytes += MOVE_BYTES + shown.id.as_str().len() + detail;
@@ -294,10 +298,14 @@ impl ClientView {
         shown: &Arc<WatchedObject>,
         batch: &mut Batch,
     ) {
-        let object = match self.spec.with_values {
+        let mut object = match self.spec.with_values {
             true => Arc::clone(shown),
             false => WatchedObject::without_value(shown),
         };
+        if !self.spec.may_locate(&object.id) {
+            let hidden = Arc::make_mut(&mut object);
+            (hidden.spot, hidden.position_version) = Default::default();
+        }
         let bytes = OBJECT_BYTES + object.value.as_ref().map_or(0, |value| value.len());
         let distance = self.distance(shown);
         let event = match kind {

@@ -83,6 +83,7 @@ pub fn backend(
         ledger: storage.ledger,
         sweeper: storage.sweeper,
         realtime: network_actors.realtime.clone(),
+        revocations: network_actors.revocations.clone(),
         probe: Arc::new(GrpcProbe),
         limits: service_limits(config),
         latencies,

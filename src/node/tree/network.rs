@@ -1,5 +1,5 @@
 //! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
-//! `live_positions` and `watcher`.
+//! `live_positions`, `watcher` and `revocations`.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use nomad_actors::{
     },
     overlay::{OverlayActor, OverlayArgs},
     publisher::{PublisherActor, PublisherArgs, PublisherStatus},
+    revocations::{GroupRevocationsHandler, MemberRevocationsHandler, RevocationPeers},
     rpc::group_client::{GroupClient, GroupRpcHandler, LocalGroup},
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
@@ -25,7 +26,8 @@ use nomad_core::{group::advert_cache::ReceivedAdvert, home::settler::SettlerOpti
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
 use nomad_service::{
-    GroupReadRpcHandler, Realtime, RemoteGroups, SpatialRpcHandler, Storage, WorldMap,
+    GroupReadRpcHandler, Realtime, RemoteGroups, RevocationsHandle, SpatialRpcHandler, Storage,
+    WorldMap,
 };
 
 /// The children, and the state that they share with other parts of the node.
@@ -33,6 +35,7 @@ pub struct NetworkActors {
     pub children: Vec<ChildSpec>,
     pub map: Arc<WorldMap>,
     pub realtime: Realtime,
+    pub revocations: RevocationsHandle,
     pub publisher_status: Arc<PublisherStatus>,
     pub homes_status: Arc<HomesStatusCell>,
     pub settler_status: Arc<SettlerStatusCell>,
@@ -50,10 +53,12 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
     let map = Arc::new(world_map(node));
     let (realtime, realtime_specs) =
         Realtime::new(NETWORK, storage, &map, realtime_options(&node.config));
+    let (revocations, revocations_spec) = wire_revocations(node, storage, (&own, &groups));
     let mut actors = NetworkActors {
         children: Vec::new(),
         map,
         realtime,
+        revocations,
         publisher_status: Arc::default(),
         homes_status: Arc::default(),
         settler_status: Arc::default(),
@@ -72,6 +77,7 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
     actors.children =
         vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
     actors.children.extend(realtime_specs);
+    actors.children.push(revocations_spec);
 
     let (feed, live) = (storage.feed.clone(), actors.realtime.live_handler.clone());
     node.links.serve(Service::RemoteFeed, Arc::new(GroupRpcHandler::new(own.clone(), feed)));
@@ -202,4 +208,25 @@ fn wire_network_table(
     let handler = GroupRpcHandler::new(own.clone(), GroupNetworkHandler::new(address));
     node.links.serve(Service::Network, Arc::new(handler));
     spec
+}
+
+fn wire_revocations(
+    node: &Resources,
+    storage: &Storage,
+    (own, groups): (&LocalGroup, &GroupClient),
+) -> (RevocationsHandle, ChildSpec) {
+    let peers = RevocationPeers {
+        system: node.system.clone(),
+        store: crate::revocations_file::store(node.data_dir.path(), node.revocations.clone()),
+        view: Arc::clone(&node.view),
+        transport: node.peer_links.clone(),
+        remote: Some((groups.with_service(Service::RemoteRevocations), Arc::clone(&node.tables))),
+    };
+    let (handle, spec) = RevocationsHandle::new(NETWORK, peers, true);
+    let members = MemberRevocationsHandler::new(node.system.clone(), handle.actor.clone());
+    node.links
+        .serve(Service::Revocations, storage.member_filter.wrap(Service::Revocations, members));
+    let handler = GroupRpcHandler::new(own.clone(), GroupRevocationsHandler(handle.actor.clone()));
+    node.links.serve(Service::RemoteRevocations, Arc::new(handler));
+    (handle, spec)
 }

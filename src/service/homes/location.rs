@@ -71,6 +71,7 @@ impl ServiceCall {
     /// respond, so a location without a home or a transfer means that the object does not exist.
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
         self.set_object(id);
+        self.authorize(|access| access.check_locate(id))?;
         let view = self.service.view.load_full();
         error::ensure_serving(&view)?;
         let (from, cx) = (Arc::clone(self.from), self.cx);

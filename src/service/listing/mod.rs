@@ -76,6 +76,21 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
+        match self.restriction() {
+            Some(access) => {
+                Box::pin(self.list_readable(&access, scope, (prefix, after), limit)).await
+            }
+            None => self.list_prefix(scope, prefix, after, limit).await,
+        }
+    }
+
+    pub(crate) async fn list_prefix(
+        &self,
+        scope: &ListingScope,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
         self.service.await_group(self.cx).await?;
         let (own, is_federated): (GroupName, _) = {
             let view = self.service.view.load();

@@ -8,6 +8,7 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use crate::{HomePath, ServiceCall, ServiceError, Source};
 use nomad_actors::live_positions::{LiveHomes, LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
+    access::Verb,
     home::{GroupName, group_message::ObjectOp},
     live::{KnownObject, LiveMove, LiveRefusal, PersistOutcome},
     model::{
@@ -42,12 +43,13 @@ impl ServiceCall {
             return Err(ServiceError::LiveClock(fault));
         }
         let world = self.service.view.load().world;
-        let check = |spot: &Spot| {
+        let check = |(id, spot): &(ObjectId, Spot)| {
+            self.check(Verb::Move, id)?;
             spot.check()?;
             world.position(spot.at.x, spot.at.y)?;
             Ok(Version::default())
         };
-        let mut results: Vec<MoveResult> = moves.iter().map(|(_, spot)| check(spot)).collect();
+        let mut results: Vec<MoveResult> = moves.iter().map(check).collect();
         let valid = moves.into_iter().zip(&results).filter(|(_, result)| result.is_ok());
         let taken = self.take(valid.map(|((id, spot), _)| (id, spot, None)).collect()).await?;
         let mut unknown = Vec::new();

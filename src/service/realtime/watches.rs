@@ -11,7 +11,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{Frontend, NodeService, ServiceError};
 use nomad_actors::watcher::{ClientSink, EventBatch, WatcherMsg};
-use nomad_core::watch::{ConnectionId, Selector, WatchCommand, WatchError, WatchSpec};
+use nomad_core::{
+    access::Access,
+    watch::{ConnectionId, Selector, WatchCommand, WatchError, WatchSpec},
+};
 use nomad_runtime::{Address, RequestContext};
 
 /// The number of batches that may wait for a client. The second is for a stopping node's bookmark.
@@ -23,6 +26,8 @@ pub struct WatchControl {
     watcher: Address<WatcherMsg>,
     from: &'static Arc<str>,
     connection: ConnectionId,
+    /// The client's grants, unless it may see everything.
+    access: Option<Arc<Access>>,
 }
 
 /// The events of one stream. An error is the last item. Dropping it ends the watches.
@@ -44,6 +49,7 @@ impl NodeService {
             watcher: self.realtime.watcher.clone(),
             from: frontend.name(),
             connection,
+            access: None,
         };
         let ((sender, batches), (reason, closed)) =
             (mpsc::channel(BATCHES_MAX), watch::channel(None));
@@ -56,8 +62,15 @@ impl NodeService {
 }
 
 impl WatchControl {
+    /// Restricts the watches that start from now on to a client's grants.
+    #[must_use]
+    pub fn with_access(self, access: Arc<Access>) -> Self {
+        Self { access: Some(access).filter(|access| !access.sees_everything()), ..self }
+    }
+
     /// Starts a watch under a number that is not in use on this stream.
-    pub async fn start(&self, watch: u32, spec: WatchSpec) -> Result<(), ServiceError> {
+    pub async fn start(&self, watch: u32, mut spec: WatchSpec) -> Result<(), ServiceError> {
+        spec.access.clone_from(&self.access);
         self.command(watch, WatchCommand::Start(Box::new(spec))).await
     }
 
@@ -73,7 +86,10 @@ impl WatchControl {
     async fn command(&self, watch: u32, command: WatchCommand) -> Result<(), ServiceError> {
         let make =
             |reply| WatcherMsg::Command { connection: self.connection, watch, command, reply };
-        Ok(self.watcher.ask(self.from, RequestContext::default(), make).await??)
+        match self.watcher.ask(self.from, RequestContext::default(), make).await? {
+            Err(WatchError::Denied(denied)) => Err(denied.into()),
+            result => Ok(result?),
+        }
     }
 
     fn tell(&self, message: WatcherMsg) {

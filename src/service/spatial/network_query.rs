@@ -107,8 +107,23 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<SpatialResult, ServiceError> {
-        let service = Arc::clone(&self.service);
-        query.limit = query.limit.min(service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        query.limit = query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        let (result, scope) = match self.restriction() {
+            Some(access) => Box::pin(self.find_readable(&access, query, (mode, partial))).await?,
+            None => self.find_anywhere(query, mode, partial).await?,
+        };
+        self.scope = scope;
+        Ok(result)
+    }
+
+    /// Runs a query regardless of the caller's grants.
+    pub(crate) async fn find_anywhere(
+        &self,
+        query: SpatialQuery,
+        mode: Option<RetrievalMode>,
+        partial: Option<bool>,
+    ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
+        let service = &self.service;
         service.await_group(self.cx).await?;
         let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
@@ -157,11 +172,11 @@ impl ServiceCall {
             return Err(missing);
         }
         let FanOutResult { items, next, groups, .. } = search.finish();
-        self.scope =
+        let scope =
             if is_safe && is_complete { DurabilityScope::Quorum } else { DurabilityScope::Local };
         let groups = groups.into_iter().map(|(group, state)| (group, state.as_str())).collect();
         let directory_age_ms = if is_federated { service.map.oldest_advert_age_ms() } else { 0 };
-        Ok(SpatialResult { items, next, is_complete, groups, directory_age_ms })
+        Ok((SpatialResult { items, next, is_complete, groups, directory_age_ms }, scope))
     }
 
     /// Returns the other live groups with their extents, and the reason if there may be more
@@ -192,8 +207,12 @@ impl ServiceCall {
     }
 
     /// Counts each group's objects by position, omitting groups that do not respond. The counts are
-    /// approximate while objects move. Fails only if this node itself cannot count.
+    /// approximate while objects move. Fails only if this node itself cannot count. Empty for a caller
+    /// that may not see all objects.
     pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
+        if self.restriction().is_some() {
+            return Ok(Arc::default());
+        }
         let service = Arc::clone(&self.service);
         let home: GroupName = {
             let view = service.view.load();

@@ -1,0 +1,255 @@
+//! Permissions: what an authenticated subject may do and see.
+//!
+//! Invariants: whatever is not granted is denied. A denial depends on the request alone, never on
+//! the stored objects, so it reveals nothing about them.
+
+mod grant;
+mod id_set;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt::Display, sync::Arc};
+
+use thiserror::Error;
+
+pub use self::{
+    grant::{Grant, GrantError, Pattern, Rate, Roles, Verb},
+    id_set::{IdRange, IdSet},
+};
+use crate::{
+    model::object::ObjectId,
+    watch::{Selector, WatchSpec},
+};
+
+pub const SUBJECT_BYTES_MAX: usize = 256;
+/// Maximum number of a subject's grants, including those of its roles.
+pub const GRANTS_MAX: usize = 64;
+
+/// A request that its caller's grants do not allow.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("the subject {subject:?} {reason}")]
+pub struct Denied {
+    subject: Arc<str>,
+    reason: String,
+}
+
+/// The circle around an object outside which a subject sees no positions.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ViewBound {
+    pub centre: ObjectId,
+    pub radius: f64,
+}
+
+/// A subject and its grants, with `{sub}` resolved.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Access {
+    subject: Arc<str>,
+    /// The ids of each verb.
+    ids: [IdSet; 4],
+    is_admin: bool,
+    has_metrics: bool,
+    bound: Option<ViewBound>,
+    rate: Option<Rate>,
+}
+
+/// Validates a subject or a node's name.
+pub fn check_subject(subject: &str) -> Result<(), GrantError> {
+    if subject.is_empty() || subject.len() > SUBJECT_BYTES_MAX || subject.contains(char::is_control)
+    {
+        let reason = format!("must have 1 to {SUBJECT_BYTES_MAX} bytes, and no control characters");
+        return Err(GrantError::new("subject", subject, reason));
+    }
+    Ok(())
+}
+
+impl Access {
+    /// Resolves a subject's grants. Of several rates, and of several bounds around the same object,
+    /// the largest counts.
+    pub fn new<'a>(
+        subject: &str,
+        grants: impl IntoIterator<Item = &'a Grant>,
+    ) -> Result<Self, GrantError> {
+        check_subject(subject)?;
+        let mut access = Self {
+            subject: subject.into(),
+            ids: Default::default(),
+            is_admin: false,
+            has_metrics: false,
+            bound: None,
+            rate: None,
+        };
+        for (count, grant) in grants.into_iter().enumerate() {
+            if count == GRANTS_MAX {
+                let reason = format!("has more than {GRANTS_MAX} grants; use prefixes");
+                return Err(GrantError::new("subject", subject, reason));
+            }
+            access.add(grant)?;
+        }
+        if access.is_admin {
+            let everything = IdRange { text: String::new(), is_prefix: true };
+            access.ids.iter_mut().for_each(|ids| ids.insert(everything.clone()));
+            (access.has_metrics, access.bound) = (true, None);
+        }
+        Ok(access)
+    }
+
+    fn add(&mut self, grant: &Grant) -> Result<(), GrantError> {
+        let invalid = |reason: &str| GrantError::new("grant", &grant.to_string(), reason);
+        let resolve = |pattern: &Pattern| {
+            pattern.resolve(&self.subject).ok_or_else(|| {
+                invalid("has a separator after {sub} that the subject contains too; use another")
+            })
+        };
+        match grant {
+            Grant::Objects(verbs, pattern) => {
+                let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
+                let granted = self.ids.iter_mut().enumerate();
+                let granted = granted.filter(|(at, _)| verbs.iter().any(|it| *it as usize == *at));
+                granted.for_each(|(_, ids)| ids.insert(range.clone()));
+            }
+            Grant::Admin => self.is_admin = true,
+            Grant::Metrics => self.has_metrics = true,
+            Grant::Within(radius, centre) => {
+                let centre = ObjectId::parse(&resolve(centre)?)
+                    .map_err(|error| invalid(&format!("is not usable: {error}")))?;
+                let radius = match &self.bound {
+                    Some(other) if other.centre != centre => {
+                        return Err(invalid("names a second centre; a subject can have one"));
+                    }
+                    Some(other) => radius.max(other.radius),
+                    None => *radius,
+                };
+                self.bound = Some(ViewBound { centre, radius });
+            }
+            Grant::Rate(rate) => self.rate = self.rate.max(Some(*rate)),
+        }
+        Ok(())
+    }
+
+    pub fn subject(&self) -> &str {
+        &self.subject
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.is_admin
+    }
+
+    pub fn rate(&self) -> Option<Rate> {
+        self.rate
+    }
+
+    pub fn bound(&self) -> Option<&ViewBound> {
+        self.bound.as_ref()
+    }
+
+    /// Returns the ids on which a verb is granted.
+    pub fn ids(&self, verb: Verb) -> &IdSet {
+        let [read, write, moves, delete] = &self.ids;
+        match verb {
+            Verb::Read => read,
+            Verb::Write => write,
+            Verb::Move => moves,
+            Verb::Delete => delete,
+        }
+    }
+
+    pub fn may_read(&self, id: &ObjectId) -> bool {
+        self.ids(Verb::Read).contains(id.as_str())
+    }
+
+    /// Returns whether it may read every object and every position.
+    pub fn sees_everything(&self) -> bool {
+        self.bound.is_none() && self.ids(Verb::Read).contains_prefix("")
+    }
+
+    /// Returns whether it may see an object's position wherever that is.
+    pub fn may_locate(&self, id: &ObjectId) -> bool {
+        self.bound.as_ref().is_none_or(|bound| bound.centre == *id)
+    }
+
+    pub fn check(&self, verb: Verb, id: &ObjectId) -> Result<(), Denied> {
+        self.require(self.ids(verb).contains(id.as_str()), format_args!("{verb}:{id}"))
+    }
+
+    /// Checks that a verb is granted on some id.
+    pub fn check_any(&self, verb: Verb) -> Result<(), Denied> {
+        self.require(!self.ids(verb).is_empty(), format_args!("{verb} on any object"))
+    }
+
+    /// Checks that a verb is granted on some id with this prefix.
+    pub fn check_prefix(&self, verb: Verb, prefix: &str) -> Result<(), Denied> {
+        let is_granted = !self.ids(verb).with_prefix(prefix).is_empty();
+        self.require(is_granted, format_args!("{verb}:{}*", prefix.escape_debug()))
+    }
+
+    /// Checks that a verb is granted on all ids, and that there is no bound.
+    pub fn check_all(&self, verb: Verb) -> Result<(), Denied> {
+        self.require(self.ids(verb).contains_prefix(""), format_args!("{verb}:*"))?;
+        self.bound.as_ref().map_or(Ok(()), |bound| Err(self.outside(bound, "")))
+    }
+
+    /// Checks that it may see where an object is stored.
+    pub fn check_locate(&self, id: &ObjectId) -> Result<(), Denied> {
+        self.check(Verb::Read, id)?;
+        let bound = self.bound.as_ref().filter(|bound| bound.centre != *id);
+        bound.map_or(Ok(()), |bound| Err(self.outside(bound, ", so it can locate only that")))
+    }
+
+    pub fn check_admin(&self) -> Result<(), Denied> {
+        self.require(self.is_admin, "admin")
+    }
+
+    pub fn check_metrics(&self) -> Result<(), Denied> {
+        self.require(self.has_metrics, "metrics")
+    }
+
+    /// Checks a new watch. Its objects are filtered separately.
+    pub fn check_watch(&self, spec: &WatchSpec) -> Result<(), Denied> {
+        match &spec.selector {
+            Selector::Ids(ids) => return ids.iter().try_for_each(|id| self.check(Verb::Read, id)),
+            Selector::All => return self.check_prefix(Verb::Read, &spec.prefix),
+            Selector::Area(_) | Selector::Around { .. } => {}
+        }
+        self.check_prefix(Verb::Read, &spec.prefix)?;
+        match (&self.bound, &spec.selector) {
+            (None, Selector::Around { id, .. }) => self.check(Verb::Read, id),
+            (None, _) => Ok(()),
+            // During the dwell time, an object that has left is still reported.
+            (Some(bound), Selector::Around { id, radius })
+                if *id == bound.centre
+                    && radius * (1.0 + spec.margin) <= bound.radius * (1.0 + f64::EPSILON)
+                    && spec.dwell.is_zero() =>
+            {
+                Ok(())
+            }
+            (Some(bound), _) => Err(self.outside(
+                bound,
+                "; watch around that object, without dwell, and within that radius including the \
+                 margin",
+            )),
+        }
+    }
+
+    /// Returns whether it may see all that `other` may.
+    pub fn covers(&self, other: &Self) -> bool {
+        let covers_bound = self.bound.as_ref().is_none_or(|own| {
+            other
+                .bound
+                .as_ref()
+                .is_some_and(|it| it.centre == own.centre && it.radius <= own.radius)
+        });
+        covers_bound && self.ids(Verb::Read).covers(other.ids(Verb::Read))
+    }
+
+    fn require(&self, is_granted: bool, grant: impl Display) -> Result<(), Denied> {
+        if is_granted { Ok(()) } else { Err(self.deny(format!("lacks the grant {grant}"))) }
+    }
+
+    fn outside(&self, ViewBound { centre, radius }: &ViewBound, advice: &str) -> Denied {
+        self.deny(format!("sees only what is within {radius} of {centre}{advice}"))
+    }
+
+    fn deny(&self, reason: String) -> Denied {
+        Denied { subject: Arc::clone(&self.subject), reason }
+    }
+}

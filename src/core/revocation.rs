@@ -1,0 +1,221 @@
+//! Revoked subjects and node certificates, and the messages with which nodes reconcile them.
+//!
+//! The list is a grow-only map from a name to the time of its last revocation, so copies merge in
+//! any order, also across partitions and between networks that join. It needs no agreement, and
+//! therefore is not part of the network table, which a standalone group lacks and which cannot change
+//! while the root group is down.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::{
+    access::{GrantError, check_subject},
+    model::time::UnixMs,
+};
+
+/// The number of names from which a node refuses to revoke more.
+pub const REVOCATIONS_MAX: usize = 50_000;
+/// Lists are compared in this many parts.
+pub const BUCKETS: usize = 256;
+/// A node accepts more than it creates, because two full lists may have to merge.
+const MERGED_MAX: usize = 4 * REVOCATIONS_MAX;
+
+/// The holder of revoked credentials.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Revoked {
+    /// The tokens and client certificates of a subject.
+    Subject(String),
+    /// The node certificates with this common name.
+    Node(String),
+}
+
+/// A name, and the time up to which its credentials are revoked.
+pub type Revocation = (Revoked, UnixMs);
+
+/// The failure of a revocation.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum RevocationError {
+    #[error(transparent)]
+    Invalid(#[from] GrantError),
+    #[error(
+        "{REVOCATIONS_MAX} names are revoked already, which is the limit; rotate the key that \
+         signed the credential instead"
+    )]
+    Full,
+    #[error(
+        "the revocation is in force on this node and is being spread, but only {nodes} of the \
+         group's {members} members have stored it; repeat it when a majority is reachable"
+    )]
+    Unconfirmed { nodes: u32, members: u32 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevocationRequest {
+    /// Asks for the bucket digests, unless the whole list has this digest.
+    Compare { digest: u64 },
+    /// Has the receiver store `entries`, and asks for its own in `bucket`.
+    Exchange { entries: Vec<Revocation>, bucket: Option<u8> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevocationResponse {
+    /// Empty if the lists are equal.
+    Digests(Vec<u64>),
+    /// The request's entries are on disk.
+    Stored(Vec<Revocation>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Revocations {
+    entries: BTreeMap<Revoked, UnixMs>,
+    digests: [u64; BUCKETS],
+}
+
+impl Default for Revocations {
+    fn default() -> Self {
+        Self { entries: BTreeMap::new(), digests: [0; BUCKETS] }
+    }
+}
+
+impl Revoked {
+    pub fn name(&self) -> &str {
+        let (Self::Subject(name) | Self::Node(name)) = self;
+        name
+    }
+
+    fn hash(&self) -> u64 {
+        xxh3_64_with_seed(self.name().as_bytes(), u64::from(matches!(self, Self::Node(_))))
+    }
+
+    fn bucket(&self) -> u8 {
+        self.hash() as u8
+    }
+}
+
+impl Revocations {
+    pub fn is_revoked_subject(&self, subject: &str, issued_at: UnixMs) -> bool {
+        !self.is_empty() && self.includes(&Revoked::Subject(subject.to_owned()), issued_at)
+    }
+
+    pub fn is_revoked_node(&self, name: &str, issued_at: UnixMs) -> bool {
+        self.includes(&Revoked::Node(name.to_owned()), issued_at)
+    }
+
+    /// Returns whether a name is revoked up to this time at least.
+    pub fn includes(&self, revoked: &Revoked, at: UnixMs) -> bool {
+        self.entries.get(revoked).is_some_and(|until| at <= *until)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Revoked, UnixMs)> {
+        self.entries.iter().map(|(revoked, at)| (revoked, *at))
+    }
+
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Checks that a client may revoke a name.
+    pub fn check_new(&self, revoked: &Revoked) -> Result<(), RevocationError> {
+        check_subject(revoked.name())?;
+        let is_full = self.len() >= REVOCATIONS_MAX && !self.entries.contains_key(revoked);
+        if is_full { Err(RevocationError::Full) } else { Ok(()) }
+    }
+
+    /// Adds entries, and returns those that have changed the list.
+    pub fn merge(&mut self, mut entries: Vec<Revocation>) -> Vec<Revocation> {
+        entries.retain(|(revoked, at)| {
+            let is_full = self.len() >= MERGED_MAX && !self.entries.contains_key(revoked);
+            if is_full || self.includes(revoked, *at) || check_subject(revoked.name()).is_err() {
+                return false;
+            }
+            let hash = |at: UnixMs| xxh3_64_with_seed(&at.0.to_le_bytes(), revoked.hash());
+            let replaced = self.entries.insert(revoked.clone(), *at);
+            if let Some(digest) = self.digests.get_mut(usize::from(revoked.bucket())) {
+                *digest ^= hash(*at) ^ replaced.map_or(0, hash);
+            }
+            true
+        });
+        entries
+    }
+
+    pub fn digest(&self) -> u64 {
+        self.digests.iter().fold(0, |all, digest| all ^ digest)
+    }
+
+    /// Responds to [`RevocationRequest::Compare`].
+    pub fn compare(&self, digest: u64) -> Vec<u64> {
+        if digest == self.digest() { Vec::new() } else { self.digests.to_vec() }
+    }
+
+    /// Returns the buckets in which another list, which has these digests, differs.
+    pub fn differing(&self, digests: &[u64]) -> Vec<u8> {
+        let pairs = (0..=u8::MAX).zip(self.digests.iter().zip(digests));
+        pairs.filter(|(_, (own, other))| own != other).map(|(bucket, _)| bucket).collect()
+    }
+
+    pub fn bucket(&self, bucket: u8) -> Vec<Revocation> {
+        let entries = self.iter().filter(|(revoked, _)| revoked.bucket() == bucket);
+        entries.map(|(revoked, at)| (revoked.clone(), at)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+
+    use super::*;
+
+    fn subject(number: usize, at: u64) -> Revocation {
+        (Revoked::Subject(number.to_string()), UnixMs(at))
+    }
+
+    #[test]
+    fn only_earlier_credentials_of_that_name_are_revoked() {
+        let mut list = Revocations::default();
+        assert_eq!(list.merge(vec![subject(1, 100), subject(1, 50)]), [subject(1, 100)]);
+        assert!(list.is_revoked_subject("1", UnixMs(100)));
+        assert!(!list.is_revoked_subject("1", UnixMs(101)));
+        assert!(!list.is_revoked_subject("10", UnixMs(0)));
+        assert!(!list.is_revoked_node("1", UnixMs(0)));
+    }
+
+    #[test]
+    fn full_list_takes_only_known_names_from_clients() {
+        let mut list = Revocations::default();
+        list.merge((0..REVOCATIONS_MAX).map(|number| subject(number, 1)).collect());
+        assert_eq!(list.check_new(&subject(0, 2).0), Ok(()));
+        assert_eq!(list.check_new(&Revoked::Node("0".into())), Err(RevocationError::Full));
+        assert_eq!(list.merge(vec![subject(REVOCATIONS_MAX, 1)]).len(), 1);
+    }
+
+    #[test]
+    fn exchange_of_differing_buckets_makes_lists_equal() {
+        for seed in 0..200 {
+            let rng = &mut SmallRng::seed_from_u64(seed);
+            let mut draw = || {
+                let count = rng.random_range(0..100);
+                let entry = |_| subject(rng.random_range(0..100), rng.random_range(0..3));
+                let mut list = Revocations::default();
+                list.merge((0..count).map(entry).collect());
+                list
+            };
+            let (mut a, mut b) = (draw(), draw());
+            let mut expected = b.clone();
+            expected.merge(a.entries.clone().into_iter().collect());
+            for bucket in a.differing(&b.compare(a.digest())) {
+                b.merge(a.bucket(bucket));
+                a.merge(b.bucket(bucket));
+            }
+            assert!(a == expected && b == expected, "seed {seed}");
+            assert!(b.compare(a.digest()).is_empty());
+        }
+    }
+}

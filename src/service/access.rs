@@ -1,0 +1,214 @@
+//! Applies a caller's grants: checks its operations, and restricts listings and queries to what it
+//! may read.
+//!
+//! The restriction comes before the limit, and no cursor names an object that the caller may not read.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError, SpatialResult};
+use nomad_core::{
+    access::{Access, Denied, IdRange, Verb},
+    group::RetrievalMode,
+    model::{
+        change::Change,
+        object::{Object, ObjectId, Tier},
+    },
+    read::listing::ListingPage,
+    spatial::{PlacedObject, SPATIAL_PAGE_MAX, SpatialQuery},
+    world::{Area, Circle, Position, Shape},
+};
+
+/// The number of a caller's ranges that are queried concurrently.
+const QUERIES_MAX: usize = 8;
+
+/// Returns the verb that a change needs.
+pub(super) fn verb_of(change: &Change) -> Verb {
+    match change {
+        Change::Write { .. } => Verb::Write,
+        Change::Delete { .. } => Verb::Delete,
+        Change::Move { .. } => Verb::Move,
+    }
+}
+
+fn position_of(object: &Object) -> Option<Position> {
+    Some(object.position.as_ref()?.spot.as_ref()?.at)
+}
+
+impl ServiceCall {
+    /// Restricts the call to a caller's grants. Without this, it may do everything.
+    pub fn set_access(&mut self, access: Arc<Access>) {
+        self.access = Some(access);
+    }
+
+    pub(super) fn authorize(
+        &self,
+        check: impl FnOnce(&Access) -> Result<(), Denied>,
+    ) -> Result<(), ServiceError> {
+        Ok(self.access.as_deref().map_or(Ok(()), check)?)
+    }
+
+    pub(super) fn check(&self, verb: Verb, id: &ObjectId) -> Result<(), ServiceError> {
+        self.authorize(|access| access.check(verb, id))
+    }
+
+    /// Returns the caller's grants, unless it may see everything.
+    pub(super) fn restriction(&self) -> Option<Arc<Access>> {
+        self.access.as_ref().filter(|access| !access.sees_everything()).cloned()
+    }
+
+    /// Removes a position that lies outside the caller's bound.
+    pub(super) async fn hide_position(
+        &self,
+        object: &mut Option<Object>,
+    ) -> Result<(), ServiceError> {
+        let (Some(access), Some(object)) = (&self.access, object) else { return Ok(()) };
+        if let Some(at) = position_of(object).filter(|_| !access.may_locate(&object.id))
+            && !Box::pin(self.bound_area(access)).await?.is_some_and(|it| it.contains(at))
+        {
+            object.position = None;
+        }
+        Ok(())
+    }
+
+    /// Returns the circle of the caller's bound; `None` if its centre has no position.
+    async fn bound_area(&self, access: &Access) -> Result<Option<Area>, ServiceError> {
+        let Some(bound) = access.bound() else { return Ok(None) };
+        let centre = self.read_current(&bound.centre, Some(RetrievalMode::Fast)).await?.0;
+        let centre = centre.as_ref().and_then(position_of);
+        let circle = centre.map(|centre| Circle { centre, radius: bound.radius });
+        Ok(circle.and_then(|circle| Area::new(Shape::Circle(circle)).ok()))
+    }
+
+    /// Lists the granted ranges one after another.
+    pub(super) async fn list_readable(
+        &self,
+        access: &Access,
+        scope: &ListingScope,
+        (prefix, after): (&str, Option<&str>),
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
+        access.check_prefix(Verb::Read, prefix)?;
+        let limit = limit.min(self.service.limits.page_size);
+        let mut whole = ListingPage::default();
+        for IdRange { text, is_prefix } in access.ids(Verb::Read).with_prefix(prefix) {
+            let is_past = |after: &str| *after >= *text && !(is_prefix && after.starts_with(&text));
+            if after.is_some_and(is_past) {
+                continue;
+            }
+            if whole.items.len() >= limit {
+                whole.next = whole.items.last().map(|item| item.id.clone());
+                break;
+            }
+            // An id sorts first among those that start with it.
+            let left = if is_prefix { limit - whole.items.len() } else { 1 };
+            let page = self.list_prefix(scope, &text, after, left).await?;
+            whole.items.extend(page.items.into_iter().filter(|item| access.may_read(&item.id)));
+            whole.next = page.next.filter(|_| is_prefix);
+            if whole.next.is_some() {
+                break;
+            }
+        }
+        Ok(whole)
+    }
+
+    /// Queries each granted range, and merges the pages.
+    pub(super) async fn find_readable(
+        &self,
+        access: &Access,
+        query: SpatialQuery,
+        options: (Option<RetrievalMode>, Option<bool>),
+    ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
+        access.check_prefix(Verb::Read, &query.prefix)?;
+        let mut ranges = access.ids(Verb::Read).with_prefix(&query.prefix);
+        let bound = self.bound_area(access).await?;
+        if access.bound().is_some() && bound.is_none() {
+            ranges.clear();
+        }
+        let parts = stream::iter(ranges)
+            .map(|range| self.find_in_range(range, &query, bound.as_ref(), options));
+        let parts: Vec<_> = parts.buffer_unordered(QUERIES_MAX).try_collect().await?;
+        let is_quorum = !parts.is_empty() && parts.iter().all(|it| it.1 == DurabilityScope::Quorum);
+        let scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
+        Ok((merge(&query, parts.into_iter().map(|(part, _)| part)), scope))
+    }
+
+    async fn find_in_range(
+        &self,
+        range: IdRange,
+        query: &SpatialQuery,
+        bound: Option<&Area>,
+        (mode, partial): (Option<RetrievalMode>, Option<bool>),
+    ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
+        let now = self.service.system.clock.wall();
+        if !range.is_prefix {
+            let Ok(id) = ObjectId::parse(&range.text) else {
+                return Ok((merge(query, []), DurabilityScope::Local));
+            };
+            let (object, home, scope) = self.read_current(&id, mode).await?;
+            let hit = object.as_ref().and_then(PlacedObject::of).filter(|hit| {
+                query.wants(hit, now)
+                    && bound.is_none_or(|bound| bound.contains(hit.at))
+                    && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)
+            });
+            let items = hit.map(|hit| (home, hit)).into_iter().collect();
+            return Ok((SpatialResult { items, ..merge(query, []) }, scope));
+        }
+        // A query has one area. With a bound, the caller's own is applied to the results.
+        let area = bound.or(query.area.as_ref()).cloned();
+        let limit = if area == query.area { query.limit } else { SPATIAL_PAGE_MAX };
+        let mut inner = SpatialQuery { prefix: range.text, area, limit, ..query.clone() };
+        let mut whole = merge(query, []);
+        loop {
+            let (mut page, scope) = self.find_anywhere(inner.clone(), mode, partial).await?;
+            page.items.retain(|(_, hit)| query.wants(hit, now));
+            whole.next = None;
+            whole = merge(query, [whole, page]);
+            if whole.items.len() >= query.limit || whole.next.is_none() {
+                return Ok((whole, scope));
+            }
+            inner.after.clone_from(&whole.next);
+        }
+    }
+
+    /// Reads an object with its newest known position. Returns it with its home.
+    async fn read_current(
+        &self,
+        id: &ObjectId,
+        mode: Option<RetrievalMode>,
+    ) -> Result<(Option<Object>, Arc<str>, DurabilityScope), ServiceError> {
+        let (found, scope) = self.fetch(Tier::Group, id, mode).await?;
+        let (object, provenance) = self.with_current_position(id, found).await?;
+        let own = || self.service.view.load().group().map_or("", |table| &*table.name).into();
+        Ok((object, provenance.and_then(|it| it.home).unwrap_or_else(own), scope))
+    }
+}
+
+/// Merges pages of a query into one. It ends where the first of them does, or at the limit.
+fn merge(query: &SpatialQuery, pages: impl IntoIterator<Item = SpatialResult>) -> SpatialResult {
+    let (mut items, mut groups, mut cursors) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let (mut is_complete, mut directory_age_ms) = (true, 0);
+    for page in pages {
+        items.extend(page.items);
+        cursors.extend(page.next);
+        // The outcomes of an incomplete page say why it is.
+        for (group, outcome) in page.groups {
+            let known = groups.entry(group).or_insert(outcome);
+            if !page.is_complete {
+                *known = outcome;
+            }
+        }
+        is_complete &= page.is_complete;
+        directory_age_ms = directory_age_ms.max(page.directory_age_ms);
+    }
+    let mut next = cursors.into_iter().min();
+    items.retain(|(_, hit)| next.as_ref().is_none_or(|end| query.rank(hit) <= *end));
+    items.sort_by_cached_key(|(_, hit)| query.rank(hit));
+    if items.len() > query.limit {
+        items.truncate(query.limit);
+        next = items.last().map(|(_, hit)| query.rank(hit));
+    }
+    let groups = groups.into_iter().collect();
+    SpatialResult { items, next, is_complete, groups, directory_age_ms }
+}
