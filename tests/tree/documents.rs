@@ -57,8 +57,9 @@ fn document_links_resolve() {
 /// placeholder.
 #[test]
 fn architecture_references_existing_files_and_functions() {
-    let text = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
-    let prose = text.split("```").step_by(2);
+    let read = |page| fs::read_to_string(root().join("docs/internals").join(page)).unwrap();
+    let pages = ["architecture.md", "extending.md"].map(read);
+    let prose = pages.iter().flat_map(|text| text.split("```").step_by(2));
     let (mut file, mut count, mut wrong) = (("", String::new()), 0, Vec::new());
     for name in prose.flat_map(|part| part.split('`').skip(1).step_by(2)) {
         if let Some(function) = name.strip_suffix("()") {
@@ -77,7 +78,9 @@ fn architecture_references_existing_files_and_functions() {
         }
     }
     assert!(count > 100, "{count}");
-    assert!(text.len() <= 15_000, "the page has grown to {} bytes", text.len());
+    for text in &pages {
+        assert!(text.len() <= 15_000, "a page has grown to {} bytes", text.len());
+    }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
