@@ -90,6 +90,27 @@ rest:
   cors:
     origins: []                 # origins that may call this node from a browser: https://game.example
 
+security:                       # files are PEM, and are reloaded when they change
+  mode: auto                    # auto | open | permissive | enforced; auto = enforced with a key or certificate, else open
+  networkKey: ""                # the file from `nomad network init`, or its text; the node issues its own certificate
+  authority: ""                 # certificates of the trusted authorities, in addition to the network key's
+  certificate: ""               # the node's certificate, instead of networkKey; needs key and authority
+  key: ""
+  certificateLifetime: 30d      # of the certificate that the node issues to itself; renewed after half of it
+  hostnames: []                 # further names and addresses in that certificate
+  clients:
+    tls: true                   # false behind a proxy that terminates TLS
+    certificate: ""             # shown to clients instead of the node's
+    key: ""
+    requestCertificate: true    # ask clients for an optional certificate
+  tokens:                       # of an identity provider; those of `nomad token create` need no setting
+    keys: []                    # files with its public keys, PEM or JWKS
+    issuer: ""
+    audience: ""
+    roleClaim: roles
+  roles: []                     # such as "player=move:player:{sub} read:player:* read:item:*"
+  rateLimit: 1000               # operations per second for each subject on this node; 0 = no limit
+
 limits:
   connections: 20000            # of all clients together
   groupLinks: 256               # to nodes of other groups

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt, io, path::PathBuf};
 use config::ValueKind;
 use nomad_core::model::truncate::truncate;
 
-use super::value_type::ValueError;
+use super::{secret::redact, value_type::ValueError};
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -78,14 +78,15 @@ const CHARS_MAX: usize = 80;
 
 /// Truncates a name, and escapes its control characters.
 pub(super) fn printable(name: &str) -> String {
-    truncate(name, CHARS_MAX).escape_debug().to_string()
+    truncate(redact(name), CHARS_MAX).escape_debug().to_string()
 }
 
-/// Formats a value as a user would write it, truncated to one line.
+/// Formats a value as a user would write it, truncated to one line. A secret is hidden.
 fn format_value(value: &ValueKind) -> String {
     let text = match value {
         ValueKind::Nil => "nothing".to_owned(),
         ValueKind::Float(number) => format!("{number:?}"),
+        ValueKind::String(text) if redact(text) != text => redact(text).to_owned(),
         ValueKind::String(text) if is_plain(text) => text.clone(),
         ValueKind::String(text) => format!("{text:?}"),
         ValueKind::Array(items) => {
@@ -190,8 +191,16 @@ pub enum ConfigProblem {
         /// `node.world.width` or `.height`.
         side: Setting,
     },
+    /// A key of the section `security` lacks or contradicts another, or a role is invalid.
+    #[error("{setting}: {reason}")]
+    Security {
+        /// The key.
+        setting: Setting,
+        /// What is wrong, and the way out.
+        reason: String,
+    },
     /// The file cannot be read.
-    #[error("{}: cannot read the configuration file: {kind}{}", .path.display(), io_hint(*.kind))]
+    #[error("{}: cannot read the configuration file: {kind}{}", redact(&.path.to_string_lossy()), io_hint(*.kind))]
     FileUnreadable {
         /// The path as given.
         path: PathBuf,

@@ -12,6 +12,7 @@ use super::{
     error::{ConfigProblem, Origin, Setting, Suggestion},
     keys,
     load::Layers,
+    secret::redact,
     suggest, yaml_alias_limit, yaml_depth_limit, yaml_lines,
 };
 
@@ -51,7 +52,11 @@ fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
         .and_then(|text| parse(&text).map(|table| (yaml_lines::keys_by_line(&text), table)));
     match parsed {
         Ok((lines, table)) => SectionVisitor { path, lines, layers }.section("", table),
-        Err(cause) => {
+        Err(mut cause) => {
+            // The parser quotes a file that is one scalar, as a key file is.
+            if redact(&cause) != cause {
+                cause = "it holds a key; name that file in security.networkKey".to_owned();
+            }
             layers.problems.push(ConfigProblem::FileSyntax { path: path.to_owned(), cause });
         }
     }

@@ -151,6 +151,7 @@ const RATIO: ValueType = ValueType::Real { min: 0.0, min_exclusive: false, max: 
 const GRACE_PERIOD: ValueType =
     ValueType::Duration { min: Duration::from_secs(1), max: Duration::from_secs(30 * DAY) };
 const HOST: ValueType = ValueType::Text(Syntax::OptionalHost);
+const FILE: ValueType = ValueType::Text(Syntax::OptionalFile);
 
 #[rustfmt::skip] // a table: one row per key reads better than one line per field
 const KEYS: &[ConfigKey] = &[
@@ -211,6 +212,23 @@ const KEYS: &[ConfigKey] = &[
     key("log.level", ValueType::Text(Syntax::LogFilter), "log filter"),
     key("log.format", ValueType::Choice(&["auto", "json", "text"]), "`auto` = text on a terminal, JSON lines elsewhere"),
     key("rest.cors.origins", ValueType::List(Syntax::Origin), "origins that may call this node from a browser, in addition to its own"),
+    key("security.mode", ValueType::Choice(&["auto", "open", "permissive", "enforced"]), "`enforced` requires credentials of nodes and clients, `permissive` checks those that are shown, `open` has none; `auto` = `enforced` with a network key or a certificate, else `open`"),
+    key("security.networkKey", ValueType::Text(Syntax::OptionalKey), "the network key, with which the node issues and renews its own certificate; a file is reloaded when it changes, and the text is never printed"),
+    key("security.authority", FILE, "certificates of the trusted authorities, in addition to those in the network key; reloaded"),
+    key("security.certificate", FILE, "the node's certificate chain, instead of a network key; needs `security.key` and `security.authority`; reloaded"),
+    key("security.key", FILE, "private key of `security.certificate`; reloaded"),
+    key("security.certificateLifetime", ValueType::Duration { min: Duration::from_secs(1), max: Duration::from_secs(3650 * DAY) }, "lifetime of the certificate that the node issues to itself; it is renewed after half of it"),
+    key("security.hostnames", ValueType::List(Syntax::Hostname), "names by which clients reach the node, for the certificate that it issues to itself; localhost, the host name, the addresses of the interfaces and `node.networkHostnames` are always included"),
+    key("security.clients.tls", ValueType::Bool, "require TLS of clients in mode `enforced`; turn it off behind a proxy that terminates TLS"),
+    key("security.clients.certificate", FILE, "certificate chain that the REST and storage listeners show, from any authority; empty = the node's; reloaded"),
+    key("security.clients.key", FILE, "private key of `security.clients.certificate`; reloaded"),
+    key("security.clients.requestCertificate", ValueType::Bool, "ask clients for an optional certificate; turn it off if clients use only tokens and a browser prompts for one"),
+    key("security.tokens.keys", ValueType::List(Syntax::File), "public keys of an identity provider whose tokens are accepted, PEM or JWKS; reloaded"),
+    key("security.tokens.issuer", ValueType::Text(Syntax::OptionalText), "required `iss` of the provider's tokens"),
+    key("security.tokens.audience", ValueType::Text(Syntax::OptionalText), "required `aud` of the provider's tokens"),
+    key("security.tokens.roleClaim", ValueType::Text(Syntax::Text), "claim that lists a token's roles; a dotted path such as `realm_access.roles` selects a nested one"),
+    key("security.roles", ValueType::List(Syntax::Role), "roles that tokens and client certificates can name; in a variable, a comma starts a new role only before `NAME=`"),
+    key("security.rateLimit", count(0, 1_000_000_000), "operations per second for each subject on this node, unless it has the grant `admin` or `rate:`; 0 = no limit"),
     key("limits.connections", count(1, 1_000_000), "maximum client connections, REST and gRPC together; reduced if the open file limit is lower: `nomad status` shows the effective limit"),
     key("limits.groupLinks", count(1, 100_000), "maximum links to nodes of other groups; they are opened on demand and closed when idle"),
     key("limits.requests", count(1, 1_000_000), "maximum requests in flight. One client address may use as many as it leaves free: half of them if it is the only client"),

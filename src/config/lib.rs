@@ -4,10 +4,10 @@
 //! through `Env`, opens only the configuration file, and never logs: all problems are returned at
 //! once, and warnings accompany the result.
 //!
-//! To add a key, add a field with its default (`model.rs`, `node.rs`) and a row in `keys.rs`.
-//! Parsing, range checks, the environment variable, `to_yaml` and the documentation follow from
-//! those. The table validates rather than serde, because serde stops at the first problem and the
-//! `config` crate's deserializer rounds and coerces.
+//! To add a key, add a field with its default (`model.rs`, `node.rs`, `security.rs`) and a row in
+//! `keys.rs`. Parsing, range checks, the environment variable, `to_yaml` and the documentation
+//! follow from those. The table validates rather than serde, because serde stops at the first
+//! problem and the `config` crate's deserializer rounds and coerces.
 
 mod env;
 mod error;
@@ -17,10 +17,13 @@ mod load;
 mod model;
 mod node;
 mod render;
+mod secret;
+mod security;
 mod suggest;
 mod syntax;
 mod unit;
 mod validate;
+mod validate_security;
 mod value_type;
 mod yaml_alias_limit;
 mod yaml_depth_limit;
@@ -39,6 +42,8 @@ pub use node::{
     GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position, RetrievalMode,
     StorageConfig, StorageMode, WorldConfig,
 };
+pub use secret::{KeySource, redact};
+pub use security::{ClientTlsConfig, SecurityConfig, SecurityMode, TokensConfig};
 pub use syntax::Syntax;
 pub use unit::{Durability, UnitError, format_duration, format_size, parse_duration, parse_size};
 pub use value_type::{LIST_ITEMS_MAX, ValueError, ValueType};

@@ -1,14 +1,14 @@
 //! The validated configuration: plain public fields, documented with unit and range.
 //!
-//! The structs mirror the sections of the file; the section `node` is in its own module. Code that
-//! builds a `Config` directly (tests, embedders) should start from `Config::default()` and must
-//! respect the ranges.
+//! The structs mirror the sections of the file; `node` and `security` have their own modules. Code
+//! that builds a `Config` directly (tests, embedders) should start from `Config::default()` and
+//! must respect the ranges.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{node::NodeConfig, unit};
+use super::{node::NodeConfig, security::SecurityConfig, unit};
 pub use nomad_core::home::publisher::OverlayMode;
 
 /// The configuration of a node. Each field is a section of the file.
@@ -35,6 +35,8 @@ pub struct Config {
     pub log: LogConfig,
     /// The REST listener.
     pub rest: RestConfig,
+    /// TLS, tokens and permissions.
+    pub security: SecurityConfig,
     /// Limits on the resources that clients can use.
     pub limits: LimitsConfig,
     /// The trace ring.

@@ -1,16 +1,31 @@
-//! Renders a configuration as YAML that loads back to the same values.
+//! Renders a configuration as YAML that loads back to the same values, except for secrets.
+
+use serde_yaml_ng::Value;
 
 use super::{
     Config,
     error::{Origin, Origins},
     load::Loaded,
+    secret::redact,
     yaml_lines,
 };
 
 impl Config {
-    /// Renders every key with its value as a configuration file.
+    /// Renders every key with its value as a configuration file. A secret is hidden.
     pub fn to_yaml(&self) -> String {
-        serde_yaml_ng::to_string(self).expect("a configuration always serialises")
+        let mut tree = serde_yaml_ng::to_value(self).expect("a configuration always serialises");
+        tree.get_mut("security").into_iter().for_each(hide_secrets);
+        serde_yaml_ng::to_string(&tree).expect("a configuration always serialises")
+    }
+}
+
+/// Hides the keys that were given where a path belongs.
+fn hide_secrets(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = redact(text).to_owned(),
+        Value::Sequence(items) => items.iter_mut().for_each(hide_secrets),
+        Value::Mapping(entries) => entries.values_mut().for_each(hide_secrets),
+        _ => {}
     }
 }
 

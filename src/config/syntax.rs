@@ -13,7 +13,10 @@ use nomad_core::model::{
     truncate,
 };
 
-use super::unit::{Durability, parse_durability};
+use super::{
+    secret::is_pem,
+    unit::{Durability, parse_durability},
+};
 
 /// The required syntax of a string value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,20 @@ pub enum Syntax {
     OptionalHttpUrl,
     /// A web origin, as browsers serialize it.
     Origin,
+    /// The path of a file.
+    File,
+    /// The path of a file, or empty.
+    OptionalFile,
+    /// The path of a key's file, the key in PEM, or empty.
+    OptionalKey,
+    /// A DNS name or an IP address in a certificate.
+    Hostname,
+    /// Any text on one line.
+    Text,
+    /// Any text on one line, or empty.
+    OptionalText,
+    /// `NAME=GRANT GRANT ...`. The grants are checked together with the other roles.
+    Role,
 }
 
 impl Syntax {
@@ -61,15 +78,34 @@ impl Syntax {
             Self::Origin => {
                 "an origin as a browser names it, such as https://game.example or http://localhost:3000"
             }
+            Self::File => "the path of a file",
+            Self::OptionalFile => "the path of a PEM file, or \"\"",
+            Self::OptionalKey => "the path of a PEM file, its text, or \"\"",
+            Self::Hostname => "a DNS name, which may start with `*.`, or an IP address",
+            Self::Text => "a text",
+            Self::OptionalText => "a text, or \"\"",
+            Self::Role => "`NAME=GRANT GRANT ...`, such as `player=move:player:{sub} read:item:*`",
         }
     }
 
     /// Returns whether `text` has this syntax.
     pub fn matches(self, text: &str) -> bool {
+        // A key that any other setting took would be printed.
+        if is_pem(text) {
+            return self == Self::OptionalKey;
+        }
         let plain = !text.chars().any(char::is_control);
         plain
             && match self {
-                Self::Directory => true,
+                Self::Directory | Self::OptionalFile | Self::OptionalKey | Self::OptionalText => {
+                    true
+                }
+                Self::File | Self::Text => !text.is_empty(),
+                Self::Hostname => {
+                    text.parse::<IpAddr>().is_ok()
+                        || address::is_dns_name(text.strip_prefix("*.").unwrap_or(text))
+                }
+                Self::Role => text.contains('='),
                 Self::Ip => text.parse::<IpAddr>().is_ok(),
                 Self::OptionalHost => text.is_empty() || HostPort::parse(text).is_some(),
                 Self::Host => HostPort::parse(text).is_some(),

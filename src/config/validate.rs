@@ -37,10 +37,7 @@ impl Config {
 
     /// Checks all keys except those in `refused`, which are already reported.
     pub(super) fn check(&self, origins: &Origins, refused: &BTreeSet<&'static str>) -> Findings {
-        let tree = serde_yaml_ng::to_value(self).expect("a configuration always serialises");
-        let refused = refused.clone();
-        let mut check =
-            Validator { config: self, tree, origins, refused, findings: Findings::default() };
+        let mut check = Validator::new(self, origins, refused.clone());
         check.ranges();
         check.object_fits_in_requests();
         check.object_fits_in_outbox();
@@ -48,20 +45,26 @@ impl Config {
         check.position_is_inside();
         check.replicas_fit_in_group();
         check.voters_are_odd();
+        check.security();
         check.findings
     }
 }
 
-struct Validator<'a> {
-    config: &'a Config,
+pub(super) struct Validator<'a> {
+    pub config: &'a Config,
     /// `config`, serialized.
-    tree: Value,
-    origins: &'a Origins,
-    refused: BTreeSet<&'static str>,
-    findings: Findings,
+    pub tree: Value,
+    pub origins: &'a Origins,
+    pub refused: BTreeSet<&'static str>,
+    pub findings: Findings,
 }
 
-impl Validator<'_> {
+impl<'a> Validator<'a> {
+    pub fn new(config: &'a Config, origins: &'a Origins, refused: BTreeSet<&'static str>) -> Self {
+        let tree = serde_yaml_ng::to_value(config).expect("a configuration always serialises");
+        Self { config, tree, origins, refused, findings: Findings::default() }
+    }
+
     fn ranges(&mut self) {
         for key in Config::keys() {
             let value = self.value(key.path);
@@ -163,7 +166,7 @@ impl Validator<'_> {
         keys::leaf(&self.tree, path).map_or(ValueKind::Nil, value_kind)
     }
 
-    fn setting(&self, path: &str) -> Setting {
+    pub fn setting(&self, path: &str) -> Setting {
         Setting::new(path, &self.value(path), self.origins.of(path))
     }
 }

@@ -9,6 +9,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use config::ValueKind;
 
 use super::{
+    secret::redact,
     syntax::Syntax,
     unit::{self, UnitError, format_duration, format_size},
 };
@@ -234,6 +235,7 @@ fn read_list(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     let items: Vec<String> = match value {
         ValueKind::Array(items) => items.iter().map(|item| item.kind.to_string()).collect(),
         ValueKind::String(text) if text.trim().is_empty() => Vec::new(),
+        ValueKind::String(text) if form == Syntax::Role => split_roles(text),
         ValueKind::String(text) => text.split(',').map(|item| item.trim().to_owned()).collect(),
         _ => return Err(ValueError::NotAllowed),
     };
@@ -243,10 +245,23 @@ fn read_list(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     match items.iter().position(|item| !form.matches(item)) {
         Some(index) => Err(ValueError::Item {
             position: index + 1,
-            item: items.into_iter().nth(index).unwrap_or_default(),
+            item: items.get(index).map_or("", |item| redact(item)).to_owned(),
         }),
         None => Ok(ValueKind::from(items)),
     }
+}
+
+/// Splits at the commas that precede `NAME=`. The others belong to a grant: `read,write:item:*`.
+fn split_roles(text: &str) -> Vec<String> {
+    let mut roles: Vec<String> = Vec::new();
+    for part in text.split(',') {
+        let is_new = part.split_once('=').is_some_and(|(name, _)| !name.contains(':'));
+        match roles.last_mut() {
+            Some(role) if !is_new => *role = format!("{role},{}", part.trim_end()),
+            _ => roles.push(part.trim().to_owned()),
+        }
+    }
+    roles
 }
 
 #[cfg(test)]

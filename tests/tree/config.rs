@@ -20,6 +20,7 @@ mod escapes;
 mod line_ends;
 mod nul;
 mod problems;
+mod security;
 mod values;
 
 type Vars = BTreeMap<String, String>;
@@ -211,12 +212,18 @@ fn non_default_value(key: &ConfigKey) -> String {
         ValueType::List(Syntax::Origin) => {
             "https://one.example.org,http://two.example.org:2".to_owned()
         }
+        ValueType::List(Syntax::Hostname) => "*.example.org,::1".to_owned(),
+        ValueType::List(Syntax::Role) => "one=read,write:a*,two=admin".to_owned(),
         ValueType::List(_) => "one.example.org:1,two.example.org:2".to_owned(),
         ValueType::Text(form) => match form {
-            Syntax::Directory => "/somewhere/else",
+            Syntax::Directory | Syntax::File | Syntax::OptionalFile | Syntax::OptionalKey => {
+                "/somewhere/else"
+            }
+            Syntax::Hostname => "one.example.org",
+            Syntax::Role => "one=admin",
             Syntax::Ip => "::1",
             Syntax::OptionalHost | Syntax::Host | Syntax::PeerAddress => "one.example.org:1",
-            Syntax::Name | Syntax::OptionalName => "another",
+            Syntax::Name | Syntax::OptionalName | Syntax::Text | Syntax::OptionalText => "another",
             Syntax::Durability => "interval:20ms",
             Syntax::LogFilter => "warn,nomad=debug",
             Syntax::OptionalHttpUrl => "http://collector:4317",
@@ -226,12 +233,31 @@ fn non_default_value(key: &ConfigKey) -> String {
     }
 }
 
+/// Returns a file with the other keys that `key` needs.
+fn prerequisites(key: &ConfigKey) -> &'static str {
+    match key.path {
+        "security.certificate" | "security.key" => {
+            "security: { certificate: c, key: k, authority: a }"
+        }
+        "security.clients.certificate" | "security.clients.key" => {
+            "security: { networkKey: n, clients: { certificate: c, key: k } }"
+        }
+        path if path.starts_with("security.tokens.") => {
+            "security: { networkKey: n, tokens: { keys: [k], issuer: i, audience: a } }"
+        }
+        path if path.starts_with("security.") => "security: { networkKey: n }",
+        _ => "",
+    }
+}
+
 #[test]
 fn every_key_is_settable_by_env_and_round_trips() {
     for key in Config::keys() {
         let (name, value) = (key.env_name(), non_default_value(key));
-        let loaded = load_env(&[(&name, &value)]).unwrap_or_else(|errors| panic!("{errors}"));
-        assert_ne!(loaded.config, Config::default(), "{name}={value} changed nothing");
+        let base = load_all(prerequisites(key), &[], &[]).unwrap().config;
+        let loaded = load_all(prerequisites(key), &[(&name, &value)], &[]);
+        let loaded = loaded.unwrap_or_else(|errors| panic!("{errors}"));
+        assert_ne!(loaded.config, base, "{name}={value} changed nothing");
         assert_eq!(loaded.origins.of(key.path), Origin::Env { name: name.clone() });
 
         let yaml = loaded.to_yaml();
@@ -246,8 +272,11 @@ fn every_key_is_settable_by_flag() {
     for key in Config::keys() {
         let env = Vars::new();
         let flags = vec![(key.path.to_owned(), non_default_value(key), "--set")];
-        let default_file = "no/such/file.yaml".into();
+        let dir = TempDir::new().unwrap();
+        let default_file = dir.path().join("default.yaml");
+        fs::write(&default_file, prerequisites(key)).unwrap();
+        let base = load_file(&default_file, &env, &[]).unwrap().config;
         let loaded = load(Sources { file: None, default_file, env: &env, flags }).unwrap();
-        assert_ne!(loaded.config, Config::default(), "{}", key.path);
+        assert_ne!(loaded.config, base, "{}", key.path);
     }
 }

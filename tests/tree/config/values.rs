@@ -141,7 +141,7 @@ fn any_value(kind: ValueType) -> BoxedStrategy<String> {
         ValueType::Choice(choices) => {
             proptest::sample::select(choices).prop_map(str::to_owned).boxed()
         }
-        ValueType::Text(Syntax::Directory) => "[^\\p{C}]{0,20}".boxed(),
+        ValueType::Text(Syntax::Directory | Syntax::OptionalKey) => "[^\\p{C}]{0,20}".boxed(),
         ValueType::Text(Syntax::Name | Syntax::OptionalName) => "[a-zA-Z0-9._-]{1,64}".boxed(),
         ValueType::Text(Syntax::OptionalHost) => {
             "([a-z0-9]{1,9}\\.[a-z]{2,5}(:[1-9][0-9]{0,3})?)?".boxed()
@@ -153,6 +153,9 @@ fn any_value(kind: ValueType) -> BoxedStrategy<String> {
             (1..=60_000u32).prop_map(|ms| format!("interval:{ms}ms")).boxed()
         }
         ValueType::List(Syntax::Origin) => "(https://[a-z]{1,9}(:[1-9][0-9]{3})?)?".boxed(),
+        ValueType::List(Syntax::Hostname) => "([a-z]{1,9}(,[a-z]{1,9}){0,5})?".boxed(),
+        // Each needs other keys, so the combination would nearly always be refused.
+        ValueType::List(Syntax::Role | Syntax::File) => Just(String::new()).boxed(),
         ValueType::List(_) => {
             "([a-z]{1,9}:[1-9][0-9]{0,3}(,[a-z]{1,9}:[1-9][0-9]{0,3}){0,5})?".boxed()
         }
@@ -185,7 +188,7 @@ proptest! {
             }
             Err(errors) => {
                 let of_rules = |problem: &ConfigProblem| matches!(problem,
-                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. });
+                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. } | ConfigProblem::Security { .. });
                 prop_assert!(errors.problems().iter().all(of_rules), "{}", errors);
             }
         }
