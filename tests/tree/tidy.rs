@@ -6,26 +6,28 @@ use std::{fs, path::Path};
 use crate::{root, sources};
 
 /// The workspace crates that each crate may depend on. Its tests may use more.
-const ALLOWED_IMPORTS: [(&str, &[&str]); 14] = [
+const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
     ("core", &[]),
     ("ports", &["core"]),
     ("config", &["core"]),
+    ("security", &["core", "ports", "config"]),
     ("telemetry", &["core", "config"]),
     ("proto", &[]),
     ("storage", &["core", "ports"]),
     // It shares with the store only the code that opens fjall.
     ("consensus", &["core", "ports", "storage"]),
-    ("network", &["core", "ports", "proto"]),
+    ("network", &["core", "ports", "proto", "security"]),
     ("runtime", &["core", "ports", "telemetry"]),
     ("actors", &["core", "ports", "runtime"]),
     ("service", &["core", "ports", "runtime", "actors", "telemetry"]),
-    ("api", &["core", "ports", "config", "runtime", "actors", "service", "proto"]),
+    ("api", &["core", "ports", "config", "runtime", "actors", "service", "proto", "security"]),
     (
         "node",
         &[
             "core",
             "ports",
             "config",
+            "security",
             "runtime",
             "actors",
             "storage",
@@ -36,7 +38,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 14] = [
             "telemetry",
         ],
     ),
-    ("cli", &["core", "ports", "config", "api", "node", "proto", "telemetry"]),
+    ("cli", &["core", "ports", "config", "api", "node", "proto", "telemetry", "security"]),
 ];
 
 /// The part of a file before its tests: tests may use anything.

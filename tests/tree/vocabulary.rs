@@ -77,6 +77,8 @@ const PINNED: &[(&str, &str)] = &[
     // Deprecated items of the library.
     ("src/lib.rs", "PlacesAnswer"),
     ("src/node/client_api.rs", "find_places"),
+    // A method of a trait of rustls.
+    ("src/security/tls.rs", "offer_client_auth"),
     // Keys of log lines.
     ("src/actors/network_table/mod.rs", "said_at"),
     ("src/consensus/leader_transfer.rs", "answer"),
