@@ -19,6 +19,7 @@ mod membership_file;
 mod network_file;
 mod resources;
 mod revocations_file;
+mod security;
 mod sockets;
 mod state_file;
 mod tree;
@@ -32,7 +33,9 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use self::{boot::Boot, data_dir::DataDir, resources::Resources, tree::Tree};
-pub use self::{client_api::WriteReceipt, data_dir::DataDirError, watch::Watch};
+pub use self::{
+    client_api::WriteReceipt, data_dir::DataDirError, security::CredentialsError, watch::Watch,
+};
 use nomad_actors::membership::MembershipMsg;
 pub use nomad_api::status::NodeStatus;
 use nomad_api::{
@@ -42,9 +45,10 @@ use nomad_api::{
 };
 use nomad_config::Config;
 use nomad_consensus::{self as consensus, RaftConsensus};
-use nomad_network::{Links, link::KeyError, overlay::OverlayError};
+use nomad_network::{Links, overlay::OverlayError};
 use nomad_ports::{Clock, Overlay as _, SystemClock};
 use nomad_runtime::{Address, RequestContext, supervisor::RootSupervisor};
+use nomad_security::ReloadTask;
 pub use nomad_service::WriteOptions;
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError};
 
@@ -120,9 +124,9 @@ pub enum StartError {
     /// The overlay's listener cannot be bound.
     #[error(transparent)]
     Overlay(#[from] OverlayError),
-    /// The node's key cannot be used for links.
+    /// A key or a certificate cannot be used.
     #[error(transparent)]
-    Key(#[from] KeyError),
+    Key(CredentialsError),
     /// An actor did not start.
     #[error("the node's actors did not start: {0}")]
     Actors(String),
@@ -170,6 +174,7 @@ pub struct Node {
     links: Arc<Links>,
     log: RaftConsensus,
     _boot: Boot,
+    _reload: Option<ReloadTask>,
     data_dir: DataDir,
     drain: Duration,
 }
@@ -207,8 +212,9 @@ impl Node {
     async fn open(options: StartOptions) -> Result<Self, StartError> {
         let resources = Resources::open(options).await?;
         let tree = Tree::start(&resources).await?;
-        let Resources { identity, data_dir, sockets, links, overlay, store, log, boot, .. } =
-            resources;
+        let Resources {
+            identity, data_dir, sockets, links, overlay, store, log, boot, reload, ..
+        } = resources;
         let listens = overlay.state().listens.into_iter().next().unwrap_or_default();
         let addresses = sockets.addresses(&identity, listens, data_dir.path());
         let Tree { root, backend, phase, edges } = tree;
@@ -223,6 +229,7 @@ impl Node {
             links,
             log,
             _boot: boot,
+            _reload: reload,
             data_dir,
             drain,
         };

@@ -12,9 +12,11 @@ use nomad_api::server::{
     admission::Admission,
     connection_limit::{CLOSING_MAX, ConnectionSlots},
     listener::ListenerLimits,
+    tls::TlsAcceptor,
 };
 use nomad_config::Config;
 use nomad_ports::Clock;
+use nomad_security::NodeSecurity;
 use nomad_storage::open_tables_max;
 
 /// The limit on requests that inspect the node. They have their own permits, so that an overloaded
@@ -56,9 +58,16 @@ impl NodeLimits {
             exempt: Arc::new(Admission::new(EXEMPT_REQUESTS_MAX, EXEMPT_BYTES_MAX)),
             connection_slots: slots(budget.clients),
             limits: limits.clone(),
+            tls: None,
         };
         let nodes = ListenerLimits { connection_slots: slots(budget.nodes), ..clients.clone() };
         Self { clients, nodes, overlay_connections: budget.overlay as u32 }
+    }
+
+    /// Makes all listeners speak TLS.
+    pub fn enable_tls(&mut self, security: &Arc<NodeSecurity>, clock: &Arc<dyn Clock>) {
+        self.clients.tls = Some(TlsAcceptor::for_clients(security, clock));
+        self.nodes.tls = Some(TlsAcceptor::for_nodes(security, clock));
     }
 }
 

@@ -43,6 +43,7 @@ use nomad_ports::{
     object_store::StoreError, peer_transport::LinkEvent,
 };
 use nomad_runtime::{ActorSystem, Address, RequestContext, TraceRecorder, supervisor::ChildSpec};
+use nomad_security::{NodeSecurity, ReloadTask};
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
 
 pub struct Resources {
@@ -66,6 +67,9 @@ pub struct Resources {
     pub boots: Arc<SharedBootRegistry>,
     pub tables: Arc<TableStore>,
     pub revocations: RevocationSender,
+    /// `None` for an open node.
+    pub security: Option<Arc<NodeSecurity>>,
+    pub reload: Option<ReloadTask>,
     /// Last, so that its lock is released last.
     pub data_dir: DataDir,
 }
@@ -77,7 +81,7 @@ impl Resources {
         let skew = Skew { max_ms: config.clock.max_skew.as_millis() as u64 };
         let group_clock = GroupClock::new(clock, skew);
         let system = actor_system(&config, group_clock.clone());
-        let limits = NodeLimits::open(&config, &system.clock);
+        let mut limits = NodeLimits::open(&config, &system.clock);
         let data_dir = DataDir::lock(config.node.data_dir.as_deref())?;
         let dir = data_dir.path();
         if rejoin_as_new && let Some(reason) = boot::refusal(dir)? {
@@ -86,16 +90,24 @@ impl Resources {
         }
         let identity = Identity::load_or_create(dir)?;
         let revocations = crate::revocations_file::load(dir)?;
+        let security = crate::security::open(&config, identity.node, revocations.subscribe())?;
+        let reload = security.as_ref().map(NodeSecurity::spawn_reload);
+        if let Some(security) = &security {
+            limits.enable_tls(security, &system.clock);
+        }
         let sockets = NodeSockets::bind(config.node.listen, &config.node.ports, &*system.entropy)?;
         let founder = membership_config::founder(&config, permanent, &identity, &sockets);
         let view = ViewCell::new(View::discovering(&founder));
 
         let membership = Address::new(&system, "membership", tree::GROUP);
         let links = open_links(&config, &system, group_clock, &identity, &sockets, &membership)?;
+        if let Some(security) = &security {
+            links.set_security(Arc::clone(security));
+        }
         let (peer_links, peer_links_spec) =
             PeerLinks::new(&system, tree::GROUP, identity.node, links.clone());
-        let overlay =
-            Libp2pOverlay::bind(overlay_options(&config, &system, &identity, &limits, dir)).await?;
+        let overlay = overlay_options(&config, &system, &identity, &limits, security.clone(), dir);
+        let overlay = Libp2pOverlay::bind(overlay).await?;
 
         let _listening = serve_while_starting(&sockets, &limits, identity.node, &system)?;
         let sequences = Sequences::default();
@@ -136,6 +148,8 @@ impl Resources {
             boots,
             tables,
             revocations,
+            security,
+            reload,
             data_dir,
         })
     }
@@ -181,6 +195,7 @@ fn overlay_options(
     system: &ActorSystem,
     identity: &Identity,
     limits: &NodeLimits,
+    security: Option<Arc<NodeSecurity>>,
     dir: &Path,
 ) -> OverlayOptions {
     OverlayOptions {
@@ -197,6 +212,7 @@ fn overlay_options(
         dht_bootstrap: config.schedule.dht_bootstrap,
         data_dir: Some(dir.to_owned()),
         clock: Arc::clone(&system.clock),
+        security,
     }
 }
 
@@ -326,10 +342,12 @@ mod tests {
 
     use nomad_config::PortsConfig;
     use nomad_ports::SystemClock;
+    use nomad_security::{NetworkKey, client::ClientTls};
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::TcpStream,
     };
+    use tokio_util::either::Either;
 
     use super::*;
 
@@ -340,25 +358,42 @@ mod tests {
         let system = ActorSystem { clock, entropy, recorder, registry: Arc::default() };
         let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let sockets = NodeSockets::bind(ip, &PortsConfig::default(), &OsEntropy).unwrap();
-        let node_limits = NodeLimits::open(&Config::default(), &system.clock);
+        let mut config = Config::default();
+        let key = NetworkKey::generate("test").unwrap();
+        config.security.network_key = Some(key.to_pem().into());
+        let tls = ClientTls::with_authority(&key.certificates_pem(), None).unwrap();
         let node = NodeId::from_key([7; 32]);
-        let listening = serve_while_starting(&sockets, &node_limits, node, &system).unwrap();
-        let ask = async |path: &str| {
-            let mut stream = TcpStream::connect(sockets.rest_address).await.unwrap();
-            let request =
-                format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-            stream.write_all(request.as_bytes()).await.unwrap();
-            let mut response = String::new();
-            stream.read_to_string(&mut response).await.unwrap();
-            response
-        };
-        let alive = ask("/healthz").await;
-        assert!(alive.starts_with("HTTP/1.1 200") && alive.contains(&node.to_string()), "{alive}");
-        for path in ["/readyz", "/nomad/v1/objects/a", "/metrics"] {
-            let refused = ask(path).await;
-            assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
-            assert!(refused.contains("the node is starting"), "{refused}");
+        let security = NodeSecurity::open(&config, node, RevocationSender::default().subscribe());
+        let mut node_limits = NodeLimits::open(&config, &system.clock);
+        for is_secure in [false, true] {
+            if is_secure {
+                node_limits.enable_tls(security.as_ref().unwrap().as_ref().unwrap(), &system.clock);
+            }
+            let listening = serve_while_starting(&sockets, &node_limits, node, &system).unwrap();
+            let ask = async |path: &str| {
+                let stream = TcpStream::connect(sockets.rest_address).await.unwrap();
+                let mut stream = match is_secure {
+                    true => Either::Left(tls.connect("localhost", stream, &[]).await.unwrap()),
+                    false => Either::Right(stream),
+                };
+                let request =
+                    format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+                stream.write_all(request.as_bytes()).await.unwrap();
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.unwrap();
+                response
+            };
+            let alive = ask("/healthz").await;
+            assert!(
+                alive.starts_with("HTTP/1.1 200") && alive.contains(&node.to_string()),
+                "{alive}"
+            );
+            for path in ["/readyz", "/nomad/v1/objects/a", "/metrics"] {
+                let refused = ask(path).await;
+                assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
+                assert!(refused.contains("the node is starting"), "{refused}");
+            }
+            drop(listening);
         }
-        drop(listening);
     }
 }

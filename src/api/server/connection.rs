@@ -9,12 +9,15 @@ use std::{
     io,
     net::IpAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::OptionFuture};
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::service_fn};
@@ -32,6 +35,7 @@ use super::{
     parse_error::ParseErrorRewriter,
     session::{SessionContext, UpgradeSlot},
     timeouts::{CloseMode, ConnectionTimer, InFlightGuard, TimeoutWatcher, UnreadGuard},
+    transport::{Stream, Transport},
 };
 use nomad_ports::{SharedTask, TaskSpawner, TaskYield};
 
@@ -56,6 +60,7 @@ const UNAUTHENTICATED_BYTES_MAX: u64 = 16 << 10;
 /// The client of a connection, with its limits and admission shares.
 pub(crate) struct RemoteClient {
     listener_limits: Arc<ListenerLimits>,
+    address: IpAddr,
     client: Arc<ClientShare>,
     /// Its share of the exempt requests, which an overloaded node still serves.
     exempt: Arc<ClientShare>,
@@ -65,7 +70,7 @@ impl RemoteClient {
     pub(crate) fn new(listener_limits: &Arc<ListenerLimits>, address: IpAddr) -> Self {
         let (client, exempt) =
             (listener_limits.admission.client(address), listener_limits.exempt.client(address));
-        Self { listener_limits: Arc::clone(listener_limits), client, exempt }
+        Self { listener_limits: Arc::clone(listener_limits), address, client, exempt }
     }
 }
 
@@ -75,6 +80,23 @@ struct Connection {
     timer: Arc<ConnectionTimer>,
     task: TaskSpawner,
     upgrade_slot: Arc<UpgradeSlot>,
+    /// `None` on an open node.
+    transport: Option<Transport>,
+    is_counted_as_plain: AtomicBool,
+}
+
+impl Connection {
+    /// Tells a request how it has arrived, and counts a plain connection once.
+    fn add_transport(&self, request: &mut Request<Incoming>) {
+        let (Some(transport), Some(tls)) = (&self.transport, &self.remote.listener_limits.tls)
+        else {
+            return;
+        };
+        if !transport.is_tls && !self.is_counted_as_plain.load(Relaxed) {
+            self.is_counted_as_plain.store(tls.count_plain(request.uri().path()), Relaxed);
+        }
+        request.extensions_mut().insert(transport.clone());
+    }
 }
 
 /// Returns the stream limit per connection for a limit of `requests` in flight.
@@ -131,32 +153,69 @@ fn is_partial(head: &[u8]) -> bool {
     matches!(httparse::Request::new(&mut headers).parse(head), Ok(httparse::Status::Partial))
 }
 
-/// Serves a connection until it ends or its timer closes it.
+/// Serves a connection until it ends, its timer closes it, or its node certificate becomes invalid.
 pub(crate) async fn serve<E: Edge>(
-    stream: TcpStream,
+    socket: TcpStream,
     remote: RemoteClient,
     edge: E,
     timer: Arc<ConnectionTimer>,
 ) {
     let mut watch = TimeoutWatcher::new(&timer);
-    let protocol = match E::PROTOCOL {
-        HttpProtocol::Http1 => detect_protocol(&stream, &mut watch).await,
-        HttpProtocol::Http2 => Some(HttpProtocol::Http2),
+    let tls = remote.listener_limits.tls.clone();
+    let (stream, transport) = match &tls {
+        None => (Stream::Plain(socket), None),
+        // Boxed, so that it does not add to the size of every connection's future.
+        Some(tls) => match Box::pin(tls.accept(socket, remote.address, &mut watch)).await {
+            Some((stream, transport)) => (stream, Some(transport)),
+            None => return,
+        },
+    };
+    let invalidated = tls.zip(transport.clone()).filter(|(_, transport)| transport.chain.is_some());
+    let invalidated = invalidated
+        .map(|(tls, transport)| async move { tls.wait_until_invalid(&transport).await }.boxed());
+    tokio::select! {
+        biased;
+        Some(()) = OptionFuture::from(invalidated) => {}
+        () = serve_http((stream, transport), remote, edge, &timer, watch) => {}
+    }
+}
+
+async fn serve_http<E: Edge>(
+    (stream, transport): (Stream, Option<Transport>),
+    remote: RemoteClient,
+    edge: E,
+    timer: &Arc<ConnectionTimer>,
+    mut watch: TimeoutWatcher<'_>,
+) {
+    let protocol = match (&stream, E::PROTOCOL) {
+        (Stream::Plain(socket), HttpProtocol::Http1) => detect_protocol(socket, &mut watch).await,
+        (Stream::Tls(tls), _) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
+            Some(HttpProtocol::Http2)
+        }
+        (_, protocol) => Some(protocol),
     };
     let Some(protocol) = protocol else { return };
     let limits = remote.listener_limits.limits.clone();
     let (task, upgrade_slot) = (SharedTask::default(), Arc::<UpgradeSlot>::default());
     let io = TokioIo::new(MonitoredStream::new(
         stream,
-        Arc::clone(&timer),
+        Arc::clone(timer),
         edge.clone(),
         protocol,
         task.spawner(),
     ));
     let service = {
-        let (timer, upgrade_slot) = (Arc::clone(&timer), Arc::clone(&upgrade_slot));
-        let shared = Arc::new(Connection { remote, timer, task: task.spawner(), upgrade_slot });
-        service_fn(move |request: Request<Incoming>| {
+        let (timer, upgrade_slot) = (Arc::clone(timer), Arc::clone(&upgrade_slot));
+        let shared = Arc::new(Connection {
+            remote,
+            timer,
+            task: task.spawner(),
+            upgrade_slot,
+            transport,
+            is_counted_as_plain: AtomicBool::new(false),
+        });
+        service_fn(move |mut request: Request<Incoming>| {
+            shared.add_transport(&mut request);
             let (shared, edge, in_flight) =
                 (Arc::clone(&shared), edge.clone(), InFlightGuard::new(&shared.timer));
             async move { Ok::<_, Infallible>(handle_request(&shared, &edge, request, in_flight).await) }
@@ -265,7 +324,7 @@ async fn handle_request<E: Edge>(
 
 /// Opens a session. Only the opening holds a request permit.
 async fn handle_session<E: Edge>(
-    Connection { remote, timer, task, upgrade_slot }: &Connection,
+    Connection { remote, timer, task, upgrade_slot, .. }: &Connection,
     edge: &E,
     mut request: Request<Incoming>,
     in_flight: InFlightGuard,
@@ -401,13 +460,13 @@ impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
     }
 }
 
-/// A TCP stream that reports to the timer when the peer starts sending and when it stops reading.
+/// A stream that reports to the timer when the peer starts sending and when it stops reading.
 ///
 /// It also coalesces writes. The responses of a group commit become ready one by one, and each
 /// would wake the connection for its own socket write. So on HTTP/2, while several requests are in
 /// flight, a write first waits for the connection's [`TaskYield`].
 struct MonitoredStream<E> {
-    stream: TcpStream,
+    stream: Stream,
     timer: Arc<ConnectionTimer>,
     edge: E,
     protocol: HttpProtocol,
@@ -424,7 +483,7 @@ impl<E: Edge> MonitoredStream<E> {
     const PREFACE_BYTES: usize = 24 + 9;
 
     fn new(
-        stream: TcpStream,
+        stream: Stream,
         timer: Arc<ConnectionTimer>,
         edge: E,
         protocol: HttpProtocol,
@@ -526,7 +585,12 @@ impl<E: Edge> AsyncWrite for MonitoredStream<E> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The write is complete; the next one yields again.
         self.is_in_turn = false;
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        // TLS buffers what the socket does not take, so it is the flush that waits for the peer.
+        if matches!(self.stream, Stream::Tls(_)) {
+            self.timer.on_write(flushed.is_pending());
+        }
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -30,6 +30,7 @@ use super::{
     connection::{self, RemoteClient},
     connection_limit::ConnectionSlots,
     timeouts::ConnectionTimer,
+    tls::TlsAcceptor,
 };
 use crate::error::ApiError;
 use nomad_config::LimitsConfig;
@@ -93,11 +94,11 @@ pub trait Edge: Clone + Send + Sync + Unpin + 'static {
     }
 }
 
-/// The protocol of a listener. There is no TLS.
+/// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HttpProtocol {
     Http1,
-    /// HTTP/2 with prior knowledge, as gRPC uses it.
+    /// HTTP/2, as gRPC uses it: with prior knowledge, or chosen by ALPN.
     Http2,
 }
 
@@ -111,6 +112,8 @@ pub struct ListenerLimits {
     pub connection_slots: Arc<ConnectionSlots>,
     /// Timeouts and size limits.
     pub limits: LimitsConfig,
+    /// `None` on an open node, which speaks no TLS.
+    pub tls: Option<Arc<TlsAcceptor>>,
 }
 
 /// The messages of a listener actor.

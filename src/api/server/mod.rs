@@ -1,11 +1,14 @@
-//! The HTTP server under both edges: listener, connections, timeouts, and the limits on
+//! The HTTP server under both edges: listener, TLS, connections, timeouts, and the limits on
 //! connections, requests and bodies.
 
 pub mod admission;
 pub mod body;
 pub mod connection;
 pub mod connection_limit;
+mod handshake_limit;
 pub mod listener;
 pub(crate) mod parse_error;
 pub(crate) mod session;
 pub(crate) mod timeouts;
+pub mod tls;
+pub mod transport;

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 use http::{Response, StatusCode};
-use tokio::{io::AsyncWrite, net::TcpStream};
+use tokio::io::AsyncWrite;
 
 /// Prefix of the responses that hyper may generate itself.
 const CLIENT_ERROR_PREFIX: &[u8] = b"HTTP/1.1 4";
@@ -43,7 +43,7 @@ impl ParseErrorRewriter {
     /// Writes the replacement, then reports the `len` bytes of hyper's response as written.
     pub fn poll_write(
         &mut self,
-        stream: &mut TcpStream,
+        stream: &mut (impl AsyncWrite + Unpin),
         cx: &mut Context<'_>,
         len: usize,
     ) -> Poll<io::Result<usize>> {

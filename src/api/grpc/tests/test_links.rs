@@ -76,6 +76,7 @@ impl ListenerFixture {
             exempt: Arc::new(Admission::new(8, 1 << 20)),
             connection_slots: test.backend.connection_slots.clone(),
             limits: test.backend.config.limits.clone(),
+            tls: None,
         };
         let (links, node, _) = links();
         let system = &test.backend.service.system;

@@ -52,6 +52,7 @@ impl ListenerFixture {
             exempt: Arc::new(Admission::new(8, 1 << 20)),
             connection_slots: node.backend.connection_slots.clone(),
             limits: node.backend.config.limits.clone(),
+            tls: None,
         };
         let system = &node.backend.service.system;
         let args = ListenerArgs::default().with(Arc::new(socket), limits, edges(&node).0);
