@@ -142,6 +142,7 @@ impl TlsAcceptor {
         })?;
         let (socket, session) = stream.get_mut();
         socket.remaining_bytes = None;
+        acknowledge_now(&socket.socket);
         let chain = session.peer_certificates().map(Arc::<[CertificateDer<'static>]>::from);
         // Against the current authorities: the handshake used those of its start.
         let peer = chain.as_ref().map(|chain| self.security.verify(chain)).transpose();
@@ -185,6 +186,17 @@ impl TlsAcceptor {
             warn!(channel = self.channel.as_str(), %from, reason, count, "{message}");
         }
     }
+}
+
+/// Acknowledges the last message of a handshake, to which there is no response. A client with
+/// Nagle's algorithm would otherwise hold its first request back for 40 ms.
+#[cfg_attr(
+    not(target_os = "linux"),
+    expect(unused_variables, reason = "only Linux has the option")
+)]
+fn acknowledge_now(socket: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(socket).set_tcp_quickack(true);
 }
 
 /// Returns the HTTP/2 frames that end a connection with `reason`: SETTINGS, then GOAWAY with
