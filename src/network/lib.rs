@@ -3,9 +3,12 @@
 //! Invariants: this crate implements ports and makes no protocol decisions; it and `api` never
 //! import each other.
 
+mod dialer;
 pub mod link;
 pub mod overlay;
 pub mod probe;
+#[cfg(test)]
+mod test_security;
 
 pub use link::{LinkOptions, Links};
 pub use overlay::{Libp2pOverlay, OverlayHooks};

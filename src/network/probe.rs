@@ -1,34 +1,50 @@
 //! gRPC health probe of another node's peer listener, with an overall timeout of two seconds.
 
-use std::{error::Error, future::Future, net::SocketAddr, pin::Pin, time::Duration};
+use std::{error::Error, future::Future, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
-use tonic::transport::Endpoint;
+use http::Uri;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio_util::task::AbortOnDropHandle;
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 
+use crate::dialer::{self, GrpcSender};
 use nomad_ports::PeerProbe;
+use nomad_security::NodeSecurity;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Calls `grpc.health.v1.Health` on a dedicated connection.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct GrpcProbe;
+/// Calls `grpc.health.v1.Health` on a dedicated connection, which is secured like a link.
+#[derive(Debug, Clone, Default)]
+pub struct GrpcProbe {
+    /// `None` in open mode.
+    pub security: Option<Arc<NodeSecurity>>,
+}
 
 impl PeerProbe for GrpcProbe {
     fn serves(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
-            let response = tokio::time::timeout(TIMEOUT, check(address)).await;
+            let response = tokio::time::timeout(TIMEOUT, self.check(address)).await;
             // A timeout, a connection failure or a non-gRPC endpoint all mean not serving.
             matches!(response, Ok(Ok(ServingStatus::Serving)))
         })
     }
 }
 
-async fn check(address: SocketAddr) -> Result<ServingStatus, Box<dyn Error + Send + Sync>> {
-    let channel = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
-    let response = HealthClient::new(channel).check(HealthCheckRequest::default()).await?;
-    Ok(response.into_inner().status())
+impl GrpcProbe {
+    async fn check(
+        &self,
+        address: SocketAddr,
+    ) -> Result<ServingStatus, Box<dyn Error + Send + Sync>> {
+        let stream = dialer::dial(&address.to_string(), TIMEOUT, self.security.as_deref()).await?;
+        let (sender, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+        let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
+        let origin = Uri::try_from(format!("http://{address}"))?;
+        let mut client = HealthClient::with_origin(GrpcSender(sender), origin);
+        Ok(client.check(HealthCheckRequest::default()).await?.into_inner().status())
+    }
 }
 
 #[cfg(test)]
@@ -49,17 +65,17 @@ mod tests {
             .add_service(service)
             .serve_with_incoming(TcpListenerStream::new(socket));
         let server = tokio::spawn(server);
-        assert!(GrpcProbe.serves(address).await);
+        assert!(GrpcProbe::default().serves(address).await);
         reporter.set_service_status("", tonic_health::ServingStatus::NotServing).await;
-        assert!(!GrpcProbe.serves(address).await);
+        assert!(!GrpcProbe::default().serves(address).await);
         server.abort();
         let _ = server.await;
-        assert!(!GrpcProbe.serves(address).await, "the listener is closed");
+        assert!(!GrpcProbe::default().serves(address).await, "the listener is closed");
     }
 
     #[tokio::test(start_paused = true)]
     async fn probe_times_out_on_silent_listener() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        assert!(!GrpcProbe.serves(socket.local_addr().unwrap()).await);
+        assert!(!GrpcProbe::default().serves(socket.local_addr().unwrap()).await);
     }
 }

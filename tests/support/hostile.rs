@@ -120,6 +120,7 @@ impl HostileOverlay {
             dht_bootstrap: Duration::from_secs(500),
             data_dir: None,
             clock: Arc::new(SystemClock::new()),
+            security: None,
         };
         let overlay = Libp2pOverlay::bind(options).await.unwrap();
         let run = tokio::spawn(overlay.run());

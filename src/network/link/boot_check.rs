@@ -123,7 +123,9 @@ impl LinksInner {
     /// not.
     async fn is_still_running(&self, known: &BootRecord) -> bool {
         let Some(address) = self.table.address(known.node) else { return false };
-        let asked = tokio::time::timeout(LIVENESS_TIMEOUT, self.query_boot(&address, known.node));
+        // TLS doubles the number of round trips.
+        let limit = LIVENESS_TIMEOUT * if self.security.get().is_some() { 2 } else { 1 };
+        let asked = tokio::time::timeout(limit, self.query_boot(&address, known.node));
         let found = asked.await.ok().flatten();
         found.is_some_and(|found| (found.claim, found.start) == (known.incarnation, known.boot))
     }
@@ -134,7 +136,9 @@ impl LinksInner {
         let hello = self.hello_as_opener(Some(node));
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
         sender.try_send(SendItem::Message(Box::new(message))).ok()?;
-        let opened = connection::open(address, outgoing, &self.options).await;
+        let (origin, stream) =
+            (connection::origin(address).ok()?, self.connect(address).await.ok()?);
+        let opened = connection::open(origin, stream, outgoing, &self.options).await;
         let (_connection, mut messages) = opened.ok()?;
         let response = messages.next().await?.ok()?;
         let (theirs, proof) = (response.hello?, response.proof?);

@@ -13,12 +13,22 @@ use super::{
     link::{Link, LinkState},
     send_stream::{SendItem, SendStream},
 };
+use crate::dialer::{self, PeerStream};
 use nomad_core::model::node_id::NodeId;
 use nomad_ports::{
     Clock as _,
     peer_transport::{LinkEnd, LinkError},
 };
 use nomad_proto::link::Frames;
+use nomad_security::Channel;
+
+/// What a dial does if a link to the node is open by the time of the handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DialPurpose {
+    /// It gives up.
+    Connect,
+    Replace,
+}
 
 impl LinksInner {
     /// See [`LinkConnector::hold`].
@@ -101,16 +111,7 @@ impl LinksInner {
         {
             return Ok(link.node);
         }
-        let limit = self.options.connect_timeout + self.options.handshake_timeout;
-        let late =
-            HandshakeError::Broken(format!("it did not finish the handshake within {limit:?}"));
-        let opened = tokio::select! {
-            biased;
-            () = self.stop.cancelled() => Err(HandshakeError::Refused("this node is stopping".into())),
-            opened = tokio::time::timeout(limit, self.dial(address, expected)) => {
-                opened.unwrap_or(Err(late))
-            }
-        };
+        let opened = self.dial_in_time(address, expected, DialPurpose::Connect).await;
         let to = match expected {
             Some(node) => format!("{node} at {address}"),
             None => address.to_owned(),
@@ -134,24 +135,67 @@ impl LinksInner {
         }
     }
 
+    /// Dials until the timeouts have passed or this node stops.
+    pub(super) async fn dial_in_time(
+        self: &Arc<Self>,
+        address: &str,
+        expected: Option<NodeId>,
+        purpose: DialPurpose,
+    ) -> Result<NodeId, HandshakeError> {
+        let limit = self.options.connect_timeout + self.options.handshake_timeout;
+        let late =
+            HandshakeError::Broken(format!("it did not finish the handshake within {limit:?}"));
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(HandshakeError::Refused("this node is stopping".into())),
+            opened = tokio::time::timeout(limit, self.dial(address, expected, purpose)) => {
+                opened.unwrap_or(Err(late))
+            }
+        }
+    }
+
     async fn dial(
         self: &Arc<Self>,
         address: &str,
         expected: Option<NodeId>,
+        purpose: DialPurpose,
     ) -> Result<NodeId, HandshakeError> {
         let (sender, outgoing) = SendStream::new();
         let recorded = expected.and_then(|node| self.recorded_boot(node));
         let hello = self.hello_as_opener(expected);
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
         let _ = sender.try_send(SendItem::Message(Box::new(message)));
-        let opened = connection::open(address, outgoing, &self.options).await;
+        let origin = connection::origin(address).map_err(HandshakeError::Broken)?;
+        let stream = self.connect(address).await?;
+        let chain = dialer::peer_chain(&stream);
+        let opened = connection::open(origin, stream, outgoing, &self.options).await;
         let (connection, mut messages) = opened.map_err(HandshakeError::Broken)?;
+        let target = (address, expected);
         let link = self
-            .handshake_outbound(address, (hello, recorded), expected, &mut messages, &sender)
+            .handshake_outbound(target, purpose, (hello, recorded), &mut messages, &sender)
             .await?;
         let (inner, node) = (Arc::clone(self), link.node);
-        self.tasks.spawn(async move { inner.run_link(link, messages, Some(connection)).await });
+        self.tasks.spawn(async move {
+            let _monitor = inner.monitor_certificate(&link, chain);
+            inner.run_link(link, messages, Some(connection)).await;
+        });
         Ok(node)
+    }
+
+    /// Connects to a peer listener, and logs a refusal by either side.
+    pub(super) async fn connect(&self, address: &str) -> Result<PeerStream, HandshakeError> {
+        let security = self.security.get().map(Arc::as_ref);
+        let connected = dialer::dial(address, self.options.connect_timeout, security).await;
+        connected.map_err(|error| {
+            let reason = error.to_string();
+            if let Some(security) = security.filter(|_| error.is_refusal()) {
+                security.count_refused(Channel::Link);
+                if let Some(count) = self.admit_log_line(&reason) {
+                    warn!(address, reason, count, "no secure link to a node can be opened");
+                }
+            }
+            HandshakeError::Broken(reason)
+        })
     }
 
     /// Runs the handshake on an inbound stream; `None` if it fails.

@@ -5,24 +5,18 @@
 //! because accepted sockets inherit the listener's setting. In addition, HTTP/2 pings from the
 //! dialing side detect a stopped process on a running machine.
 
-use std::{
-    future::Future,
-    io,
-    os::fd::AsFd,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{future::Future, io, os::fd::AsFd, time::Duration};
 
-use futures::{StreamExt as _, future::BoxFuture, stream::BoxStream};
-use http::{Request, Response, Uri};
-use hyper::{body::Incoming, client::conn::http2};
+use futures::{StreamExt as _, stream::BoxStream};
+use http::Uri;
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::body::Body;
 
 use super::{options::LinkOptions, send_stream::SendStream};
+use crate::dialer::{GrpcSender, PeerStream};
 use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 
@@ -59,45 +53,23 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Connect
 /// An open connection. Dropping it closes it at once.
 pub(super) type LinkConnection = AbortOnDropHandle<()>;
 
-/// Adapts hyper's sender to the service interface of tonic's clients.
-struct Sender(http2::SendRequest<Body>);
-
-impl tower_service::Service<Request<Body>> for Sender {
-    type Response = Response<Incoming>;
-    type Error = hyper::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, hyper::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
-        self.0.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
-    }
+/// Returns the origin of requests to the peer listener at `address`.
+pub(super) fn origin(address: &str) -> Result<Uri, String> {
+    Uri::try_from(format!("http://{address}"))
+        .map_err(|error| format!("it is not host:port: {error}"))
 }
 
-/// Opens a stream to the peer listener at `address`. The error is human-readable.
+/// Opens a link's stream on a connection to a peer listener. The error is human-readable.
 pub(super) async fn open(
-    address: &str,
+    origin: Uri,
+    stream: PeerStream,
     outgoing: SendStream,
     options: &LinkOptions,
 ) -> Result<(LinkConnection, BoxStream<'static, Result<Frames, String>>), String> {
-    let origin = format!("http://{address}");
-    let origin = Uri::try_from(origin).map_err(|error| format!("it is not host:port: {error}"))?;
-    let connecting = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address));
-    let stream = match connecting.await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(format!("no connection within {:?}", options.connect_timeout)),
-    };
-    stream
-        .set_nodelay(true)
-        .and_then(|()| enable_keep_alive(&stream))
-        .map_err(|e| e.to_string())?;
     let task = SharedTask::default();
     let tasks = ConnectionExecutor(task.spawner());
     let connection = AbortOnDropHandle::new(tokio::spawn(task.run(std::future::pending())));
-    let (sender, driver) = http2::Builder::new(tasks.clone())
+    let (sender, mut driver) = http2::Builder::new(tasks.clone())
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
@@ -107,14 +79,19 @@ pub(super) async fn open(
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| root_cause(&error))?;
+    let (failed, mut failure) = oneshot::channel();
     tasks.0.spawn(async move {
-        // The stream reports how the connection ended.
-        let _ = driver.await;
+        // An open stream reports how the connection ended. A request that was not sent yet does
+        // not: it fails when the driver is dropped.
+        if let Err(error) = (&mut driver).await {
+            let _ = failed.send(root_cause(&error));
+        }
     });
-    let mut client = LinkClient::with_origin(Sender(sender), origin)
+    let mut client = LinkClient::with_origin(GrpcSender(sender), origin)
         .max_decoding_message_size(options.message_bytes_max())
         .max_encoding_message_size(usize::MAX);
-    let response = client.open(outgoing).await.map_err(|status| status_message(&status))?;
+    let explain = |status| failure.try_recv().unwrap_or_else(|_| status_message(&status));
+    let response = client.open(outgoing).await.map_err(explain)?;
     let messages = response.into_inner().map(|m| m.map_err(|status| status_message(&status)));
     Ok((connection, messages.boxed()))
 }
@@ -138,7 +115,7 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use super::{
     LinksInner,
     boot_check::{self, BootId, LinkBoots},
+    connect::DialPurpose,
     handshake::{self, HandshakeError, HandshakeSide},
     link::{Link, LinkOrigin},
     send_stream::SendItem,
@@ -48,9 +49,9 @@ impl LinksInner {
     /// table, or already replaced.
     pub(super) async fn handshake_outbound(
         &self,
-        address: &str,
+        (address, expected): (&str, Option<NodeId>),
+        purpose: DialPurpose,
         (hello, recorded): (Hello, Option<BootRecord>),
-        expected: Option<NodeId>,
         messages: &mut FrameStream,
         sender: &mpsc::Sender<SendItem>,
     ) -> Result<Arc<Link>, HandshakeError> {
@@ -72,7 +73,7 @@ impl LinksInner {
             let _ = next(messages).await;
             return Err(self.on_clone_detected(boot, response.start));
         }
-        if self.table.link(node).is_some() {
+        if purpose == DialPurpose::Connect && self.table.link(node).is_some() {
             // The peer has opened a link meanwhile, or is known under another address. No proof is
             // sent, so nothing is replaced.
             return Err(HandshakeError::Crossed(node));

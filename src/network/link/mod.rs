@@ -15,6 +15,7 @@
 //! or timed out; no peer input makes this node panic or exceed its limits.
 
 mod boot_check;
+mod certificates;
 mod checksum;
 mod connect;
 mod connection;
@@ -71,6 +72,7 @@ use nomad_ports::{
     peer_transport::{LinkEnd, LinkError, LinkStats, Service},
 };
 use nomad_proto::link::{Frames, refusal::Reason};
+use nomad_security::NodeSecurity;
 
 /// The node's key is not an ed25519 key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -91,6 +93,8 @@ struct LinksInner {
     entropy: Arc<dyn Entropy>,
     /// The boot registry; set at most once.
     boots: OnceLock<Arc<dyn BootTracker>>,
+    /// Set at most once; never in open mode.
+    security: OnceLock<Arc<NodeSecurity>>,
     table: LinkTable,
     dispatcher: Dispatcher,
     /// Number of links this node has opened.
@@ -134,6 +138,7 @@ impl Links {
             skew_log: SkewLog::default(),
             entropy,
             boots: OnceLock::new(),
+            security: OnceLock::new(),
         };
         Ok(Arc::new(Self { inner: Arc::new(inner), _stop: stop.drop_guard() }))
     }
@@ -146,6 +151,16 @@ impl Links {
     /// Enables boot checks in every handshake and batch. Call before the first link, or not at all.
     pub fn set_boot_registry(&self, registry: Arc<dyn BootTracker>) {
         let _ = self.inner.boots.set(registry);
+    }
+
+    /// Makes this node dial with mutual TLS. Call before the first link, or not at all.
+    pub fn set_security(&self, security: Arc<NodeSecurity>) {
+        if self.inner.security.set(Arc::clone(&security)).is_ok() {
+            let inner = Arc::clone(&self.inner);
+            self.inner.tasks.spawn(async move {
+                inner.stop.run_until_cancelled(inner.follow_renewals(&security)).await;
+            });
+        }
     }
 
     /// Whether there is an open link that this node dialed or maintains, which proves the peer's

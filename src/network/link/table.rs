@@ -86,6 +86,16 @@ impl LinkTable {
         peers.values().filter(is_at_address).find_map(|peer| peer.link.clone())
     }
 
+    /// Returns the linked nodes whose address is known, with that address.
+    pub(super) fn linked_addresses(&self) -> Vec<(NodeId, String)> {
+        let address = |(node, peer): (&NodeId, &Peer)| {
+            let dialed = peer.link.as_ref()?.address.as_ref();
+            let known = peer.address.as_ref().or(dialed).or(peer.observed_address.as_ref());
+            Some((*node, known?.clone()))
+        };
+        self.peers().iter().filter_map(address).collect()
+    }
+
     /// Records the address of a linked node, so that later requests to that address reuse the link.
     pub(super) fn record_address(&self, node: NodeId, address: &str) {
         if let Some(peer) = self.peers().get_mut(&node) {

@@ -5,7 +5,7 @@
 //! both nodes speak. Gossip uses this node's newest: during an upgrade, announcements cross between
 //! the releases by `advert_sync`.
 
-use std::{error::Error, num::NonZeroUsize, time::Duration};
+use std::{convert::Infallible, error::Error, num::NonZeroUsize, time::Duration};
 
 use libp2p::{
     StreamProtocol, Swarm, SwarmBuilder, allow_block_list,
@@ -14,7 +14,9 @@ use libp2p::{
         self, IdentTopic, IdentityTransform, MessageAuthenticity, MessageId, ValidationMode,
         WhitelistSubscriptionFilter,
     },
-    identify, kad, mdns, noise, ping,
+    identify,
+    identity::Keypair,
+    kad, mdns, ping,
     request_response::{self, ProtocolSupport, cbor},
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     tcp, yamux,
@@ -22,7 +24,7 @@ use libp2p::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{OverlayOptions, codec::PacketCodec};
+use super::{OverlayOptions, authentication::Authenticator, codec::PacketCodec};
 use nomad_core::{
     group::advert::{OverlayResponse, Seeker},
     model::wire::{FIRST_NEGOTIATED, WIRE_VERSION, WireVersions},
@@ -127,17 +129,18 @@ impl ProtocolNames {
 ///
 /// # Errors
 /// If a protocol rejects its settings. Missing OS support (DNS, multicast) is only logged.
-pub fn swarm(
+pub(super) fn swarm(
     options: &OverlayOptions,
+    authenticator: &Authenticator,
     names: &ProtocolNames,
     with_mdns: Option<mdns::Config>,
 ) -> Result<Swarm<Behaviour>, BuildError> {
     let behaviour = behaviour(options, names, with_mdns)?;
-    let base = || -> Result<_, noise::Error> {
+    let base = || -> Result<_, Infallible> {
         let tcp = tcp::Config::default().nodelay(true);
         SwarmBuilder::with_existing_identity(options.keypair.clone()).with_tokio().with_tcp(
             tcp,
-            noise::Config::new,
+            |_: &Keypair| Ok::<_, Infallible>(authenticator.clone()),
             yamux::Config::default,
         )
     };

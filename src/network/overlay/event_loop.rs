@@ -33,6 +33,7 @@ use super::{
     address_book::{AddressBook, CONNECTED_TARGET, DialAttempt},
     addresses::{from_hostname, from_socket, leading_ip, split_peer},
     advert_sync::AdvertSync,
+    authentication::{Authenticator, Refusal},
     behaviour::{self, Behaviour, ProtocolNames},
     blocklist::Blocklist,
     group_discovery::REQUESTS_PER_S,
@@ -83,7 +84,13 @@ pub struct SwarmLoop {
     pub(super) names: ProtocolNames,
     pub(super) network: String,
     pub(super) shared: Arc<SharedOverlayState>,
+    pub(super) authenticator: Authenticator,
     pub(super) address_book: AddressBook,
+    /// The peers that mDNS has announced to a secure node, until their handshake. Anyone can
+    /// announce, so they are never cached and displace no known peer.
+    pub(super) candidates: AddressBook,
+    /// Peers whose handshake ended in a refusal. Their mDNS announcements are ignored.
+    pub(super) unauthenticated: Blocklist,
     pub(super) peers: BTreeMap<PeerId, OverlayPeer>,
     pub(super) blocklist: Blocklist,
     /// Rate-limits log lines that unknown peers can trigger.
@@ -132,7 +139,9 @@ impl SwarmLoop {
             query_interval: Duration::from_secs(60),
             enable_ipv6,
         });
-        let swarm = behaviour::swarm(options, &names, everywhere);
+        let authenticator = Authenticator::new(&options.keypair, options.security.clone())
+            .map_err(|error| error.to_string())?;
+        let swarm = behaviour::swarm(options, &authenticator, &names, everywhere);
         let mut swarm = swarm.map_err(|error| error.to_string())?;
         if let Some(hostname) = &options.hostname {
             match from_hostname(hostname, port) {
@@ -155,7 +164,10 @@ impl SwarmLoop {
             names,
             network: options.network.clone(),
             shared,
+            authenticator,
             address_book: AddressBook::new(&options.peers, &options.dns),
+            candidates: AddressBook::default(),
+            unauthenticated: Blocklist::default(),
             peers: BTreeMap::new(),
             blocklist: Blocklist::default(),
             log_limiter: LogLimiter::default(),
@@ -280,12 +292,16 @@ impl SwarmLoop {
     /// Handles a peer discovered by mDNS. If two nodes discover each other simultaneously, one
     /// delays its dial.
     pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        if self.blocklist.is_blocked(&peer) || self.peers.contains_key(&peer) {
+        let is_blocked = self.blocklist.is_blocked(&peer) || self.unauthenticated.is_blocked(&peer);
+        if is_blocked || self.peers.contains_key(&peer) {
             return;
         }
         let delay = if *self.swarm.local_peer_id() > peer { DIAL_DELAY_US } else { 0 };
         let now = self.now();
-        self.address_book.learn(now, peer, addresses, delay);
+        match self.authenticator.is_open() {
+            true => self.address_book.learn(now, peer, addresses, delay),
+            false => self.candidates.learn(now, peer, addresses, delay),
+        }
         self.dial(now);
     }
 
@@ -296,6 +312,7 @@ impl SwarmLoop {
         for peer in self.blocklist.unblock_expired(now) {
             self.swarm.behaviour_mut().blocked.unblock_peer(peer);
         }
+        self.unauthenticated.unblock_expired(now);
         self.close_unwanted(now);
         self.prune(now);
         self.dial(now);
@@ -364,7 +381,9 @@ impl SwarmLoop {
 
     fn dial(&mut self, now: MonotonicUs) {
         let connected = self.connected();
-        for due in self.address_book.due(now, &connected) {
+        // Candidates first: a known peer that has moved is dialed at only one list of addresses.
+        let candidates = self.candidates.due(now, &connected);
+        for due in candidates.into_iter().chain(self.address_book.due(now, &connected)) {
             match due {
                 DialAttempt::Bootstrap(index, bootstrap) => {
                     self.lookups.spawn(async move { (index, bootstrap.resolve().await) });
@@ -430,6 +449,12 @@ impl SwarmLoop {
         peer: Option<PeerId>,
         error: &DialError,
     ) {
+        if let DialError::Transport(tried) = error
+            && let Some((address, refusal)) =
+                tried.iter().find_map(|(address, error)| Some((address, Refusal::find(error)?)))
+        {
+            self.on_refusal(refusal, address);
+        }
         let bootstrap = self.dials.remove(&connection);
         if let Some(index) = bootstrap {
             match error {
@@ -449,18 +474,23 @@ impl SwarmLoop {
                     self.own_addresses.insert(split_peer(address).0);
                 }
                 if let Some(peer) = peer {
-                    self.address_book.remove_address(&peer, &split_peer(address).0);
+                    self.remove_address(&peer, &split_peer(address).0);
                 }
             }
             DialError::WrongPeerId { obtained, address } => {
                 let (address, now) = (split_peer(address).0, self.now());
                 if let Some(peer) = peer {
-                    self.address_book.remove_address(&peer, &address);
+                    self.remove_address(&peer, &address);
                 }
                 self.address_book.learn(now, *obtained, vec![address], 0);
             }
             error => tracing::debug!(?peer, %error, "a dial failed"),
         }
+    }
+
+    fn remove_address(&mut self, peer: &PeerId, address: &Multiaddr) {
+        self.address_book.remove_address(peer, address);
+        self.candidates.remove_address(peer, address);
     }
 
     /// Publishes the listen addresses: configured external addresses first, then IPv6, loopback

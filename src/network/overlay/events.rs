@@ -2,11 +2,12 @@
 
 use libp2p::{
     Multiaddr, PeerId, identify, mdns, ping, request_response,
-    swarm::{ConnectionId, SwarmEvent},
+    swarm::{ConnectionId, ListenError, SwarmEvent},
 };
 
 use super::{
     addresses::{PER_NODE_MAX, leading_ip, split_peer, usable},
+    authentication::Refusal,
     behaviour::BehaviourEvent,
     blocklist,
     event_loop::{OverlayPeer, SwarmLoop},
@@ -32,6 +33,14 @@ impl SwarmLoop {
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 self.on_dial_failed(connection_id, peer_id, &error);
             }
+            SwarmEvent::IncomingConnectionError {
+                send_back_addr,
+                error: ListenError::Transport(error),
+                ..
+            } => match Refusal::find(&error) {
+                Some(refusal) => self.on_refusal(refusal, &send_back_addr),
+                None => self.authenticator.on_failure(),
+            },
             SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => {
                 self.on_listens();
             }
@@ -118,6 +127,7 @@ impl SwarmLoop {
     }
 
     fn on_identified(&mut self, id: PeerId, info: &identify::Info) {
+        self.candidates.forget(&id);
         let fits = blocklist::check(&self.network, &info.protocol_version);
         let node = match (fits, to_node_id(&id)) {
             (Ok(()), Some(node)) => node,

@@ -9,12 +9,13 @@
 //! Invariants: nothing from another network is stored; input from unknown nodes is bounded before
 //! it is stored; whoever delivers an announcement, only data signed by the super-peer and the group
 //! is trusted (see `nomad_core::group::advert_signature`); no periodic traffic of a node grows with
-//! the network.
+//! the network. In enforced mode the swarm sees no connection without a valid node certificate.
 
 mod address_book;
 mod addresses;
 mod advert_sync;
 mod advert_verifier;
+mod authentication;
 mod behaviour;
 mod blocklist;
 mod codec;
@@ -28,6 +29,7 @@ mod local_announcements;
 mod mdns;
 mod peer_cache;
 mod pruning;
+mod refusals;
 mod routes;
 mod state;
 #[cfg(test)]
@@ -70,6 +72,7 @@ use nomad_ports::{
     Clock, LocationStore,
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
 };
+use nomad_security::NodeSecurity;
 
 /// Maximum number of queued responses per search.
 const RESPONSES_WAITING_MAX: usize = 128;
@@ -103,6 +106,8 @@ pub struct OverlayOptions {
     /// Directory of the peer cache; `None` disables it.
     pub data_dir: Option<PathBuf>,
     pub clock: Arc<dyn Clock>,
+    /// `None` in open mode.
+    pub security: Option<Arc<NodeSecurity>>,
 }
 
 impl fmt::Debug for OverlayOptions {

@@ -46,6 +46,7 @@ fn options(network: &str) -> OverlayOptions {
         dht_bootstrap: Duration::from_secs(500),
         data_dir: None,
         clock: Arc::new(SystemClock::new()),
+        security: None,
     }
 }
 

@@ -32,7 +32,8 @@ async fn burst_of_announcements_is_received() {
     let (node, sender) = (Running::start(options("n")).await, Signer::new());
     let (names, options) =
         (ProtocolNames::new("n"), OverlayOptions { keypair: sender.0.clone(), ..options("n") });
-    let mut swarm = behaviour::swarm(&options, &names, None).unwrap();
+    let authenticator = authentication::Authenticator::new(&options.keypair, None).unwrap();
+    let mut swarm = behaviour::swarm(&options, &authenticator, &names, None).unwrap();
     swarm.dial(node.address().parse::<Multiaddr>().unwrap()).unwrap();
     let publish = async {
         loop {
