@@ -104,7 +104,10 @@ impl Protocol {
                     position: Some(Position { x, y, z: None }),
                     ..Move::default()
                 });
-                Transport::Grpc.encode(&mut out, &PositionBatch { seq: 1, moves: moves.collect() });
+                Transport::Grpc.encode(
+                    &mut out,
+                    &PositionBatch { seq: 1, moves: moves.collect(), token: String::new() },
+                );
             }
             Self::GeoaddEach => moves.chunks(1).for_each(|one| geoadd(&mut out, one)),
             Self::GeoaddAll => geoadd(&mut out, moves),

@@ -61,7 +61,8 @@ impl Player for NodePlayer {
         let position = Some(Position { x, y, z: None });
         let detail = Bytes::copy_from_slice(&sent_us.to_le_bytes());
         let moves = vec![Move { id: self.id.clone(), position, detail }];
-        let request = Some(Request::Positions(PositionBatch { seq: 0, moves }));
+        let request =
+            Some(Request::Positions(PositionBatch { seq: 0, moves, token: String::new() }));
         self.stream.queue(&WatchRequest { request });
     }
 

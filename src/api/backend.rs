@@ -14,17 +14,20 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
 use super::{
+    access::{Caller, Guard},
+    error::ApiError,
     metrics::{Metrics, StoreStatsFn},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
 use nomad_actors::starts::SharedBootRegistry;
 use nomad_config::Config;
 use nomad_core::{
+    access::Access,
     feed::FeedOptions,
     group::{advert::GroupAdvert, view::View},
     home::HomeEpoch,
     live::LiveOptions,
-    model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
+    model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext, truncate::truncate},
     watch::WatcherOptions,
     world::Position,
 };
@@ -93,6 +96,8 @@ pub struct Backend {
     pub boots: Arc<SharedBootRegistry>,
     pub phase: watch::Receiver<NodePhase>,
     pub config: Config,
+    /// `None` if `security.mode` is `open`.
+    pub guard: Option<Arc<Guard>>,
     pub admission: Arc<Admission>,
     /// Connection limit for clients.
     pub connection_slots: Arc<ConnectionSlots>,
@@ -113,7 +118,14 @@ struct EdgeCall {
     call: ServiceCall,
     backend: Arc<Backend>,
     edge: Frontend,
+    /// `None` on an open node, and for a request that was refused.
+    caller: Option<Caller>,
+    /// What the request asks for, if it leaves an audit line.
+    arguments: String,
 }
+
+/// The length to which the arguments in an audit line are cut.
+const AUDITED_CHARS_MAX: usize = 400;
 
 impl Deref for Call {
     type Target = ServiceCall;
@@ -139,7 +151,44 @@ impl Call {
         timeout: Option<Duration>,
     ) -> Self {
         let call = ServiceCall::begin(&backend.service, edge, kind, trace, timeout);
-        Self(Box::new(EdgeCall { call, backend: Arc::clone(backend), edge }))
+        let backend = Arc::clone(backend);
+        Self(Box::new(EdgeCall { call, backend, edge, caller: None, arguments: String::new() }))
+    }
+
+    /// Restricts the call to its caller's grants.
+    pub(crate) fn set_caller(&mut self, caller: Option<Caller>) {
+        if let Some(access) = caller.as_ref().and_then(Caller::access) {
+            self.0.call.set_access(Arc::clone(access));
+        }
+        self.0.caller = caller;
+    }
+
+    pub(crate) fn caller(&self) -> Option<&Caller> {
+        self.0.caller.as_ref()
+    }
+
+    /// Returns the caller's grants; `None` if it has full access.
+    pub(crate) fn access(&self) -> Option<&Access> {
+        self.caller()?.access().map(Arc::as_ref)
+    }
+
+    /// Sets the arguments of the call's audit line, if it leaves one.
+    pub(crate) fn describe(&mut self, arguments: impl FnOnce() -> String) {
+        if self.caller().is_some_and(Caller::is_audited) {
+            self.0.arguments = truncate(arguments().trim(), AUDITED_CHARS_MAX).into_owned();
+        }
+    }
+
+    /// Counts the items of a batch towards the caller's rate limit.
+    pub(crate) fn count_items(&self, count: usize) -> Result<(), ApiError> {
+        self.caller().map_or(Ok(()), |caller| caller.count_items(count))
+    }
+
+    /// Records the first denial among `errors`.
+    pub(crate) fn record_denial<'a>(&self, errors: impl IntoIterator<Item = &'a ApiError>) {
+        if let Some(caller) = self.caller() {
+            caller.record_denial(errors);
+        }
     }
 
     pub fn backend(&self) -> &Arc<Backend> {
@@ -152,9 +201,12 @@ impl Call {
     }
 
     fn end(&mut self, outcome: Outcome, code: u16) {
-        let EdgeCall { call, backend, edge } = &mut *self.0;
+        let EdgeCall { call, backend, edge, caller, arguments } = &mut *self.0;
         if let Some(run_us) = call.end(outcome) {
             backend.metrics.record_request(edge.as_str(), call.kind(), code, run_us);
+            if let Some(caller) = caller.as_ref().filter(|caller| caller.is_audited()) {
+                caller.audit(arguments, call.request_id(), code);
+            }
         }
     }
 }

@@ -101,6 +101,7 @@ pub async fn run_all(
     items: Vec<Result<BatchItem, ApiError>>,
     mode: Option<StorageMode>,
 ) -> Result<Vec<OperationResult>, ApiError> {
+    call.count_items(items.len())?;
     let mut operations = Vec::with_capacity(items.len());
     let mut parsed = Vec::with_capacity(items.len());
     for one in items {
@@ -124,7 +125,9 @@ pub async fn run_all(
             })
         }
     };
-    Ok(parsed.into_iter().filter_map(result).collect())
+    let results: Vec<_> = parsed.into_iter().filter_map(result).collect();
+    call.record_denial(results.iter().filter_map(|result| result.error.as_ref()));
+    Ok(results)
 }
 
 fn is_conditional(operation: &BatchOperation) -> bool {

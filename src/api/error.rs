@@ -168,6 +168,7 @@ impl From<ModeError> for ApiError {
 impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
         let code = match error.kind() {
+            _ if matches!(error, ServiceError::Denied(_)) => ErrorCode::PermissionDenied,
             ErrorKind::Invalid => ErrorCode::InvalidArgument,
             ErrorKind::TooLarge => ErrorCode::TooLarge,
             ErrorKind::Missing => ErrorCode::NotFound,

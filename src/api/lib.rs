@@ -5,9 +5,10 @@
 //! - An edge never touches the store. It calls the `service` crate, as embedding programs do.
 //! - Every request holds an admission permit until its response is sent, or is rejected at once.
 //!   A watch holds one while it opens, and one for each batch of moves.
-//! - REST and gRPC share one table of error codes.
+//! - REST and gRPC share one table of error codes, and one of the permissions that calls need.
 //! - Protobuf types go no further than this crate.
 
+pub mod access;
 pub mod backend;
 mod batch;
 pub mod demo;
@@ -19,6 +20,8 @@ mod live;
 pub mod metrics;
 pub mod request_id;
 pub mod rest;
+#[cfg(test)]
+mod restriction_tests;
 pub mod server;
 mod spatial;
 pub mod startup;

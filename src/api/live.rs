@@ -54,10 +54,12 @@ pub async fn move_all(
     items: impl Iterator<Item = Result<LiveMove, ApiError>>,
 ) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
     let (moves, mut results) = split_valid(items);
+    call.count_items(results.len())?;
     let applied = call.move_live(moves).await?;
     for (result, applied) in results.iter_mut().filter(|result| result.is_ok()).zip(applied) {
         *result = applied.map_err(ApiError::from);
     }
+    call.record_denial(results.iter().filter_map(|result| result.as_ref().err()));
     Ok(results)
 }
 

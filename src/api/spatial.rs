@@ -9,7 +9,7 @@ use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::RetrievalMode,
     model::{object::ObjectId, truncate::truncate},
-    spatial::{PlacedObject, Rank, SpatialQuery},
+    spatial::{GroupState, PlacedObject, Rank, SpatialQuery},
     world::{Area, Bounds, Position, Shape, World},
 };
 use nomad_service::SpatialResult;
@@ -102,7 +102,12 @@ pub async fn find(
         items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
     }
     let next = found.next.take().map(|next| write_cursor(fingerprint, &next));
-    let SpatialResult { is_complete, groups, directory_age_ms, .. } = found;
+    let SpatialResult { is_complete, mut groups, directory_age_ms, .. } = found;
+    if call.access().is_some_and(|access| !access.sees_everything()) {
+        // A group is queried because it has objects in the area, whether readable or not.
+        let has_item = |group: &str| items.iter().any(|item| *item.home == *group);
+        groups.retain(|(group, state)| *state != GroupState::Responded.as_str() || has_item(group));
+    }
     Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms, warnings })
 }
 

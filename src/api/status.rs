@@ -8,6 +8,7 @@ use super::{
     backend::{Backend, NodePhase},
     groups::NetworkGroup,
     metrics::{
+        security::SecurityStatus,
         storage::{LedgerStatus, OutboxStatus, RepairStatusShown},
         watch::WatchStatus,
     },
@@ -110,6 +111,7 @@ impl Backend {
             repair: self.storage_stats.repair.read().into(),
             conflicts: self.storage_stats.conflicts.found(),
             watches: self.service.watch_stats().into(),
+            security: SecurityStatus::of(self),
             network: self.config.network.name.clone(),
             overlay: network.overlay.listens.clone(),
             silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
@@ -249,6 +251,8 @@ pub struct NodeStatus {
     pub conflicts: u64,
     /// The watches and live positions of this node's clients.
     pub watches: WatchStatus,
+    /// The security mode, and what stands in the way of enforcing it.
+    pub security: SecurityStatus,
     /// The name of the network.
     pub network: String,
     /// The overlay's listen addresses, as multiaddrs for `--bootstrap`.

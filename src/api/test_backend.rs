@@ -11,8 +11,9 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
+    access::Guard,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    metrics::{Metrics, StoreStatsFn, network::NetworkCollector},
+    metrics::{Metrics, StoreStatsFn, network::NetworkCollector, security::SecurityCollector},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
 use nomad_actors::{
@@ -21,7 +22,7 @@ use nomad_actors::{
     shared::group_view::{GroupView, ViewCell},
     starts::SharedBootRegistry,
 };
-use nomad_config::Config;
+use nomad_config::{Config, SecurityMode};
 use nomad_core::{
     boot::{BootHistory, BootRegistry, DurableSeq},
     group::{
@@ -46,11 +47,12 @@ use nomad_core::{
     world::World,
 };
 use nomad_doubles::{ManualClock, MemoryNetwork, group_info, network_table};
-use nomad_ports::{ObjectStore, OsEntropy, PeerProbe};
+use nomad_ports::{Clock as _, ObjectStore, OsEntropy, PeerProbe, SystemClock};
 use nomad_runtime::{
     ActorContext, ActorSystem, Outcome, TraceRecorder, Worker, stats::ActorRegistry,
     supervisor::RootSupervisor, worker,
 };
+use nomad_security::NodeSecurity;
 use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, latency::OperationLatencies};
 use nomad_storage::MemoryStore;
 
@@ -182,7 +184,10 @@ impl TestNode {
     }
 
     async fn build(config: Config, decides: bool) -> Self {
-        let clock = Arc::new(ManualClock::at(UnixMs(NOW * 1000)));
+        // Certificates have the real time.
+        let is_open = config.security.mode() == SecurityMode::Open;
+        let now = if is_open { UnixMs(NOW * 1000) } else { SystemClock::new().wall() };
+        let clock = Arc::new(ManualClock::at(now));
         let entropy = Arc::new(OsEntropy);
         let recorder = TraceRecorder::new(config.trace.records, clock.clone(), entropy.clone());
         let system = ActorSystem {
@@ -281,6 +286,9 @@ impl TestNode {
             limits: service_limits(&config),
             latencies: operations.clone(),
         });
+        let security =
+            NodeSecurity::open(&config, founder.this.node, service.revocations()).unwrap();
+        let guard = security.map(|it| Guard::start(it, service.clone(), &config.security).unwrap());
         let backend = Arc::new(Backend {
             metrics: Metrics::new(
                 actor_registry,
@@ -289,7 +297,9 @@ impl TestNode {
                 (view, network.clone()),
                 operations,
             )
-            .with_collector(Box::new(NetworkCollector(map))),
+            .with_collector(Box::new(NetworkCollector(map)))
+            .with_collector(Box::new(SecurityCollector(guard.clone()))),
+            guard,
             service,
             storage_stats: storage.stats,
             network,

@@ -49,6 +49,8 @@ const NOISY_TARGETS: [&str; 4] = ["ractor", "fjall", "lsm_tree", "libp2p"];
 const KADEMLIA_TARGET: &str = "libp2p_kad";
 /// Logs an error twice a second for an unresponsive member. nomad logs the relevant events itself.
 const RAFT_TARGET: &str = "openraft";
+/// Logs the contents of WebSocket frames, which may hold tokens.
+const WEBSOCKET_TARGET: &str = "tungstenite";
 
 /// Whether spans are exported. Only then is attaching a span to a trace worth its cost.
 static EXPORTING: AtomicBool = AtomicBool::new(false);
@@ -150,6 +152,7 @@ where
         let target = metadata.target();
         match target == MESSAGE_TARGET {
             true => names_messages,
+            false if target.starts_with(WEBSOCKET_TARGET) => *metadata.level() <= Level::INFO,
             false if target.starts_with(RAFT_TARGET) => names_raft,
             false if target.starts_with(KADEMLIA_TARGET) && *metadata.level() == Level::WARN => {
                 names_kademlia

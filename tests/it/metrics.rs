@@ -80,6 +80,12 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     const ACTORS: &str = "src/runtime/supervisor.rs";
     const WATCHED: Expectation =
         TestedBy("tests/it/watch_edges.rs", "metrics_and_status_count_watches_and_live_moves");
+    const SECURED: Expectation =
+        TestedBy("tests/it/permissions.rs", "node_counts_and_audits_callers_and_logs_no_token");
+    const REVOKED: Expectation = TestedBy(
+        "src/api/access/tests/credentials.rs",
+        "revocation_refuses_earlier_tokens_and_is_listed",
+    );
     let members = MEMBERS as f64;
     let is_write = |method: &str, status| method != "GET" && status < 300;
     let safe = request_count(|method, mode, status| is_write(method, status) && mode == "safe");
@@ -337,12 +343,29 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("live_objects", Exactly(0.0)),
         ("live_moves", WATCHED),
         ("live_persists", WATCHED),
+        ("security_enforced", SECURED),
+        ("security_refusals", SECURED),
+        ("security_plain_connections", SECURED),
+        ("security_refused_connections", SECURED),
+        (
+            "security_anonymous_requests",
+            TestedBy(
+                "src/api/access/tests/routes.rs",
+                "permissive_node_admits_anonymous_calls_and_refuses_bad_tokens",
+            ),
+        ),
+        (
+            "security_reload_failures",
+            TestedBy("tests/it/permissions.rs", "provider_keys_are_reloaded_without_restart"),
+        ),
+        ("security_revocations", REVOKED),
+        ("security_certificate_expiry_timestamp_seconds", REVOKED),
     ]
 }
 
 /// The source of each number in the status document: the metric that it equals, or a description.
 /// The members' numbers (positions and times) are left out.
-const STATUS_FIELDS: [(&str, &str); 51] = [
+const STATUS_FIELDS: [(&str, &str); 53] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
     ("/tolerates", "group_tolerates"),
@@ -386,6 +409,8 @@ const STATUS_FIELDS: [(&str, &str); 51] = [
     ("/watches/connections", "watch_connections"),
     ("/watches/objects", "watch_objects"),
     ("/watches/liveObjects", "live_objects"),
+    ("/security/plainConnections", "security_plain_connections"),
+    ("/security/anonymousRequests", "security_anonymous_requests"),
     ("/knownGroups", "known_groups"),
     ("/at", "the clock"),
     ("/pid", "the operating system"),

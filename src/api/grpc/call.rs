@@ -5,6 +5,7 @@
 //! handler.
 
 use std::{
+    fmt::Debug,
     pin::Pin,
     str::FromStr,
     sync::{Arc, Mutex, PoisonError},
@@ -79,11 +80,12 @@ impl GrpcCall {
     }
 
     /// Splits a unary request and, if it has an idempotency key, records its fingerprint.
-    pub(super) fn read<M: Message>(request: Request<M>) -> Result<(Self, M), Status> {
+    pub(super) fn read<M: Message + Debug>(request: Request<M>) -> Result<(Self, M), Status> {
         let (mut ctx, message) = Self::take(request)?;
         if ctx.call.has_idempotency_key() {
             ctx.call.set_fingerprint(&[&message.encode_to_vec()]);
         }
+        ctx.call.describe(|| format!("{message:?}"));
         Ok((ctx, message))
     }
 
@@ -127,6 +129,7 @@ impl GrpcCall {
                 (Code::Ok, Ok(Response::from_parts(metadata, message, extensions)))
             }
             Err(error) => {
+                call.record_denial([&error]);
                 let mut status = status::status(&error, call.request_id());
                 let metadata = std::mem::take(status.metadata_mut());
                 let mut headers = metadata.into_headers();

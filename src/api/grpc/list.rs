@@ -13,6 +13,7 @@ use super::{
     object::to_wire_secs,
 };
 use crate::{
+    access::Caller,
     backend::{Backend, Call, NodePhase},
     error::{ApiError, ErrorCode},
     listing,
@@ -29,6 +30,7 @@ struct Listing {
     backend: Arc<Backend>,
     kind: &'static str,
     trace: TraceContext,
+    caller: Option<Caller>,
     request: ListObjectsRequest,
 }
 
@@ -46,6 +48,7 @@ pub(super) async fn pages(
         backend: Arc::clone(ctx.call.backend()),
         kind: ctx.call.kind(),
         trace: TraceContext { trace: ctx.call.request_id(), ..TraceContext::default() },
+        caller: ctx.call.caller().cloned(),
         request: ListObjectsRequest { after: first.next.clone(), ..request },
     };
     let others = stream::try_unfold(listing, |mut listing| async move {
@@ -65,8 +68,10 @@ impl Listing {
             let detail = "the node is shutting down; continue at another member, with the last `next` as `after`";
             return Err(ApiError::new(ErrorCode::Unavailable, detail));
         }
+        self.caller.as_ref().map(Caller::readmit).transpose()?;
         let mut call =
             Call::begin(&self.backend, Frontend::Grpc, self.kind, Some(self.trace), None);
+        call.set_caller(self.caller.clone());
         let page = page(&mut call, &self.request).await;
         call::finish(call, page.as_ref().map_or_else(|error| error.code.grpc(), |_| Code::Ok));
         page

@@ -5,8 +5,9 @@
 //! has no admission permits, no body limits and no drain that ends watches, and its router would
 //! match the paths a second time.
 //!
-//! Around each server this module looks up the route, validates the metadata, begins and finishes
-//! the call, and sets the request id. It also rewrites tonic's own rejections, because tonic
+//! Around each server this module looks up the route, validates the metadata, authorizes the
+//! caller, begins and finishes the call, and sets the request id.
+//! It also rewrites tonic's own rejections, because tonic
 //! reports a malformed message as `INTERNAL`. Hand-written framing would save a few allocations per
 //! call, but is not worth maintaining.
 //!
@@ -55,6 +56,7 @@ use self::{
     route::{LINK, PEER, Route, STORAGE, STREAM_POSITIONS, Server, WATCH},
 };
 use super::{
+    access::{RequestHead, bearer::Fallback},
     backend::{Backend, Call, durability_header},
     error::{ApiError, ErrorCode},
     request_id::{self, REQUEST_ID},
@@ -88,6 +90,7 @@ pub struct GrpcEdge {
 struct Inner {
     backend: Arc<Backend>,
     routes: &'static [Route],
+    is_peer_listener: bool,
     servers: Servers,
     message_bytes_max: u64,
 }
@@ -119,7 +122,7 @@ struct Servers {
 
 /// A request whose metadata is valid.
 struct Accepted {
-    server: Server,
+    route: &'static Route,
     timeout: Option<Duration>,
 }
 
@@ -206,25 +209,40 @@ impl GrpcEdge {
         let message_bytes_max = backend.config.node.storage.max_object_bytes + OVERHEAD_BYTES;
         let services = Arc::new(Services { names, health, links });
         let servers = Servers::new(&services, message_bytes_max as usize);
-        Self { inner: Arc::new(Inner { backend, routes, servers, message_bytes_max }) }
+        let is_peer_listener = route::find(routes, LINK).is_some();
+        let inner = Inner { backend, routes, is_peer_listener, servers, message_bytes_max };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Handles a request. Generic over the body for tests.
-    async fn handle_request<B>(&self, request: Request<B>) -> Response<Body>
+    pub(crate) async fn handle_request<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
     {
         let (mut parts, body) = request.into_parts();
-        let (call, accepted) = self.begin(&parts);
-        let Accepted { server, timeout } = match accepted {
+        let (mut call, accepted) = self.begin(&parts);
+        let Accepted { route, timeout } = match accepted {
             Ok(accepted) => accepted,
             Err(error) => return reject_call(call, &error),
         };
+        if let Some(guard) = &self.inner.backend.guard {
+            let head = RequestHead {
+                call: route.path,
+                headers: &parts.headers,
+                transport: parts.extensions.get(),
+                fallback: Fallback::None,
+                is_peer_listener: self.inner.is_peer_listener,
+            };
+            match guard.authorize(head).await {
+                Ok(caller) => call.set_caller(Some(caller)),
+                Err(error) => return reject_call(call, &error),
+            }
+        }
         let id = call.request_id();
         let slot = CallSlot::new(call, timeout);
         parts.extensions.insert(slot.clone());
         let request = Request::from_parts(parts, body);
-        let Ok(mut response) = self.inner.servers.handle_request(server, request).await;
+        let Ok(mut response) = self.inner.servers.handle_request(route.server, request).await;
         if let Some(call) = slot.take() {
             // No handler took the call: tonic could not decode the message.
             let status = response.extensions().get::<Status>();
@@ -252,7 +270,7 @@ impl GrpcEdge {
             .and_then(|()| metadata::check(parts))
             .and_then(|()| request_id::check(&parts.headers))
             .and_then(|()| route.ok_or_else(|| self.no_such_method(path)))
-            .and_then(|route| Ok(Accepted { server: route.server, timeout: timeout? }));
+            .and_then(|route| Ok(Accepted { route, timeout: timeout? }));
         (call, accepted)
     }
 

@@ -146,6 +146,13 @@ mod tests {
     }
 
     #[test]
+    fn each_route_has_row_in_access_table() {
+        for Route { path, .. } in STORAGE.iter().chain(&PEER) {
+            assert!(crate::access::table::need(path).is_some(), "{path} has no row");
+        }
+    }
+
+    #[test]
     fn route_reports_kind_and_service() {
         let route = find(&STORAGE, "/grpc.groupstorage.GroupStorageService/get").unwrap();
         assert_eq!(route.kind(), "GroupStorageService/get");

@@ -45,7 +45,8 @@ fn open<F: Future<Output = ()> + Send + 'static>(
     read: impl FnOnce(RequestHandler) -> F,
 ) -> Result<Responses, ApiError> {
     let context = SessionContext::require(context)?;
-    let (handler, responses) = watch::open(ctx.call.backend(), Frontend::Grpc, context.clone());
+    let (handler, responses) =
+        watch::open(ctx.call.backend(), Frontend::Grpc, context.clone(), ctx.call.caller())?;
     context.spawn(read(handler));
     Ok(responses)
 }

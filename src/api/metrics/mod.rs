@@ -5,6 +5,7 @@ pub mod group;
 pub mod homes;
 pub mod network;
 pub mod overlay;
+pub mod security;
 pub mod storage;
 pub mod watch;
 

@@ -40,6 +40,7 @@ mod repair;
 mod request;
 pub(crate) mod response;
 mod route;
+mod security;
 mod settings;
 mod status;
 #[cfg(test)]
@@ -64,6 +65,7 @@ use self::{
     route::{MatchedPath, MethodNotAllowed, RawQuery, RequestHead, RestRoute, UnknownPath},
 };
 use super::{
+    access::bearer::Fallback,
     backend::{Backend, Call},
     error::{ApiError, ErrorCode},
     request_id,
@@ -191,7 +193,7 @@ impl RestEdge {
     }
 
     /// Handles a request and applies CORS. Generic over the body for tests.
-    async fn handle_request<B>(&self, request: Request<B>) -> Response
+    pub(crate) async fn handle_request<B>(&self, request: Request<B>) -> Response
     where
         B: http_body::Body<Error: Into<Box<dyn Error + Send + Sync>>> + Send + Sync + 'static,
         B::Data: Send + 'static,
@@ -288,6 +290,8 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &world::WORLD, world::world),
         route(shared, &world::DENSITY, world::density),
         route(shared, &world::POSITION, world::position),
+        route(shared, &security::WHOAMI, security::whoami),
+        route(shared, &security::REVOCATIONS, security::revocations),
     ]);
     let storage = first_of([
         route(shared, &compat::PUT, compat::put),
@@ -369,7 +373,7 @@ fn any_route(shared: &RestContext, rest_route: &'static RestRoute, handler: AnyH
     route_filter(shared, rest_route, move |request| handler(request)).boxed()
 }
 
-/// Builds a route's filter: path, method, query and body, then the handler.
+/// Builds a route's filter: path, method, permission, query and body, then the handler.
 fn route_filter<F, A>(
     shared: &RestContext,
     rest_route: &'static RestRoute,
@@ -387,12 +391,11 @@ where
         .then(move |matched_path: MatchedPath, head: RequestHead, query: String, parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
             let response = async move {
-                if let Err(error) = rest_route.check_query(&query) {
-                    let trace = request_id::trace(&head.headers);
-                    return refuse(&shared, head.call, trace, error);
-                }
                 let has_body = matches!(head.method, Method::PUT | Method::POST);
                 let mut request = RestRequest::new(shared, matched_path, head, query);
+                if let Err(refusal) = request.admit(rest_route, Fallback::None).await {
+                    return *refusal;
+                }
                 if has_body {
                     request.read(rest_route.body, parts).await;
                 }

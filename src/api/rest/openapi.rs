@@ -14,7 +14,10 @@ use serde_json::Value;
 use utoipa::{
     Modify, OpenApi,
     openapi::{
-        OpenApi as Document, Ref, RefOr, content::ContentBuilder, response::ResponseBuilder,
+        OpenApi as Document, Ref, RefOr,
+        content::ContentBuilder,
+        response::{Response as ResponseDescription, ResponseBuilder},
+        security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme},
     },
 };
 use utoipa_swagger_ui::Config;
@@ -27,9 +30,12 @@ use super::{
     request::{RestRequest, RestResult},
     response::{self, Problem},
     route::RestRoute,
-    settings, status, trace, watch, world,
+    security, settings, status, trace, watch, world,
 };
-use crate::error::{ApiError, ErrorCode};
+use crate::{
+    access::table::{self, Need},
+    error::{ApiError, ErrorCode},
+};
 
 pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
 pub static SWAGGER: RestRoute = RestRoute::get(&["GET /swagger/{file}"]).with_any_query();
@@ -62,13 +68,14 @@ pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"
         status::status, groups::groups, groups::group, leave::leave, log_level::get, log_level::set, repair::repair,
         world::world, world::density, world::get_position, world::set_position, status::healthz, status::readyz, status::metrics,
         actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
-        document,
+        security::whoami, security::revoke, security::list, document,
     ),
     components(schemas(Problem)),
-    modifiers(&DefaultErrorResponse),
+    modifiers(&DefaultErrorResponse, &Permissions),
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "node", description = "Status and administration of the node"),
+        (name = "security", description = "Credentials and their revocation"),
         (name = "config", description = "Settings that can be changed while the node runs"),
         (name = "debug", description = "Actors and request traces"),
         (name = "storage", description = "Objects as JSON, in the group's storage"),
@@ -83,12 +90,9 @@ struct DefaultErrorResponse;
 
 impl Modify for DefaultErrorResponse {
     fn modify(&self, document: &mut Document) {
-        let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
         let text = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 if the outcome is unknown, 500 for an \
             internal error";
-        let response =
-            ResponseBuilder::new().description(text).content("application/problem+json", content);
-        let response = RefOr::T(response.build());
+        let response = problem(text);
         for item in document.paths.paths.values_mut() {
             let operations =
                 [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.head];
@@ -97,6 +101,56 @@ impl Modify for DefaultErrorResponse {
             }
         }
     }
+}
+
+fn problem(description: &str) -> RefOr<ResponseDescription> {
+    let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
+    let response = ResponseBuilder::new().description(description);
+    RefOr::T(response.content("application/problem+json", content).build())
+}
+
+/// Adds the bearer scheme, and to each operation what the access table requires of it.
+struct Permissions;
+
+impl Modify for Permissions {
+    fn modify(&self, document: &mut Document) {
+        let scheme = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT");
+        let text = "A token from `nomad token create`, or from the configured identity provider. \
+            A node that does not enforce security needs none.";
+        let scheme = SecurityScheme::Http(scheme.description(Some(text)).build());
+        document.components.get_or_insert_default().add_security_scheme("bearer", scheme);
+        for (path, item) in &mut document.paths.paths {
+            let operations =
+                [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.head];
+            for (method, operation) in
+                ["GET", "PUT", "POST", "DELETE", "HEAD"].iter().zip(operations)
+            {
+                let denial = table::need(&format!("{method} {path}")).and_then(denial);
+                let Some((operation, denial)) = operation.as_mut().zip(denial) else { continue };
+                // The empty requirement makes the token optional.
+                let bearer = SecurityRequirement::new::<_, _, &str>("bearer", []);
+                operation.security = Some(vec![bearer, SecurityRequirement::default()]);
+                let responses = &mut operation.responses.responses;
+                let unauthenticated = "The credential is missing, invalid, expired or revoked";
+                responses.insert("401".into(), problem(unauthenticated));
+                responses.insert("403".into(), problem(&denial));
+            }
+        }
+    }
+}
+
+/// Describes the 403 response of a call; `None` if the call needs no credential.
+fn denial(need: Need) -> Option<String> {
+    let grant = match need {
+        Need::Probe | Need::Public => return None,
+        Need::Credential => return Some("The node does not allow it".into()),
+        Need::Objects(verbs) => {
+            verbs.iter().map(ToString::to_string).collect::<Vec<_>>().join("` or `")
+        }
+        Need::Metrics => "metrics".into(),
+        Need::Admin | Need::AdminChange | Need::Node => "admin".into(),
+    };
+    Some(format!("The caller lacks the grant `{grant}`, or the node does not allow it"))
 }
 
 /// The checked-in document.

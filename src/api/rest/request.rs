@@ -13,9 +13,10 @@ use super::{
     body,
     json::{decimal, shorten},
     objects, response,
-    route::{BodyKind, MatchedPath, RequestHead},
+    route::{BodyKind, MatchedPath, RequestHead, RestRoute},
 };
 use crate::{
+    access::{self, Caller, bearer::Fallback},
     backend::{Backend, Call, set_placement_headers},
     error::{ApiError, ErrorCode},
     request_id,
@@ -40,6 +41,8 @@ pub struct RestRequest {
     body: Result<Bytes, ApiError>,
     /// The call, if it was begun before the body was read.
     pending_call: Option<Call>,
+    /// Set once a node with security has authorized the request.
+    caller: Option<Caller>,
 }
 
 /// State shared by all REST requests.
@@ -76,7 +79,33 @@ impl RestRequest {
         head: RequestHead,
         query: String,
     ) -> Self {
-        Self { shared, matched_path, head, query, body: Ok(Bytes::new()), pending_call: None }
+        let body = Ok(Bytes::new());
+        Self { shared, matched_path, head, query, body, pending_call: None, caller: None }
+    }
+
+    /// Checks the credential, the permission and then the query. The error is the response.
+    pub async fn admit(
+        &mut self,
+        route: &RestRoute,
+        fallback: Fallback,
+    ) -> Result<(), Box<Response>> {
+        let RequestHead { call, headers, transport, .. } = &self.head;
+        let mut admitted = Ok(());
+        if let Some(guard) = &self.shared.backend.guard {
+            let (transport, is_peer_listener) = (transport.as_ref(), false);
+            let head = access::RequestHead { call, headers, transport, fallback, is_peer_listener };
+            admitted = guard.authorize(head).await.map(|caller| self.caller = Some(caller));
+        }
+        admitted.and_then(|()| route.check_query(&self.query)).map_err(|error| {
+            let call = self.begin();
+            let response = finish(call.durability(), call.request_id(), Err(error));
+            call.finish(response.status().as_u16());
+            Box::new(response)
+        })
+    }
+
+    pub fn caller(&self) -> Option<&Caller> {
+        self.caller.as_ref()
     }
 
     /// Begins the call, then reads the body. In this order, a client that disconnects midway is
@@ -245,7 +274,9 @@ impl RestRequest {
             return pending_call;
         }
         let trace = request_id::trace(&self.head.headers);
-        Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None)
+        let mut call = Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None);
+        call.set_caller(self.caller.clone());
+        call
     }
 
     /// Begins the call, runs `work`, and finishes the call with its response.
@@ -257,6 +288,10 @@ impl RestRequest {
         if call.has_idempotency_key() {
             self.record_fingerprint(&mut call);
         }
+        call.describe(|| {
+            let body = String::from_utf8_lossy(self.body.as_deref().unwrap_or_default());
+            [self.matched_path.parameter(), &self.query, &body].join(" ")
+        });
         let result = work(&mut call, &self).await;
         end(call, result)
     }
@@ -313,6 +348,7 @@ impl RestRequest {
 }
 
 fn end(call: Call, result: RestResult) -> Response {
+    call.record_denial(result.as_ref().err());
     let mut response = finish(call.durability(), call.request_id(), result);
     set_placement_headers(response.headers_mut(), &call);
     call.finish(response.status().as_u16());

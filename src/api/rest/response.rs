@@ -66,6 +66,14 @@ pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
     if let Some(allow) = allow {
         headers.insert(header::ALLOW, HeaderValue::from_static(allow));
     }
+    if *code == ErrorCode::Unauthenticated {
+        // RFC 6750, section 3: no error code if the request has no credential.
+        let challenge = match field {
+            Some(_) => r#"Bearer realm="nomad", error="invalid_token""#,
+            None => r#"Bearer realm="nomad""#,
+        };
+        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    }
     if *code == ErrorCode::RequestTimeout {
         // The rest of the request may still arrive, so the connection cannot be reused.
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use warp::{Filter, Rejection, path::FullPath, reject};
 
 use super::json::shorten;
-use crate::{error::ApiError, request_id};
+use crate::{access::table, error::ApiError, request_id, server::transport::Transport};
 use nomad_core::model::trace::TraceContext;
 
 /// The body that a path reads on `PUT` and `POST`.
@@ -207,23 +207,27 @@ pub fn match_path(
     })
 }
 
-/// The parts of a request that precede its body.
-#[derive(Debug)]
+/// The parts of a request that precede its body. It has no `Debug`, which would show a token.
 pub struct RequestHead {
     /// The matched entry of [`RestRoute::calls`].
     pub call: &'static str,
     pub method: Method,
     pub headers: HeaderMap,
+    /// `None` on an open node.
+    pub transport: Option<Transport>,
 }
 
 /// Matches a route's methods. Must follow [`match_path`].
 pub fn match_method(
     route: &'static RestRoute,
 ) -> impl Filter<Extract = (RequestHead,), Error = Rejection> + Clone {
-    warp::method().and(warp::header::headers_cloned()).and_then(
-        move |method: Method, headers: HeaderMap| {
+    for call in route.calls {
+        debug_assert!(table::need(call).is_some(), "{call} has no row in the access table");
+    }
+    warp::method().and(warp::header::headers_cloned()).and(warp::ext::optional()).and_then(
+        move |method: Method, headers: HeaderMap, transport: Option<Transport>| {
             future::ready(match route.call(&method) {
-                Some(call) => Ok(RequestHead { call, method, headers }),
+                Some(call) => Ok(RequestHead { call, method, headers, transport }),
                 None => {
                     let trace = request_id::trace(&headers);
                     let refused = MethodNotAllowed { method, allow: route.allow, trace };

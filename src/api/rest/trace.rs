@@ -16,6 +16,7 @@ use super::{
     route::{BodyKind, RestRoute},
 };
 use crate::{
+    access::lease::Lease,
     backend::NodePhase,
     error::{ApiError, ErrorCode},
 };
@@ -252,6 +253,8 @@ async fn steps(request: &RestRequest) -> RestResult {
     let limit = limit.map_or(STEPS_DEFAULT, |limit| limit as usize);
     let wait = request.query_number("wait", 0..=WAIT_SECS_MAX)?.unwrap_or_default();
     let _permit = if wait > 0 { Some(request.acquire_long_poll()?) } else { None };
+    let lease = request.caller().filter(|_| wait > 0).map(|caller| caller.open_lease(|| {}));
+    let lease = lease.transpose()?.flatten();
     let mut phase = request.backend().phase.clone();
     // A draining node waits for its requests, so a long poll must end at the drain. A closed
     // channel counts as draining.
@@ -272,11 +275,13 @@ async fn steps(request: &RestRequest) -> RestResult {
         }
         tokio::select! {
             biased;
+            error = Lease::ended(lease.as_deref()) => return Err(error),
             () = &mut end => break records,
             () = &mut stopping => break records,
             () = grown => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
+    lease.as_deref().map(Lease::check).transpose()?;
     let next = records.last().map_or(after.unwrap_or_default(), |record| record.seq);
     send(request, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
 }

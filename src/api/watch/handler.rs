@@ -8,6 +8,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::{EventOptions, QueuedReply, REPLY_BYTES_MAX, Reply, RequestError, State, request};
 use crate::{
+    access::{Caller, lease::Lease},
     backend::{Backend, Call},
     error::ApiError,
     live::{self, MOVES_MAX},
@@ -18,7 +19,7 @@ use nomad_proto::spatial::{
     Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
     watch_request::Request,
 };
-use nomad_service::{Frontend, WatchControl};
+use nomad_service::{Frontend, ServiceError, WatchControl};
 
 /// The name of a batch of moves in traces and metrics.
 const BATCH_KIND: &str = "PositionBatch";
@@ -31,7 +32,10 @@ pub(crate) struct RequestHandler {
     backend: Arc<Backend>,
     frontend: Frontend,
     context: SessionContext,
+    /// Has full access: see [`Self::command`].
     control: WatchControl,
+    /// `None` if the client has no credential, and so has full access.
+    lease: Option<Arc<Lease>>,
     replies: mpsc::Sender<QueuedReply>,
     /// One permit per byte that the queue of replies can still take.
     reply_bytes: Arc<Semaphore>,
@@ -42,22 +46,60 @@ impl RequestHandler {
     pub(super) fn new(
         (backend, frontend): (&Arc<Backend>, Frontend),
         context: SessionContext,
-        control: WatchControl,
+        (control, lease): (WatchControl, Option<Arc<Lease>>),
         replies: mpsc::Sender<QueuedReply>,
         state: Arc<Mutex<State>>,
     ) -> Self {
         let (backend, reply_bytes) =
             (Arc::clone(backend), Arc::new(Semaphore::new(REPLY_BYTES_MAX)));
-        Self { backend, frontend, context, control, replies, reply_bytes, state }
+        Self { backend, frontend, context, control, lease, replies, reply_bytes, state }
     }
 
     pub(crate) fn context(&self) -> &SessionContext {
         &self.context
     }
 
-    /// Completes when the responses have been dropped.
+    /// Completes when the responses have been dropped, or the credential is no longer valid.
     pub(crate) async fn closed(&self) {
-        self.replies.closed().await;
+        tokio::select! {
+            biased;
+            () = self.replies.closed() => {}
+            _ = self.lease_ended() => {}
+        }
+    }
+
+    /// Completes when the client's credential has expired or is revoked.
+    pub(crate) async fn lease_ended(&self) -> ApiError {
+        Lease::ended(self.lease.as_deref()).await
+    }
+
+    /// Checks the credential, and counts a request towards its rate limit.
+    fn admit(&self) -> Result<Option<Caller>, ApiError> {
+        self.lease.as_deref().map(Lease::admit).transpose()
+    }
+
+    /// Runs a command with the grants of `caller`.
+    async fn command<F: Future<Output = Result<(), ServiceError>>>(
+        &self,
+        caller: Option<Caller>,
+        run: impl FnOnce(WatchControl) -> F,
+    ) -> Result<(), ApiError> {
+        let control = match caller.as_ref().and_then(Caller::access) {
+            Some(access) => self.control.clone().with_access(Arc::clone(access)),
+            None => self.control.clone(),
+        };
+        let result = run(control).await.map_err(ApiError::from);
+        if let Some(caller) = caller {
+            caller.record_denial(result.as_ref().err());
+        }
+        result
+    }
+
+    /// Renews the credential. A stream that has none needs none, and ignores the token.
+    async fn renew(&self, token: &str) -> Result<(), ApiError> {
+        let Some(lease) = &self.lease else { return Ok(()) };
+        let has_watches = !self.state.lock().watches.is_empty();
+        Box::pin(lease.renew(token, has_watches)).await
     }
 
     /// Executes a request of a multiplexed stream. A refusal becomes an `error` event.
@@ -70,8 +112,10 @@ impl RequestHandler {
                 let wants_ack = batch.seq != 0;
                 (0, self.move_batch(batch, wants_ack).await)
             }
+            Some(Request::Token(token)) => (0, self.renew(&token).await),
             None => {
-                let detail = "the request is none of start, update, cancel and positions; set one";
+                let detail =
+                    "the request is none of start, update, cancel, positions and token; set one";
                 (0, Err(ApiError::invalid("request", detail)))
             }
         };
@@ -103,18 +147,22 @@ impl RequestHandler {
             );
             return Err(ApiError::invalid("watch", detail));
         }
+        let caller = self.admit()?;
+        if let Some(caller) = &caller {
+            caller.check_watch_count(self.state.lock().watches.len())?;
+        }
         let spec = request::spec(start)?;
         // Before the start, because the first events may arrive before its result.
         let options = EventOptions { with_values: spec.with_values, with_versions };
         Arc::make_mut(&mut self.state.lock().watches).insert(watch, options);
-        let started = self.control.start(watch, spec).await;
-        Ok(started.inspect_err(|_| self.forget(watch))?)
+        let started = self.command(caller, |it| async move { it.start(watch, spec).await }).await;
+        started.inspect_err(|_| self.forget(watch))
     }
 
     async fn update(&self, Update { watch, area }: Update) -> Result<(), ApiError> {
         let _handling = Handling::new(&self.state);
-        let selector = request::area_selector(area)?;
-        Ok(self.control.update(watch, selector).await?)
+        let (caller, selector) = (self.admit()?, request::area_selector(area)?);
+        self.command(caller, |it| async move { it.update(watch, selector).await }).await
     }
 
     async fn cancel(&self, watch: u32) -> Result<(), ApiError> {
@@ -131,10 +179,10 @@ impl RequestHandler {
     /// Applies a batch of live moves, and acknowledges it if `wants_ack` or a move is refused.
     ///
     /// # Errors
-    /// The batch has too many moves; none was applied.
+    /// The batch has too many moves, or a token that is refused; none was applied.
     pub(crate) async fn move_batch(
         &self,
-        PositionBatch { seq, moves }: PositionBatch,
+        PositionBatch { seq, moves, token }: PositionBatch,
         wants_ack: bool,
     ) -> Result<(), ApiError> {
         let _handling = Handling::new(&self.state);
@@ -142,6 +190,9 @@ impl RequestHandler {
             let count = moves.len();
             let detail = format!("the batch {seq} has {count} moves; send at most {MOVES_MAX}");
             return Err(ApiError::invalid("moves", detail));
+        }
+        if !token.is_empty() {
+            self.renew(&token).await?;
         }
         let refused = match self.apply(&moves).await {
             Ok(results) => refusals(moves, results.iter().map(|result| result.as_ref().err())),
@@ -158,8 +209,11 @@ impl RequestHandler {
     /// Admits, executes and records a batch as one request.
     async fn apply(&self, moves: &[Move]) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
         let mut call = Call::begin(&self.backend, self.frontend, BATCH_KIND, None, None);
-        let results = match self.context.admit() {
-            Ok(_permit) => live::move_all(&mut call, moves.iter().map(request::live_move)).await,
+        let results = match self.admit().and_then(|caller| Ok((caller, self.context.admit()?))) {
+            Ok((caller, _permit)) => {
+                call.set_caller(caller);
+                live::move_all(&mut call, moves.iter().map(request::live_move)).await
+            }
             Err(error) => Err(error),
         };
         let code = results.as_ref().err().map(|error| error.code);

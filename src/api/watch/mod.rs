@@ -9,6 +9,7 @@
 //! - Replies wait in a queue of [`REPLY_BYTES_MAX`]. While it is full, no request is read; the
 //!   connection's timeouts then close a client that does not read.
 //! - Events are taken from the node only when the transport can send them.
+//! - Once the client's credential has expired or is revoked, the session only reports that.
 
 mod handler;
 mod request;
@@ -29,6 +30,7 @@ pub(crate) use self::{
     responses::Responses,
 };
 use crate::{
+    access::Caller,
     backend::Backend,
     error::{ApiError, ErrorCode},
     server::session::SessionContext,
@@ -94,15 +96,31 @@ pub(crate) fn too_large_error() -> ApiError {
 
 /// Opens a session. Dropping the handler means that the client sends no more requests; dropping the
 /// responses ends the watches.
+///
+/// # Errors
+/// The caller has too many streams.
 pub(crate) fn open(
     backend: &Arc<Backend>,
     frontend: Frontend,
     context: SessionContext,
-) -> (RequestHandler, Responses) {
+    caller: Option<&Caller>,
+) -> Result<(RequestHandler, Responses), ApiError> {
     let (control, batches) = backend.service.open_watches(frontend);
+    let batches = Arc::new(Mutex::new(Some(batches)));
+    let unread = Arc::downgrade(&batches);
+    let end_watches = move || drop(unread.upgrade().and_then(|batches| batches.lock().take()));
+    let lease = caller.map(|caller| caller.open_lease(end_watches)).transpose()?.flatten();
     let (sender, receiver) = mpsc::channel(REPLIES_MAX);
     let state = Arc::<Mutex<State>>::default();
     let idle_timeout = backend.config.limits.idle_timeout;
-    let responses = Responses::new(batches, receiver, Arc::clone(&state), &context, idle_timeout);
-    (RequestHandler::new((backend, frontend), context, control, sender, state), responses)
+    let responses = Responses::new(
+        (batches, lease.clone()),
+        receiver,
+        Arc::clone(&state),
+        &context,
+        idle_timeout,
+    );
+    let handler =
+        RequestHandler::new((backend, frontend), context, (control, lease), sender, state);
+    Ok((handler, responses))
 }

@@ -17,6 +17,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::{QueuedReply, REPLIES_MAX, Reply, Response, State};
 use crate::{
+    access::lease::Lease,
     error::{ApiError, ErrorCode},
     server::session::SessionContext,
 };
@@ -26,10 +27,15 @@ use nomad_service::{ServiceError, WatchBatches};
 /// Ticks of the idle timer per `limits.idleTimeout`.
 const IDLE_TICKS: u32 = 4;
 
+/// The end of the lease takes the batches, which ends the watches even if the client does not read.
+type SharedBatches = Arc<Mutex<Option<WatchBatches>>>;
+
 /// The half of a session that yields its responses. An error is the last item. It ends without one
 /// when the client sends no more requests and has no watch.
 pub(crate) struct Responses {
-    batches: WatchBatches,
+    batches: SharedBatches,
+    /// The lease, and the future that wakes this stream at its end.
+    lease: Option<(Arc<Lease>, Pin<Box<WaitForCancellationFutureOwned>>)>,
     replies: mpsc::Receiver<QueuedReply>,
     state: Arc<Mutex<State>>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -42,7 +48,7 @@ pub(crate) struct Responses {
 
 impl Responses {
     pub(super) fn new(
-        batches: WatchBatches,
+        (batches, lease): (SharedBatches, Option<Arc<Lease>>),
         replies: mpsc::Receiver<QueuedReply>,
         state: Arc<Mutex<State>>,
         context: &SessionContext,
@@ -52,8 +58,14 @@ impl Responses {
         idle_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         idle_timer.reset();
         let closing = Box::pin(context.closing());
+        let lease = lease.map(|lease| (Arc::clone(&lease), Box::pin(lease.cancelled())));
         let (error, has_ended) = (None, false);
-        Self { batches, replies, state, closing, idle_timer, idle_timeout, error, has_ended }
+        Self { batches, lease, replies, state, closing, idle_timer, idle_timeout, error, has_ended }
+    }
+
+    /// Returns why the client's credential is no longer valid, if so.
+    fn lease_error(&self) -> Option<ApiError> {
+        self.lease.as_ref()?.0.reason().cloned()
     }
 
     /// Adds the waiting replies. Returns whether the handler is gone.
@@ -73,7 +85,8 @@ impl Responses {
     /// Adds the next batch of events, if there is one.
     fn poll_events(&mut self, cx: &mut Context<'_>, response: &mut Response) {
         while response.events.is_empty() && self.error.is_none() {
-            match self.batches.poll_next_unpin(cx) {
+            let next = self.batches.lock().as_mut().map(|batches| batches.poll_next_unpin(cx));
+            match next.unwrap_or(Poll::Pending) {
                 Poll::Pending => return,
                 Poll::Ready(Some(Ok(events))) => response.events = events,
                 Poll::Ready(Some(Err(error))) => {
@@ -123,20 +136,24 @@ impl Stream for Responses {
         if this.has_ended {
             return Poll::Ready(None);
         }
-        if this.error.is_none() {
+        if this.error.is_none() && this.lease_error().is_none() {
             let mut response = Response::default();
             let is_input_closed = this.poll_replies(cx, &mut response);
             this.poll_events(cx, &mut response);
             if !response.is_empty() {
                 return Poll::Ready(Some(Ok(response)));
             }
-            if this.error.is_none() && is_input_closed && this.state.lock().watches.is_empty() {
+            let has_error = this.error.is_some() || this.lease_error().is_some();
+            if !has_error && is_input_closed && this.state.lock().watches.is_empty() {
                 this.has_ended = true;
                 return Poll::Ready(None);
             }
         }
+        if let Some((_, ended)) = &mut this.lease {
+            let _ = ended.as_mut().poll(cx);
+        }
         // After the events, so that the bookmark of a stopping node is sent first.
-        let error = this.error.take().or_else(|| this.poll_idle(cx));
+        let error = this.lease_error().or(this.error.take()).or_else(|| this.poll_idle(cx));
         let error = error.or_else(|| this.closing.as_mut().poll(cx).is_ready().then(closing_error));
         this.has_ended = error.is_some();
         error.map_or(Poll::Pending, |error| Poll::Ready(Some(Err(error))))

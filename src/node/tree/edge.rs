@@ -5,8 +5,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::{EDGE, network::NetworkActors};
-use crate::resources::Resources;
+use crate::{StartError, resources::Resources};
 use nomad_api::{
+    access::Guard,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
     grpc,
     metrics::{
@@ -15,6 +16,7 @@ use nomad_api::{
         homes::{HomesCollector, SettlingCollector},
         network::NetworkCollector,
         overlay::OverlayCollector,
+        security::SecurityCollector,
         storage::StorageCollector,
         watch::WatchCollector,
     },
@@ -27,6 +29,7 @@ use nomad_api::{
 use nomad_network::{GrpcProbe, Libp2pOverlay, Links};
 use nomad_ports::{ObjectStore as _, Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker};
+use nomad_security::SecurityError;
 use nomad_service::{NodeService, Storage, latency::OperationLatencies};
 
 pub fn wire(
@@ -55,7 +58,7 @@ pub fn backend(
     storage: Storage,
     network_actors: &NetworkActors,
     phase: watch::Receiver<NodePhase>,
-) -> Arc<Backend> {
+) -> Result<Arc<Backend>, StartError> {
     let Resources { system, config, view, .. } = node;
     let clients = &node.limits.clients;
     let store = Arc::clone(&node.store);
@@ -84,13 +87,18 @@ pub fn backend(
         sweeper: storage.sweeper,
         realtime: network_actors.realtime.clone(),
         revocations: network_actors.revocations.clone(),
-        probe: Arc::new(GrpcProbe),
+        probe: Arc::new(GrpcProbe { security: node.security.clone() }),
         limits: service_limits(config),
         latencies,
     });
     let metrics = metrics.with_collector(Box::new(WatchCollector(Arc::clone(&service))));
-    Arc::new(Backend {
+    let start_guard = |security| Guard::start(security, Arc::clone(&service), &config.security);
+    let guard = node.security.clone().map(start_guard).transpose();
+    let guard = guard.map_err(|error| SecurityError::invalid("security.tokens", error))?;
+    let metrics = metrics.with_collector(Box::new(SecurityCollector(guard.clone())));
+    Ok(Arc::new(Backend {
         service,
+        guard,
         storage_stats: storage.stats,
         network,
         boots: Arc::clone(&node.boots),
@@ -102,7 +110,7 @@ pub fn backend(
         store_stats,
         started: system.clock.monotonic(),
         demo: Default::default(),
-    })
+    }))
 }
 
 fn with_collectors(

@@ -55,7 +55,7 @@ impl Tree {
         let network = network::wire(node, &storage);
         let mut group_children = group::wire(node, &storage, &network);
         let storage_children = std::mem::take(&mut storage.children);
-        let backend = edge::backend(node, storage, &network, phase.subscribe());
+        let backend = edge::backend(node, storage, &network, phase.subscribe())?;
         let (edges, edge_children) = edge::wire(node, &backend);
         let service = Arc::clone(&backend.service);
         // After `membership`, because it writes to the group.

@@ -33,7 +33,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 50] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 52] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -75,6 +75,8 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 50] = [
     &status::STATUS,
     &super::groups::GROUPS,
     &super::groups::GROUP,
+    &super::security::WHOAMI,
+    &super::security::REVOCATIONS,
     &leave::LEAVE,
     &status::HEALTHZ,
     &status::READYZ,

@@ -22,6 +22,7 @@ struct Message {
     update: Option<Update>,
     cancel: Option<Cancel>,
     positions: Option<Positions>,
+    token: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -123,19 +124,23 @@ fn base64_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::
 /// Parses a text frame.
 pub fn parse(text: &str) -> Result<WatchRequest, ApiError> {
     let message = serde_json::from_str(text).map_err(|error| explain(text, &error))?;
-    let Message { start, update, cancel, positions } = message;
-    let request = match (start, update, cancel, positions) {
-        (Some(start), None, None, None) => Request::Start(start.into_proto()?),
-        (None, Some(Update { watch, area }), None, None) => {
+    let Message { start, update, cancel, positions, token } = message;
+    let request = match (start, update, cancel, positions, token) {
+        (Some(start), None, None, None, None) => Request::Start(start.into_proto()?),
+        (None, Some(Update { watch, area }), None, None, None) => {
             Request::Update(proto::Update { watch, area: Some(area.into_proto()) })
         }
-        (None, None, Some(Cancel { watch }), None) => Request::Cancel(proto::Cancel { watch }),
-        (None, None, None, Some(Positions { seq, moves })) => {
-            let moves = moves.into_iter().map(Move::into_proto).collect();
-            Request::Positions(proto::PositionBatch { seq, moves })
+        (None, None, Some(Cancel { watch }), None, None) => {
+            Request::Cancel(proto::Cancel { watch })
         }
+        (None, None, None, Some(Positions { seq, moves }), None) => {
+            let moves = moves.into_iter().map(Move::into_proto).collect();
+            Request::Positions(proto::PositionBatch { seq, moves, token: String::new() })
+        }
+        (None, None, None, None, Some(token)) => Request::Token(token),
         _ => {
-            let detail = "the message must have exactly one of start, update, cancel and positions";
+            let detail =
+                "the message must have exactly one of start, update, cancel, positions and token";
             return Err(ApiError::invalid("request", detail));
         }
     };

@@ -6,6 +6,7 @@ mod query;
 mod sse;
 mod websocket;
 
+use http::{HeaderValue, header};
 use warp::{Filter as _, reply::Response};
 
 use self::{json_response::EventJson, query::WatchQuery};
@@ -15,7 +16,7 @@ use super::{
     request::{RestContext, RestRequest},
     route::{self, RestRoute},
 };
-use crate::{error::ApiError, server::session::SessionContext};
+use crate::{access::bearer::Fallback, server::session::SessionContext};
 
 pub static WATCH: RestRoute = RestRoute::get(&["GET /nomad/v1/watch"]).with_query(&[
     "id", "bbox", "circle", "polygon", "around", "radius", "prefix", "minZ", "maxZ", "value",
@@ -30,10 +31,25 @@ pub fn route(shared: &RestContext) -> Routes {
         .and(route::query())
         .and(warp::ext::optional::<SessionContext>())
         .then(move |path, head, query: String, context| {
-            let checked = WATCH.check_query(&query);
-            watch(RestRequest::new(shared.clone(), path, head, query), checked, context)
+            admit(RestRequest::new(shared.clone(), path, head, query), context)
         })
         .boxed()
+}
+
+async fn admit(mut request: RestRequest, context: Option<SessionContext>) -> Response {
+    let is_websocket = websocket::is_requested(request.headers());
+    let fallback = if is_websocket { Fallback::Subprotocol } else { Fallback::Cookie };
+    let accepts_cookie = !is_websocket && request.backend().guard.is_some();
+    let mut response = match request.admit(&WATCH, fallback).await {
+        Ok(()) => watch(request, context).await,
+        Err(refusal) => *refusal,
+    };
+    if accepts_cookie {
+        // Without it, a page of a listed origin cannot read the response to its cookie.
+        let allowed = HeaderValue::from_static("true");
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, allowed);
+    }
+    response
 }
 
 /// Watches ids, a prefix or an area.
@@ -45,6 +61,9 @@ pub fn route(shared: &RestContext) -> Routes {
 /// With `Upgrade: websocket` (subprotocol `nomad.watch.v1`), the connection takes any number of
 /// watches and live moves, as the messages of the gRPC method `Watch` in JSON or protobuf. The
 /// selector is then optional, and starts watch 0.
+///
+/// A browser that cannot set `Authorization` gives its token in a further subprotocol,
+/// `bearer.TOKEN`, or for server-sent events in the cookie `nomad_token`.
 #[utoipa::path(
     get, path = "/nomad/v1/watch", operation_id = "watch", tag = "objects",
     params(
@@ -57,14 +76,9 @@ pub fn route(shared: &RestContext) -> Routes {
         BadInput, Forbidden, Unready
     )
 )]
-pub async fn watch(
-    request: RestRequest,
-    query_check: Result<(), ApiError>,
-    context: Option<SessionContext>,
-) -> Response {
+pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Response {
     request
         .respond(async move |call, request| {
-            query_check?;
             let start = query::start(request)?;
             if websocket::is_requested(request.headers()) {
                 return websocket::accept(request, context, start).await;

@@ -36,7 +36,8 @@ pub async fn respond(
     start: Start,
 ) -> RestResult {
     let context = SessionContext::require(context)?;
-    let (handler, responses) = watch::open(request.backend(), Frontend::Rest, context);
+    let (handler, responses) =
+        watch::open(request.backend(), Frontend::Rest, context, request.caller())?;
     handler.start(start).await?;
     let mut response = if *request.method() == Method::HEAD {
         Response::default()

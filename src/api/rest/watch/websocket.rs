@@ -29,6 +29,7 @@ use tokio_tungstenite::{
 
 use super::{json_request, json_response};
 use crate::{
+    access::bearer::SUBPROTOCOL_PREFIX,
     error::{ApiError, ErrorCode},
     rest::{
         json::shorten,
@@ -46,6 +47,9 @@ use nomad_proto::spatial::{Start, WatchRequest};
 use nomad_service::Frontend;
 
 const SUBPROTOCOL: &str = "nomad.watch.v1";
+
+/// Its names, in the order of preference.
+const SUBPROTOCOLS: [&str; 2] = [SUBPROTOCOL, "nomad"];
 
 /// The size of one read. The library's default is 128 KiB per connection.
 const READ_BYTES: usize = 4 << 10;
@@ -96,7 +100,8 @@ pub async fn accept(
     origin::check_writer(request.headers(), &backend.config.rest.cors.origins)?;
     let response = handshake(request)?;
     let context = SessionContext::require(context)?;
-    let (handler, responses) = watch::open(backend, Frontend::Rest, context.clone());
+    let (handler, responses) =
+        watch::open(backend, Frontend::Rest, context.clone(), request.caller())?;
     if let Some(start) = start {
         handler.start(start).await?;
     }
@@ -118,8 +123,11 @@ fn handshake(request: &RestRequest) -> RestResult {
         ApiError::invalid("Sec-WebSocket-Key", detail)
     })?;
     let subprotocols: Vec<_> = items(headers, &header::SEC_WEBSOCKET_PROTOCOL).collect();
-    if !subprotocols.is_empty() && !subprotocols.contains(&SUBPROTOCOL) {
-        let given = subprotocols.join(", ");
+    let chosen = SUBPROTOCOLS.into_iter().find(|known| subprotocols.contains(known));
+    if !subprotocols.is_empty() && chosen.is_none() {
+        let hide_token =
+            |it| if str::starts_with(it, SUBPROTOCOL_PREFIX) { "bearer.TOKEN" } else { it };
+        let given = subprotocols.into_iter().map(hide_token).collect::<Vec<_>>().join(", ");
         let detail =
             format!("the subprotocol is {:?}; give {SUBPROTOCOL} or none", shorten(&given));
         return Err(ApiError::invalid("Sec-WebSocket-Protocol", detail));
@@ -129,8 +137,8 @@ fn handshake(request: &RestRequest) -> RestResult {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.typed_insert(SecWebsocketAccept::from(key));
-    if !subprotocols.is_empty() {
-        headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
+    if let Some(chosen) = chosen {
+        headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(chosen));
     }
     Ok(response)
 }
@@ -148,9 +156,10 @@ async fn serve(
         .max_frame_size(Some(MESSAGE_BYTES_MAX));
     let socket = Socket::from_raw_socket(socket, Role::Server, Some(config)).await;
     let ((mut sink, mut frames), peer) = (socket.split(), Peer::default());
-    // The writer goes first: a client that never pauses would use up the task's budget in the reader.
+    // The writer precedes the reader: a client that never pauses would use up the task's budget.
     let close = tokio::select! {
         biased;
+        error = handler.lease_ended() => Some(error_close(&error)),
         close = write(&mut sink, responses, &peer, ping_interval) => close,
         close = read(&mut frames, &handler, &peer) => close,
     };

@@ -27,7 +27,8 @@ async fn stream_positions(
     fixture: &Fixture,
     batches: Vec<Vec<Move>>,
 ) -> Vec<Result<PositionAck, Status>> {
-    let batches = (0..).zip(batches).map(|(seq, moves)| PositionBatch { seq, moves });
+    let batches =
+        (0..).zip(batches).map(|(seq, moves)| PositionBatch { seq, moves, token: String::new() });
     let acks = fixture.client().await.stream_positions(stream::iter(batches)).await.unwrap();
     assert_eq!(acks.metadata().get("nomad-durability").unwrap(), "memory");
     within(acks.into_inner().collect()).await
@@ -71,7 +72,7 @@ async fn move_event_has_at_most_48_bytes_beside_id() {
     watch.expect(Kind::SnapshotEnd).await;
     let position = Some(Position { x: 2.1, y: 1.3, z: Some(0.7) });
     let moves = vec![Move { id: "player:1".into(), position, detail: Bytes::new() }];
-    watch.send(Request::Positions(PositionBatch { seq: 0, moves })).await;
+    watch.send(Request::Positions(PositionBatch { seq: 0, moves, token: String::new() })).await;
     let event = watch.expect(Kind::Move).await;
     assert!(event.distance.is_some() && event.object.as_ref().unwrap().position == position);
     let size_bytes = WatchResponse { events: vec![event], ..Default::default() }.encoded_len();

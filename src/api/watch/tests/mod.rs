@@ -2,6 +2,7 @@
 
 mod grpc;
 mod limits;
+mod security;
 mod sse;
 mod websocket;
 
@@ -86,6 +87,7 @@ impl Fixture {
             exempt: Arc::new(Admission::new(8, 1 << 20)),
             connection_slots: backend.connection_slots.clone(),
             limits: backend.config.limits.clone(),
+            tls: None,
         };
         let args = ListenerArgs::default()
             .with(rest_socket, limits.clone(), crate::rest::edge(backend.clone()))

@@ -1,0 +1,212 @@
+//! Endpoints for credentials: the caller's own, and revocations.
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use http::Method;
+use serde::Serialize;
+use utoipa::ToSchema;
+use warp::reply::Response;
+
+use super::{
+    json::{Members, shorten},
+    openapi_parts::{BadInput, MediaType, PreconditionFailed, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
+};
+use crate::{
+    backend::Call,
+    error::{ApiError, ErrorCode},
+};
+use nomad_core::{access::Grant, model::time::UnixMs, revocation::Revoked};
+use nomad_security::token::rfc3339;
+
+pub static WHOAMI: RestRoute = RestRoute::get(&["GET /nomad/v1/whoami"]);
+pub static REVOCATIONS: RestRoute = RestRoute::new(
+    "GET, HEAD, POST",
+    &["GET /nomad/v1/revocations", "POST /nomad/v1/revocations"],
+    BodyKind::Small,
+)
+.with_query(&["limit", "cursor"]);
+
+/// Default and maximum page size.
+const PAGE_MAX: u64 = 1_000;
+
+/// The caller's credential.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Identity<'a> {
+    /// The subject; null without a credential.
+    subject: Option<&'a str>,
+    /// `token`, `certificate`, or `none` if the node does not enforce security.
+    credential: &'static str,
+    /// Its grants, including those of its roles.
+    grants: &'a [String],
+    /// When it expires, as in RFC 3339.
+    expires_at: Option<String>,
+}
+
+/// The name whose credentials to revoke. Give one member.
+#[derive(Debug, ToSchema)]
+#[schema(example = json!({ "subject": "player-1" }))]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct NewRevocation {
+    /// The subject of tokens and client certificates.
+    #[schema(nullable, min_length = 1, max_length = 256)]
+    subject: Option<String>,
+    /// The common name of node certificates.
+    #[schema(nullable, min_length = 1, max_length = 256)]
+    node: Option<String>,
+}
+
+/// A stored revocation.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevocationReceipt {
+    /// Credentials issued until this time are refused; as in RFC 3339.
+    revoked_at: String,
+    /// The members of this node's group that have stored it. The other nodes follow.
+    nodes: u32,
+    /// The members of that group.
+    members: u32,
+}
+
+/// A page of revocations.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RevocationPage<'a> {
+    /// The subjects, then the nodes, each sorted by name.
+    items: Vec<RevocationItem<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<String>,
+}
+
+/// A revoked subject or node.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevocationItem<'a> {
+    /// The subject of tokens and client certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    /// The common name of node certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<&'a str>,
+    /// Credentials issued until this time are refused; as in RFC 3339.
+    revoked_at: String,
+}
+
+impl<'a> RevocationItem<'a> {
+    fn of(&(revoked, at): &(&'a Revoked, UnixMs)) -> Self {
+        let (subject, node) = match revoked {
+            Revoked::Subject(name) => (Some(&**name), None),
+            Revoked::Node(name) => (None, Some(&**name)),
+        };
+        Self { subject, node, revoked_at: rfc3339(at) }
+    }
+}
+
+/// Returns the caller's subject and grants.
+#[utoipa::path(
+    get, path = "/nomad/v1/whoami", operation_id = "whoami", tag = "security",
+    responses((status = 200, description = "The credential", body = Identity))
+)]
+pub async fn whoami(request: RestRequest) -> Response {
+    request.respond(async |call, _| Ok(identity(call))).await
+}
+
+fn identity(call: &Call) -> Response {
+    let everything = [Grant::Admin.to_string()];
+    response::ok(&match call.caller().and_then(|caller| caller.credential()) {
+        Some(credential) => Identity {
+            subject: Some(credential.access().subject()),
+            credential: credential.kind(),
+            grants: credential.grants(),
+            expires_at: Some(rfc3339(credential.expires_at())),
+        },
+        None => {
+            Identity { subject: None, credential: "none", grants: &everything, expires_at: None }
+        }
+    })
+}
+
+/// Dispatches by method.
+pub async fn revocations(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| match *request.method() {
+            Method::POST => revoke(call, request).await,
+            _ => list(request),
+        })
+        .await
+}
+
+/// Revokes the credentials that a subject or a node has been issued until now.
+///
+/// Every node refuses them within seconds, and ends their streams. Later ones are valid. A revocation
+/// cannot be undone.
+#[utoipa::path(
+    post, path = "/nomad/v1/revocations", operation_id = "revoke", tag = "security",
+    request_body = NewRevocation,
+    responses(
+        (status = 200, description = "A majority of the group has stored it", body = RevocationReceipt),
+        BadInput, MediaType, PreconditionFailed, Unready
+    )
+)]
+pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
+    let body = request.body()?;
+    let members = Members::read(&body)?;
+    let revoked = match (members.text("subject")?, members.text("node")?) {
+        (Some(subject), None) => Revoked::Subject(subject.to_owned()),
+        (None, Some(node)) => Revoked::Node(node.to_owned()),
+        _ => {
+            let detail = r#"give either {"subject": "NAME"} or {"node": "NAME"}"#;
+            return Err(ApiError::invalid("subject", detail));
+        }
+    };
+    if request.backend().guard.is_none() {
+        let detail = "security.mode is open, so this node checks no credentials; set \
+                      security.networkKey first";
+        return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
+    }
+    let receipt = call.revoke(revoked).await?;
+    let (revoked_at, nodes, members) = (rfc3339(receipt.at), receipt.nodes, receipt.members);
+    Ok(response::ok(&RevocationReceipt { revoked_at, nodes, members }))
+}
+
+/// Lists the revocations that this node knows.
+#[utoipa::path(
+    get, path = "/nomad/v1/revocations", operation_id = "listRevocations", tag = "security",
+    params(
+        ("limit" = Option<u32>, Query, description = "Maximum entries per page; default 1000", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", pattern = "^([sn][A-Za-z0-9_-]+)?$"),
+    ),
+    responses((status = 200, description = "A page", body = RevocationPage), BadInput)
+)]
+pub fn list(request: &RestRequest) -> RestResult {
+    let limit = request.query_number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_MAX) as usize;
+    let after = request.query("cursor")?.filter(|text| !text.is_empty());
+    let after = after.map(|text| read_cursor(&text)).transpose()?;
+    let all = request.backend().service.revocations().borrow().clone();
+    let mut rest = all.iter().filter(|(revoked, _)| after.as_ref().is_none_or(|it| *revoked > it));
+    let page: Vec<_> = rest.by_ref().take(limit).collect();
+    let next = rest.next().and(page.last()).map(|(last, _)| write_cursor(last));
+    Ok(response::ok(&RevocationPage { items: page.iter().map(RevocationItem::of).collect(), next }))
+}
+
+fn write_cursor(last: &Revoked) -> String {
+    let kind = if matches!(last, Revoked::Node(_)) { 'n' } else { 's' };
+    format!("{kind}{}", URL_SAFE_NO_PAD.encode(last.name()))
+}
+
+fn read_cursor(text: &str) -> Result<Revoked, ApiError> {
+    let name = |encoded| String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok();
+    let last = match text.split_at_checked(1) {
+        Some(("s", encoded)) => name(encoded).map(Revoked::Subject),
+        Some(("n", encoded)) => name(encoded).map(Revoked::Node),
+        _ => None,
+    };
+    last.ok_or_else(|| {
+        let detail = format!(
+            "cursor is {:?}, which this node did not issue; omit it to get the first page",
+            shorten(text)
+        );
+        ApiError::invalid("cursor", detail)
+    })
+}
