@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clock of {{ $labels.instance }} is off by {{ $value }} s"
+      - alert: NomadCertificateExpiring
+        expr: (nomad_security_certificate_expiry_timestamp_seconds > 0) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
       - alert: NomadSuperseded
         expr: nomad_superseded == 1
         labels: {severity: critical}
