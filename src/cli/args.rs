@@ -11,7 +11,9 @@ use http::HeaderValue;
 
 use super::{
     bench::{BenchArgs, RestBase},
+    credentials::CredentialArgs,
     help,
+    security::{NetworkCommand, TokenCommand},
     watch::args::WatchArgs,
     world::PointArg,
 };
@@ -125,6 +127,18 @@ pub(super) enum Command {
     /// Restore objects from a snapshot on standard input
     #[command(after_help = help::RESTORE)]
     Restore(ConnectionArgs),
+    /// Create, rotate and use the key of a secure network
+    #[command(after_help = help::NETWORK)]
+    Network {
+        #[command(subcommand)]
+        command: NetworkCommand,
+    },
+    /// Create, inspect and revoke the tokens of clients
+    #[command(after_help = help::TOKEN)]
+    Token {
+        #[command(subcommand)]
+        command: TokenCommand,
+    },
     /// Load a node and report throughput and latency percentiles
     Bench(BenchCommand),
     /// Print a completion script for a shell
@@ -206,7 +220,7 @@ pub(super) enum ConfigCommand {
     Check(ConfigFile),
 }
 
-/// Target node and timeout of a client command.
+/// Target node, timeout and credentials of a client command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Node")]
 pub(super) struct ConnectionArgs {
@@ -219,6 +233,8 @@ pub(super) struct ConnectionArgs {
     /// Maximum time to wait for a response
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "DURATION")]
     pub timeout: Duration,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
 }
 
 /// An object's id, value and attributes.
@@ -640,6 +656,8 @@ pub(super) struct BenchCommand {
     /// Data directory of a node on this machine [default: the lowest running nomad-data/node-N]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
 }
 
 /// Text for people or JSON for programs.

@@ -9,18 +9,22 @@ use http::{
 };
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{bench::RestBase, error::CliError};
+use super::{
+    bench::{RestBase, Scheme},
+    connector::{Connector, tls_problem},
+    credentials::Credentials,
+    error::CliError,
+};
 
 /// Maximum response size: the largest object in base64, plus slack.
 const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The lifetime of a token that the network key signs for one request. A watch then reconnects.
+const OWN_TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
 const EVENT_STREAM: &str = "text/event-stream";
 
 /// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
@@ -35,9 +39,12 @@ pub(super) fn encode(text: &str) -> String {
 /// Client for one node.
 #[derive(Debug, Clone)]
 pub(super) struct ApiClient {
-    base: RestBase,
+    connector: Connector,
+    /// The scheme that the user has named, which also applies to other nodes.
+    scheme: Option<Scheme>,
+    credentials: Credentials,
     timeout: Duration,
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<Connector, Full<Bytes>>,
 }
 
 #[derive(Debug, Clone)]
@@ -153,15 +160,32 @@ impl fmt::Display for CliRefusal {
 
 impl ApiClient {
     /// Connects lazily, on the first request.
-    pub(super) fn new(base: RestBase, timeout: Duration) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { base, timeout, client }
+    pub(super) fn new(
+        base: RestBase,
+        credentials: Credentials,
+        timeout: Duration,
+    ) -> Result<Self, CliError> {
+        let connector = Connector::new(&base, &credentials)?;
+        let client = Client::builder(TokioExecutor::new()).build(connector.clone());
+        Ok(Self { connector, scheme: base.scheme, credentials, timeout, client })
     }
 
     /// Returns a client for another node, at `host:port`.
-    pub(super) fn with_authority(&self, authority: &str) -> Self {
-        let base = RestBase::at(authority);
-        Self { base, timeout: self.timeout, client: self.client.clone() }
+    pub(super) fn with_authority(&self, authority: &str) -> Result<Self, CliError> {
+        let is_tls = self.base().scheme == Some(Scheme::Https);
+        let scheme = if is_tls { Some(Scheme::Https) } else { self.scheme };
+        let base = RestBase { scheme, ..RestBase::at(authority) };
+        Self::new(base, self.credentials.clone(), self.timeout)
+    }
+
+    /// Returns a client of the same node that sends no token.
+    pub(super) fn without_token(&self) -> Result<Self, CliError> {
+        let credentials = Credentials { bearer: None, ..self.credentials.clone() };
+        Self::new(self.base().clone(), credentials, self.timeout)
+    }
+
+    fn base(&self) -> &RestBase {
+        self.connector.base()
     }
 
     /// Sends a request and reads the whole response. A status other than 2xx is an error.
@@ -208,7 +232,7 @@ impl ApiClient {
 
     /// Returns the error for a response that a node would not send.
     pub(super) fn unexpected(&self, reason: impl fmt::Display) -> CliError {
-        CliError::UnexpectedResponse { url: self.base.to_string(), reason: reason.to_string() }
+        CliError::UnexpectedResponse { url: self.base().to_string(), reason: reason.to_string() }
     }
 
     async fn send_within(
@@ -216,7 +240,7 @@ impl ApiClient {
         request: CliRequest,
         limit: Duration,
     ) -> Result<CliResponse, CliError> {
-        let url = format!("{}{}", self.base, request.path);
+        let url = format!("{}{}", self.base(), request.path);
         let exchange = async {
             let (head, body) = self.open(request).await?.into_parts();
             Ok(CliResponse { headers: head.headers, body: self.read(body).await?, url })
@@ -226,7 +250,7 @@ impl ApiClient {
 
     /// Sends a request, and reads the body only if the status is an error.
     async fn open(&self, cli_request: CliRequest) -> Result<Response<Incoming>, CliError> {
-        let url = format!("{}{}", self.base, cli_request.path);
+        let url = format!("{}{}", self.base(), cli_request.path);
         let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| {
             CliError::InvalidRequest { what: "the address", reason: format!("{url}: {error}") }
         })?;
@@ -234,6 +258,9 @@ impl ApiClient {
         *request.method_mut() = cli_request.method;
         *request.uri_mut() = uri;
         *request.headers_mut() = cli_request.headers;
+        if let Some(value) = self.connector.authorization(OWN_TOKEN_LIFETIME)? {
+            request.headers_mut().insert(header::AUTHORIZATION, value);
+        }
         let response = self.client.request(request).await;
         let response = response.map_err(|error| self.connection_error(&error))?;
         if response.status().is_success() {
@@ -242,7 +269,28 @@ impl ApiClient {
         let (head, body) = response.into_parts();
         let body = self.read(body).await?;
         let refused = Box::new(CliRefusal::read(head.status, &head.headers, &body));
-        Err(CliError::Refused { what: cli_request.action, refused, hint: "" })
+        Err(CliError::Refused { what: cli_request.action, hint: self.hint(&refused), refused })
+    }
+
+    /// The way out of a refusal that concerns the credentials.
+    fn hint(&self, refused: &CliRefusal) -> &'static str {
+        let is_anonymous = self.credentials.bearer.is_none() && !self.credentials.has_certificate;
+        let is_plain = self.base().scheme == Some(Scheme::Http);
+        match refused.status {
+            StatusCode::FORBIDDEN if is_plain && refused.detail.contains("https") => {
+                "; name the network's ca.crt with --ca or NOMAD_CA, and begin any URL with https://"
+            }
+            StatusCode::UNAUTHORIZED if is_anonymous => {
+                "; give a token with --token-file or NOMAD_TOKEN, or the --network-key"
+            }
+            StatusCode::UNAUTHORIZED if !self.credentials.has_certificate => {
+                "; nomad token inspect shows what a token says, nomad token create makes a new one"
+            }
+            StatusCode::FORBIDDEN if !is_anonymous => {
+                "; nomad token create --grant makes a token with other grants"
+            }
+            _ => "",
+        }
     }
 
     async fn read(&self, body: Incoming) -> Result<Bytes, CliError> {
@@ -255,17 +303,20 @@ impl ApiClient {
         limit: Duration,
         work: impl Future<Output = Result<T, CliError>>,
     ) -> Result<T, CliError> {
-        let timed_out = |_| CliError::Timeout { url: self.base.clone(), waited: limit };
+        let timed_out = |_| CliError::Timeout { url: self.base().clone(), waited: limit };
         tokio::time::timeout(limit, work).await.map_err(timed_out)?
     }
 
     fn connection_error(&self, error: &(dyn std::error::Error + 'static)) -> CliError {
+        if let Some(reason) = tls_problem(error) {
+            return CliError::Tls { url: self.base().clone(), reason };
+        }
         // The innermost cause is the OS error; the outer ones only say "client error (Connect)".
         let mut last = error;
         while let Some(cause) = last.source() {
             last = cause;
         }
-        CliError::Connection { url: self.base.clone(), reason: last.to_string() }
+        CliError::Connection { url: self.base().clone(), reason: last.to_string() }
     }
 }
 

@@ -7,6 +7,9 @@ use http::StatusCode;
 use super::{
     bench::{BenchError, RestBase},
     client::CliRefusal,
+    credentials::CredentialError,
+    format::one_line,
+    security::SecurityCommandError,
 };
 use nomad_config::ConfigErrors;
 
@@ -44,6 +47,15 @@ pub(super) enum CliError {
     /// The connection to the node failed.
     #[error("no response from the node at {url}: {reason}; check that it runs there")]
     Connection { url: RestBase, reason: String },
+    /// The TLS handshake failed, and will fail again.
+    #[error("no secure connection to the node at {url}: {}", one_line(.reason))]
+    Tls { url: RestBase, reason: String },
+    /// A token, an authority or a certificate cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    /// `nomad network` or `nomad token` failed.
+    #[error(transparent)]
+    Security(#[from] SecurityCommandError),
     /// The request timed out; its outcome is unknown.
     #[error(
         "no response from the node at {url} within {}; the outcome is unknown; --timeout allows more time",
@@ -179,7 +191,9 @@ impl CliError {
             | Self::NoValue
             | Self::NoNodes
             | Self::TooManyNodes { .. }
+            | Self::Credentials(_)
             | Self::Config(_) => USAGE,
+            Self::Security(error) if error.is_usage() => USAGE,
             Self::SomeMissing { .. }
             | Self::NoneSelected { .. }
             | Self::NoObject { .. }

@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory as _};
 use super::args::Cli;
 
 /// The commands in the order and under the headings of `nomad --help`.
-const SECTIONS: [(&str, &[&str]); 4] = [
+const SECTIONS: [(&str, &[&str]); 5] = [
     ("Run a node", &["start", "dev", "config"]),
     (
         "Work with objects",
@@ -40,6 +40,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
             "debug",
         ],
     ),
+    ("Secure a network", &["network", "token"]),
     ("More", &["snapshot", "restore", "bench", "completions"]),
 ];
 
@@ -53,6 +54,7 @@ Examples:
 
 Commands other than start and dev find the node by --url, NOMAD_URL or --data-dir, or else use the lowest
 running nomad-data/node-N in the working directory, or a nomad dev that was started there.
+A secure network also needs NOMAD_CA and NOMAD_TOKEN, or its --network-key.
 See nomad COMMAND --help for details.
 Exit codes: 0 success, 1 failure, 2 invalid usage or configuration, 3 not found or precondition failed,
 4 no response or temporarily unavailable.";
@@ -78,7 +80,8 @@ Examples:
 
 All nodes run in this process, on free ports of 127.0.0.1, as an isolated network. A table shows their
 addresses. The configuration is read as for nomad start, but this command sets ports, directories,
-addresses and discovery. Ctrl-C stops all nodes gracefully, a second Ctrl-C immediately.
+addresses and discovery, and the network is always open: it ignores the section security. Ctrl-C stops all
+nodes gracefully, a second Ctrl-C immediately.
 While it runs, other commands in the same working directory find it through the link nomad-data/dev.";
 
 pub(super) const CONFIG: &str = "\
@@ -326,6 +329,21 @@ Example:
   nomad debug kill replica_writer-0 && nomad actors
 
 The node must allow it: debug.allowKill: true, or DEBUG_ALLOWKILL=true.";
+
+pub(super) const NETWORK: &str = "\
+Examples:
+  nomad network init secrets
+  SECURITY_NETWORKKEY=secrets/network.key nomad start
+  nomad status --network-key secrets/network.key
+
+A node that has the network key needs nothing else. To keep the key off the nodes, see nomad network issue.";
+
+pub(super) const TOKEN: &str = "\
+Examples:
+  export SECURITY_NETWORKKEY=secrets/network.key
+  nomad token create ada --grant 'read,move:player:{sub}' > ada.token
+  nomad token inspect < ada.token
+  nomad token revoke ada";
 
 pub(super) const COMPLETIONS: &str = "\
 Examples:

@@ -9,6 +9,8 @@ mod adopt;
 mod args;
 pub mod bench;
 mod client;
+mod connector;
+mod credentials;
 mod dev;
 mod error;
 mod format;
@@ -25,12 +27,14 @@ mod objects;
 mod output;
 mod progress;
 mod repair;
+mod security;
 mod selection;
 mod signals;
 mod snapshot;
 mod start;
 mod stateful_set;
 mod status;
+mod stream;
 mod systemd;
 mod trace;
 mod watch;
@@ -53,7 +57,15 @@ use self::{
     client::{ApiClient, CliRequest, encode},
     error::CliError,
 };
+pub use self::{
+    connector::Connector,
+    credentials::{CredentialError, Credentials},
+    stream::ClientStream,
+};
 use nomad_config::{self as config, Loaded, ProcessEnv, Sources};
+
+const MISPLACED_SECRET: &str = "an argument that looks like a key or a token is not valid there, \
+                                and is not shown; see --help";
 
 /// Runs the command in the process arguments and returns its exit code.
 pub fn run() -> ExitCode {
@@ -64,7 +76,10 @@ pub fn run() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version also arrive here, with exit code 0. A closed output is ignored.
-            let _ = error.print();
+            let _ = match error.use_stderr() && quotes_secret(&error) {
+                true => writeln!(stderr(), "nomad: {MISPLACED_SECRET}"),
+                false => error.print(),
+            };
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
@@ -76,6 +91,12 @@ pub fn run() -> ExitCode {
             error.exit_code()
         }
     }
+}
+
+/// Whether a usage error repeats an argument that looks like a key or a token.
+fn quotes_secret(error: &clap::Error) -> bool {
+    let mut quoted = error.context().map(|(_, value)| value.to_string());
+    quoted.any(|text| config::redact(&text) != text)
 }
 
 fn dispatch(command: Command) -> Result<ExitCode, CliError> {
@@ -178,6 +199,8 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Restore(connection) => {
             run_and_print(&connection, async |client| snapshot::restore(&client).await)?;
         }
+        Command::Network { command } => security::network::run(command)?,
+        Command::Token { command } => security::token::run(command)?,
         Command::Bench(args) => bench::entry::run(args)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -203,13 +226,13 @@ fn with_client(
 /// Returns a client of the node that `connection` names.
 fn find_client(connection: &ConnectionArgs) -> Result<ApiClient, CliError> {
     let base = node_address::find(connection, std::env::var_os("NOMAD_URL"), &cwd()?)?;
-    Ok(ApiClient::new(base, connection.timeout))
+    ApiClient::new(base, connection.credentials.load()?, connection.timeout)
 }
 
 /// `nomad config check`.
 fn check(file: ConfigFile) -> Result<(), CliError> {
     let loaded = load_config(file, Vec::new())?;
-    for warning in &loaded.warnings {
+    for warning in loaded.warnings.iter().chain(&security::file_warnings(&loaded.config)) {
         let _ = writeln!(stderr(), "nomad: warning: {warning}");
     }
     output::write(loaded.to_yaml().as_bytes())

@@ -54,10 +54,10 @@ pub(super) fn find(
         let (killed, chosen) = (killed.display(), dir.display());
         print_status(&format!("the node in {killed} was killed, so the one in {chosen} is asked"));
     }
-    format!("http://{}", addresses.rest).parse().map_err(|problem| CliError::NoNodeIn {
-        dir,
-        reason: format!("its addresses.json is damaged: {problem}"),
-    })
+    let base = format!("http://{}", addresses.rest).parse().map_err(|problem| {
+        CliError::NoNodeIn { dir, reason: format!("its addresses.json is damaged: {problem}") }
+    })?;
+    Ok(RestBase { scheme: None, ..base })
 }
 
 /// Returns the directory and addresses of the node running in `data_dir`, else of the
@@ -182,6 +182,7 @@ mod tests {
             url: url.map(|url| url.parse().unwrap()),
             data_dir: data_dir.map(Into::into),
             timeout: Duration::from_secs(1),
+            credentials: Default::default(),
         }
     }
 

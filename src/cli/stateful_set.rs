@@ -6,6 +6,7 @@ use serde::Deserialize;
 use super::{
     args::LeaveArgs,
     client::{ApiClient, CliRequest},
+    credentials::Credentials,
     error::CliError,
 };
 
@@ -46,7 +47,8 @@ pub(super) async fn drops_this_pod(args: &LeaveArgs) -> Result<bool, CliError> {
     let Some(address) = &args.stateful_set else { return Ok(false) };
     let pod =
         std::fs::read_to_string(HOSTNAME_PATH).map_err(CliError::setup("read the pod's name"))?;
-    let client = ApiClient::new(address.clone(), args.connection.timeout);
+    // The node's credentials are not for Kubernetes.
+    let client = ApiClient::new(address.clone(), Credentials::default(), args.connection.timeout)?;
     let response = client.send(CliRequest::get("", "read the StatefulSet")).await?;
     Ok(response.json::<StatefulSet>()?.spec.drops(pod.trim()))
 }

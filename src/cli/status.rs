@@ -12,6 +12,7 @@ use super::{
     groups::{self, GroupJson},
     lost::{self, LostPage},
     objects::pretty,
+    security::SecurityJson,
 };
 
 /// The displayed fields of the status document. Missing fields default to empty, so that nodes of
@@ -48,6 +49,7 @@ pub(super) struct StatusPage {
     silent_bootstrap: Vec<SilentAddress>,
     known_groups: u64,
     groups: Vec<GroupJson>,
+    security: Option<SecurityJson>,
     warnings: Vec<String>,
     version: String,
     pub at: u64,
@@ -175,7 +177,9 @@ pub(super) fn status_request() -> CliRequest {
 /// Shows the status; with `--check`, only checks readiness.
 pub(super) async fn run(client: &ApiClient, args: &StatusArgs) -> Result<Vec<u8>, CliError> {
     if args.check {
-        client.send(CliRequest::get("/readyz", "confirm that the node is ready")).await?;
+        // A probe needs no token, and may be plain.
+        let request = CliRequest::get("/readyz", "confirm that the node is ready");
+        client.without_token()?.send(request).await?;
         return Ok(b"ready\n".to_vec());
     }
     let response = client.send(status_request()).await?;
@@ -323,7 +327,11 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     if let Some(count) = lost.count() {
         row("lost", format!("{count} values lost a conflict: nomad lost list"));
     }
-    for warning in &status.warnings {
+    if let Some(security) = &status.security {
+        row("security", security.summary());
+    }
+    let exposure = status.security.as_ref().and_then(SecurityJson::warning);
+    for warning in exposure.iter().chain(&status.warnings) {
         row("warning", warning.clone());
     }
     if !status.members.is_empty() {

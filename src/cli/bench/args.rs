@@ -52,7 +52,8 @@ pub struct BenchArgs {
     /// REST base URL of the node, such as http://127.0.0.1:8080.
     #[arg(long, env = "NOMAD_URL")]
     pub url: Option<String>,
-    /// gRPC storage listener of the node; if omitted, discovered like the REST base URL.
+    /// gRPC storage listener of the node, optionally after http:// or https://; if omitted,
+    /// discovered like the REST base URL.
     #[arg(long, value_name = "HOST:PORT")]
     pub storage: Option<String>,
     /// REST API to use: raw bytes under /nomad/v1/objects, or JSON under /nomad/storage.

@@ -5,8 +5,9 @@ use std::io::stdout;
 use tokio::runtime::Builder;
 
 use crate::{
+    Connector,
     args::{BenchCommand, ConnectionArgs},
-    bench::{self, BenchProtocol},
+    bench::{self, BenchArgs, BenchProtocol, Scheme},
     client::ApiClient,
     cwd,
     error::CliError,
@@ -16,7 +17,8 @@ use crate::{
 /// Runs the load that the flags describe.
 pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
     runtime(Builder::new_multi_thread())?.block_on(async {
-        let BenchCommand { load: mut args, data_dir } = args;
+        let BenchCommand { load: mut args, data_dir, credentials } = args;
+        args.load.credentials = credentials.load()?;
         if data_dir.is_some() {
             // `--data-dir` takes precedence over `NOMAD_URL`.
             args.url = None;
@@ -36,8 +38,9 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
                 .map(str::parse)
                 .transpose()
                 .map_err(CliError::BadUrl)?;
-            find(args.protocol(), ConnectionArgs { url, data_dir, timeout: args.load.timeout })
-                .await?
+            let connection =
+                ConnectionArgs { url, data_dir, timeout: args.load.timeout, credentials };
+            find(&args, connection).await?
         };
         let stop = async {
             // If the handler cannot be installed, Ctrl-C terminates the process by default.
@@ -51,8 +54,8 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
 }
 
 /// Finds the target: a REST base URL, or the storage listener of the node at that URL.
-async fn find(protocol: BenchProtocol, connection: ConnectionArgs) -> Result<String, CliError> {
-    let cwd = cwd()?;
+async fn find(args: &BenchArgs, connection: ConnectionArgs) -> Result<String, CliError> {
+    let (protocol, credentials, cwd) = (args.protocol(), &args.load.credentials, cwd()?);
     let base = match (&connection.url, protocol) {
         // A local node's `addresses.json` names the storage listener directly.
         (None, BenchProtocol::Grpc) => {
@@ -62,10 +65,13 @@ async fn find(protocol: BenchProtocol, connection: ConnectionArgs) -> Result<Str
         _ => node_address::find(&connection, None, &cwd)?,
     };
     if protocol == BenchProtocol::Rest {
-        return Ok(base.to_string());
+        return Ok(Connector::new(&base, credentials)?.base().to_string());
     }
-    let client = ApiClient::new(base, connection.timeout);
+    // The storage listener has TLS if the REST listener has. Without credentials, plain is the default.
+    let scheme = base.scheme.filter(|scheme| *scheme == Scheme::Https || !credentials.is_empty());
+    let scheme = scheme.map(|scheme| format!("{scheme}://")).unwrap_or_default();
+    let client = ApiClient::new(base, credentials.clone(), connection.timeout)?;
     let status: status::StatusPage = client.send(status::status_request()).await?.json()?;
     let this = status.members.into_iter().find(|member| member.node_id == status.node_id);
-    Ok(this.map(|member| member.storage).unwrap_or_default())
+    Ok(this.map(|member| scheme + &member.storage).unwrap_or_default())
 }

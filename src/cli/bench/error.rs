@@ -2,7 +2,8 @@
 
 use std::io;
 
-use super::plan_error::PlanError;
+use super::{client::error_chain, plan_error::PlanError};
+use crate::{CredentialError, connector::tls_problem};
 
 /// A load run failed to start or to finish.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,16 @@ pub enum BenchError {
         address: String,
         reason: String,
     },
+    /// The TLS handshake with the target failed.
+    #[error("no secure connection to {address}: {reason}")]
+    Tls {
+        /// Host and port.
+        address: String,
+        reason: String,
+    },
+    /// The credentials cannot be used with the target.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
     /// A key of the key space could not be written.
     #[error("filling the key space stopped at key {key:?}: {code}: {detail}")]
     Preload {
@@ -38,10 +49,20 @@ pub enum BenchError {
 }
 
 impl BenchError {
-    /// The process exit code: 2 for an invalid plan, 4 if no node is reachable, else 1.
+    /// Returns the error for a first connection that has failed.
+    pub(super) fn connect(address: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        let address = address.to_owned();
+        match tls_problem(error) {
+            Some(reason) => Self::Tls { address, reason },
+            None => Self::Connect { address, reason: error_chain(error) },
+        }
+    }
+
+    /// The process exit code: 2 for an invalid plan or credentials, 4 if no node is reachable, else
+    /// 1.
     pub fn exit_code(&self) -> u8 {
         match self {
-            BenchError::InvalidPlan(_) => 2,
+            BenchError::InvalidPlan(_) | BenchError::Credentials(_) => 2,
             BenchError::NoTarget(_) | BenchError::Connect { .. } => 4,
             _ => 1,
         }

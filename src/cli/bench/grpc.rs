@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use heck::ToShoutySnakeCase as _;
+use http::{HeaderMap, header::AUTHORIZATION};
 use tonic::{
     Code, Request, Status,
-    metadata::MetadataValue,
-    transport::{Channel, Endpoint},
+    metadata::{MetadataMap, MetadataValue},
+    transport::Channel,
 };
 
 use super::{
@@ -17,6 +18,7 @@ use super::{
     target::StorageAddress,
     workload::BenchOperation,
 };
+use crate::Connector;
 use nomad_proto::{
     groupstorage::{
         DeleteObjectRequest, GetObjectRequest, PutObjectRequest, UpdateObjectRequest,
@@ -38,22 +40,27 @@ pub(super) async fn connect_all(
     plan: &BenchPlan,
     storage: &StorageAddress,
 ) -> Result<Vec<GrpcClient>, BenchError> {
-    let refuse = |reason: String| BenchError::Connect { address: storage.to_string(), reason };
-    let endpoint = Endpoint::from_shared(format!("http://{storage}"))
-        .map_err(|error| refuse(error.to_string()))?
+    let address = &storage.0.authority;
+    let connector = Connector::new(&storage.0, &plan.credentials)?;
+    let authorization = connector.authorization(plan.token_lifetime())?;
+    let headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value)));
+    let metadata = MetadataMap::from_headers(headers);
+    let (connector, endpoint) =
+        connector.for_grpc().map_err(|error| BenchError::connect(address, &*error))?;
+    let endpoint = endpoint
         .connect_timeout(plan.timeout)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(plan.timeout)
-        .tcp_nodelay(true);
+        .keep_alive_timeout(plan.timeout);
     let mut clients = Vec::new();
     for _ in 0..plan.connection_count() {
-        let channel = endpoint.connect().await.map_err(|error| refuse(error_chain(&error)))?;
+        let connected = endpoint.connect_with_connector(connector.clone()).await;
+        let channel = connected.map_err(|error| BenchError::connect(address, &error))?;
         let limit_bytes = plan.value_size_bytes + MESSAGE_EXTRA_BYTES;
         let spatial = SpatialServiceClient::new(channel.clone());
         let client = GroupStorageServiceClient::new(channel)
             .max_decoding_message_size(limit_bytes)
             .max_encoding_message_size(limit_bytes);
-        clients.push(GrpcClient { client, spatial, mode: plan.mode });
+        clients.push(GrpcClient { client, spatial, metadata: metadata.clone(), mode: plan.mode });
     }
     Ok(clients.iter().cycle().take(plan.concurrency).cloned().collect())
 }
@@ -63,12 +70,14 @@ pub(super) async fn connect_all(
 pub(super) struct GrpcClient {
     client: GroupStorageServiceClient<Channel>,
     spatial: SpatialServiceClient<Channel>,
+    /// Sent with every call.
+    metadata: MetadataMap,
     mode: Option<Mode>,
 }
 
 impl GrpcClient {
     fn request<T>(&self, kind: OpKind, message: T) -> Request<T> {
-        let mut request = Request::new(message);
+        let mut request = Request::from_parts(self.metadata.clone(), Default::default(), message);
         if let Some(mode) = self.mode {
             let mode = MetadataValue::from_static(mode.for_operation(kind));
             request.metadata_mut().insert("nomad-mode", mode);

@@ -40,7 +40,7 @@ pub use plan::{BenchPlan, Mode};
 pub use plan_error::PlanError;
 pub use report::{BenchReport, LatencyKind, LatencyReport, OpReport, OpenLoopReport, PlanSummary};
 pub use runner::{BenchPhase, Progress};
-pub use target::{BenchApi, BenchTarget, RestBase, StorageAddress};
+pub use target::{BenchApi, BenchTarget, RestBase, Scheme, StorageAddress};
 
 /// Runs `plan` to its end and returns what it measured. `progress` is called about once a second.
 ///

@@ -9,8 +9,9 @@ use super::{
     BenchError,
     mix::{Mix, OpKind},
     plan_error::PlanError,
-    target::{BenchTarget, StorageAddress},
+    target::{BenchTarget, RestBase, StorageAddress},
 };
+use crate::Credentials;
 use nomad_config::UnitError;
 
 const MAX_VALUE_BYTES: usize = 64 * 1024 * 1024;
@@ -49,8 +50,11 @@ impl Mode {
 pub struct BenchPlan {
     /// The node under load.
     // The flags that set it depend on the protocol: see `BenchArgs::plan`.
-    #[arg(skip = BenchTarget::Grpc { storage: StorageAddress(String::new()) })]
+    #[arg(skip = BenchTarget::Grpc { storage: StorageAddress(RestBase::at("")) })]
     pub target: BenchTarget,
+    /// What the connections trust and present.
+    #[arg(skip)]
+    pub credentials: Credentials,
     /// Weights of get, put, update, delete, move, nearby and within.
     #[arg(long, default_value = "get=90,put=10", value_name = "OP=WEIGHT,..")]
     pub mix: Mix,
@@ -121,6 +125,11 @@ impl BenchPlan {
             BenchTarget::Rest { .. } => self.concurrency,
             BenchTarget::Grpc { .. } => 1,
         })
+    }
+
+    /// The lifetime of a token that is signed for this run, with a day for filling the key space.
+    pub(super) fn token_lifetime(&self) -> Duration {
+        self.warmup + self.duration + 24 * HOUR
     }
 
     /// Checks the plan as a whole.

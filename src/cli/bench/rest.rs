@@ -3,6 +3,7 @@
 //! The connection is driven inside the worker's task, so a request costs no task switch.
 
 use std::{
+    error::Error,
     future::{Future, poll_fn},
     pin::{Pin, pin},
     sync::Arc,
@@ -12,14 +13,17 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::{HeaderValue, Request, StatusCode, header::HOST};
+use http::{
+    HeaderValue, Request, StatusCode,
+    header::{AUTHORIZATION, HOST},
+};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::{
     body::Incoming,
     client::conn::http1::{self, SendRequest},
 };
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 
 use super::{
     BenchError,
@@ -29,6 +33,7 @@ use super::{
     target::{BenchApi, RestBase},
     workload::BenchOperation,
 };
+use crate::{ClientStream, Connector};
 
 /// Maximum number of concurrent connects before a run.
 const CONCURRENT_CONNECTS_MAX: usize = 64;
@@ -43,8 +48,10 @@ pub(super) async fn connect_all(
         address: base.authority.clone(),
         reason: error.to_string(),
     })?;
+    let connector = Connector::new(base, &plan.credentials)?;
     let shared = Arc::new(Shared {
-        authority: base.authority.clone(),
+        authorization: connector.authorization(plan.token_lifetime())?,
+        connector,
         host,
         api: RestApi { api, path_prefix: base.path_prefix.clone(), mode: plan.mode },
         connect_timeout: plan.timeout,
@@ -59,7 +66,8 @@ pub(super) async fn connect_all(
 
 /// State shared by all REST workers of a run.
 struct Shared {
-    authority: String,
+    connector: Connector,
+    authorization: Option<HeaderValue>,
     host: HeaderValue,
     api: RestApi,
     connect_timeout: Duration,
@@ -77,10 +85,7 @@ impl RestClient {
     async fn open(shared: Arc<Shared>) -> Result<RestClient, BenchError> {
         match Connection::open(&shared).await {
             Ok(connection) => Ok(RestClient { shared, connection: Some(connection) }),
-            Err(failure) => {
-                let (address, reason) = (shared.authority.clone(), failure.detail);
-                Err(BenchError::Connect { address, reason })
-            }
+            Err(error) => Err(BenchError::connect(&shared.connector.base().authority, &*error)),
         }
     }
 
@@ -91,7 +96,8 @@ impl RestClient {
         {
             return Ok(connection);
         }
-        Connection::open(&self.shared).await
+        let opened = Connection::open(&self.shared).await;
+        opened.map_err(|error| OpFailure::connection(error_chain(&*error)))
     }
 }
 
@@ -99,6 +105,9 @@ impl Client for RestClient {
     async fn call(&mut self, op: &BenchOperation) -> Result<OpReply, OpFailure> {
         let mut request = self.shared.api.request(op)?;
         request.headers_mut().insert(HOST, self.shared.host.clone());
+        if let Some(value) = &self.shared.authorization {
+            request.headers_mut().insert(AUTHORIZATION, value.clone());
+        }
         let mut connection = self.connection().await?;
         let (status, body) = connection.exchange(request, self.shared.response_limit_bytes).await?;
         self.connection = Some(connection);
@@ -109,21 +118,15 @@ impl Client for RestClient {
 /// A connection and the future that drives it.
 struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    driver: Pin<Box<http1::Connection<TokioIo<TcpStream>, Full<Bytes>>>>,
+    driver: Pin<Box<http1::Connection<TokioIo<ClientStream>, Full<Bytes>>>>,
 }
 
 impl Connection {
-    async fn open(shared: &Shared) -> Result<Connection, OpFailure> {
-        let stream = timeout(shared.connect_timeout, TcpStream::connect(&shared.authority))
+    async fn open(shared: &Shared) -> Result<Connection, Box<dyn Error + Send + Sync>> {
+        let stream = timeout(shared.connect_timeout, shared.connector.connect())
             .await
-            .map_err(|_| {
-                OpFailure::connection(format!("not connected in {:?}", shared.connect_timeout))
-            })?
-            .map_err(OpFailure::connection)?;
-        stream.set_nodelay(true).map_err(OpFailure::connection)?;
-        let (sender, driver) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| connection_failure(&error))?;
+            .map_err(|_| format!("not connected in {:?}", shared.connect_timeout))??;
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
         Ok(Connection { sender, driver: Box::pin(driver) })
     }
 

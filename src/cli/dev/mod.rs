@@ -98,7 +98,7 @@ impl Drop for DataDir {
     }
 }
 
-/// Isolates the network from other nodes on this machine.
+/// Isolates the network from other nodes on this machine. It is open, and on loopback only.
 fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     let is_default = |path| loaded.origins.of(path) == Origin::Default;
     let (log_is_default, name_is_default) = (is_default("log.level"), is_default("network.name"));
@@ -106,6 +106,7 @@ fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     let config = &mut loaded.config;
     config.node.name = None;
     config.node.listen = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    config.security = Default::default();
     config.limits.lame_duck = Duration::ZERO;
     config.node.network_hostnames = Default::default();
     config.bootstrap.mdns = false;

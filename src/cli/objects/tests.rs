@@ -58,7 +58,8 @@ impl MockNode {
                 tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
             }
         });
-        let client = ApiClient::new(base, std::time::Duration::from_secs(30));
+        let client =
+            ApiClient::new(base, Default::default(), std::time::Duration::from_secs(30)).unwrap();
         Self { client, requests, server }
     }
 
@@ -232,7 +233,8 @@ async fn unreachable_or_foreign_server_is_named_in_error() {
     // A port that was just released has no listener.
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
     let base = format!("http://127.0.0.1:{port}").parse().unwrap();
-    let nobody = ApiClient::new(base, std::time::Duration::from_secs(30));
+    let nobody =
+        ApiClient::new(base, Default::default(), std::time::Duration::from_secs(30)).unwrap();
     let error = nobody.send(CliRequest::get("/", "look")).await.unwrap_err().to_string();
     assert!(error.contains(&format!("127.0.0.1:{port}")) && error.contains("refused"), "{error}");
 }
@@ -241,7 +243,8 @@ async fn unreachable_or_foreign_server_is_named_in_error() {
 async fn request_times_out_without_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let silent = ApiClient::new(base, std::time::Duration::from_secs(10));
+    let silent =
+        ApiClient::new(base, Default::default(), std::time::Duration::from_secs(10)).unwrap();
     let error = silent.send(CliRequest::get("/", "look")).await.unwrap_err().to_string();
     assert!(error.contains("within 10s"), "{error}");
 }
