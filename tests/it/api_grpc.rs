@@ -23,7 +23,7 @@ use nomad_proto::{
     peerstorage,
 };
 use serde_json::{Value, json};
-use tonic::{Code, transport::Channel};
+use tonic::Code;
 
 static NODE: SharedNode = SharedNode::new();
 
@@ -44,7 +44,7 @@ fn unknown_peer_id() -> String {
     libp2p_identity::Keypair::generate_ed25519().public().to_peer_id().to_string()
 }
 
-type Group = GroupStorageServiceClient<Channel>;
+type Group = GroupStorageServiceClient<crate::support::grpc::Channel>;
 
 async fn put(client: &mut Group, id: &str, value: &str) -> bool {
     let object = object(id, Bytes::copy_from_slice(value.as_bytes()));

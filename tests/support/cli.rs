@@ -50,9 +50,12 @@ pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
 }
 
 impl Invocation {
-    /// Targets this node by its REST address.
+    /// Targets this node by its REST address, with its authority and token if it has them.
     pub fn on(mut self, node: &Node) -> Self {
-        self.command.args(["--url", &format!("http://{}", node.rest)]);
+        let credentials = &node.credentials;
+        self.command.args(["--url", &credentials.url(&node.rest)]);
+        self.command.envs(credentials.ca.iter().map(|ca| ("NOMAD_CA", ca)));
+        self.command.envs(credentials.token.iter().map(|token| ("NOMAD_TOKEN", token)));
         self
     }
 

@@ -21,6 +21,7 @@ use super::{
     http::Http,
     node::{Builder, Node},
     objects::Member,
+    secure::SecureNetwork,
     unique,
 };
 
@@ -178,6 +179,18 @@ impl Cluster {
     pub fn env(mut self, name: &str, value: impl ToString) -> Self {
         self.base = self.base.env(name, value);
         self
+    }
+
+    /// Applies [`Builder::secure`] to every node added from now on.
+    pub fn secure(mut self, network: &SecureNetwork, mode: &str) -> Self {
+        self.base = self.base.secure(network, mode);
+        self
+    }
+
+    /// Changes the settings of a node from its next start on.
+    pub fn reconfigure(&mut self, number: usize, change: impl FnOnce(Builder) -> Builder) {
+        let builder = &mut self.nodes[number].builder;
+        *builder = change(builder.clone());
     }
 
     pub fn network(&self) -> &str {

@@ -1,5 +1,7 @@
 //! gRPC clients of a node, and assertions on the contract's responses and errors.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use nomad_proto::{
     groupstorage::group_storage_service_client::GroupStorageServiceClient, models::GameObjectGrpc,
@@ -10,47 +12,107 @@ use nomad_proto::{
 use tonic::{
     Code, Request, Response, Status,
     metadata::MetadataMap,
-    transport::{Channel, Endpoint},
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::{self, Endpoint},
 };
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt as _;
 
 use super::{
     RESPONSE_TIMEOUT, assert_mentions,
-    host::{Connector, NetNamespace},
+    host::{Connector, HTTP_2, NetNamespace},
     node::Node,
+    secure::Credentials,
 };
 
 /// Larger than tonic's default, so that tests hit the node's limit and not the client's.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// A connection whose calls have its token, if it has one.
+pub type Channel = InterceptedService<transport::Channel, Bearer>;
+
+/// Adds the `authorization` metadata to each call that has none.
+#[derive(Debug, Clone)]
+pub struct Bearer(Option<String>);
+
+impl Interceptor for Bearer {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(value) = &self.0
+            && !request.metadata().contains_key("authorization")
+        {
+            request.metadata_mut().insert("authorization", value.parse().unwrap());
+        }
+        Ok(request)
+    }
+}
 
 /// A connection to `address` (host:port).
 pub async fn channel(address: &str) -> Channel {
     channel_from(&NetNamespace::default(), address).await
 }
 
+/// A connection to `address` (host:port), with credentials.
+pub async fn channel_as(address: &str, credentials: &Credentials) -> Channel {
+    try_channel(&NetNamespace::default(), address, credentials).await.unwrap()
+}
+
 /// Connects from `netns` to `address` (host:port).
 pub async fn channel_from(netns: &NetNamespace, address: &str) -> Channel {
+    try_channel(netns, address, &Credentials::default()).await.unwrap()
+}
+
+/// Connects from `netns` to `address` (host:port), with credentials.
+pub async fn try_channel(
+    netns: &NetNamespace,
+    address: &str,
+    credentials: &Credentials,
+) -> Result<Channel, transport::Error> {
+    let connector = Connector::new(netns, credentials, HTTP_2);
+    let channel = endpoint(address, RESPONSE_TIMEOUT).connect_with_connector(connector).await?;
+    Ok(InterceptedService::new(channel, Bearer(credentials.authorization())))
+}
+
+/// Like [`try_channel`], but connects at the first call.
+pub fn lazy_channel(
+    netns: &NetNamespace,
+    address: &str,
+    credentials: &Credentials,
+    timeout: Duration,
+) -> Channel {
+    let connector = Connector::new(netns, credentials, HTTP_2);
+    let channel = endpoint(address, timeout).connect_with_connector_lazy(connector);
+    InterceptedService::new(channel, Bearer(credentials.authorization()))
+}
+
+/// The scheme is always `http`, because TLS is the connector's job.
+fn endpoint(address: &str, timeout: Duration) -> Endpoint {
     let endpoint: Endpoint = format!("http://{address}").parse().unwrap();
-    let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
-    endpoint.connect_with_connector(Connector(netns.clone())).await.unwrap()
+    endpoint.connect_timeout(timeout).timeout(timeout)
 }
 
 /// A client of GroupStorageService.
 pub async fn group(node: &Node) -> GroupStorageServiceClient<Channel> {
-    group_at(&node.storage).await
+    group_as(&node.storage, &node.credentials).await
 }
 
 /// A client of GroupStorageService at `address`.
 pub async fn group_at(address: &str) -> GroupStorageServiceClient<Channel> {
-    GroupStorageServiceClient::new(channel(address).await)
+    group_as(address, &Credentials::default()).await
+}
+
+/// A client of GroupStorageService at `address`, with credentials.
+pub async fn group_as(
+    address: &str,
+    credentials: &Credentials,
+) -> GroupStorageServiceClient<Channel> {
+    GroupStorageServiceClient::new(channel_as(address, credentials).await)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// A client of PeerStorageService, the overlay tier.
 pub async fn overlay(node: &Node) -> PeerStorageServiceClient<Channel> {
-    PeerStorageServiceClient::new(channel(&node.storage).await)
+    PeerStorageServiceClient::new(channel_as(&node.storage, &node.credentials).await)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

@@ -7,6 +7,7 @@ use std::{
     path::PathBuf,
     pin::Pin,
     process::Command,
+    sync::Arc,
     task::{Context, Poll},
     thread,
     time::Duration,
@@ -14,9 +15,13 @@ use std::{
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use nomad::cli::ClientStream;
+use nomad_security::client::ClientTls;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::{net::TcpStream, sync::oneshot};
 use tower_service::Service;
+
+use super::secure::Credentials;
 
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -77,27 +82,45 @@ fn enter(namespace: Option<String>) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens the connections of the HTTP and gRPC clients in a namespace.
-#[derive(Debug, Clone)]
-pub struct Connector(pub NetNamespace);
+/// The ALPN names of the HTTP versions.
+pub const HTTP_1: &[u8] = b"http/1.1";
+pub const HTTP_2: &[u8] = b"h2";
+
+/// Opens the connections of the HTTP and gRPC clients in a namespace, with or without TLS.
+#[derive(Clone)]
+pub struct Connector {
+    netns: NetNamespace,
+    tls: Option<Arc<ClientTls>>,
+    protocol: &'static [u8],
+}
+
+impl Connector {
+    pub fn new(netns: &NetNamespace, credentials: &Credentials, protocol: &'static [u8]) -> Self {
+        Self { netns: netns.clone(), tls: credentials.tls.clone(), protocol }
+    }
+
+    /// Connects to `address` (host:port), and completes the handshake if there is one.
+    pub async fn connect(&self, address: &str) -> io::Result<ClientStream> {
+        let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+        let stream = self.netns.connect(address).await?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(stream.into()) };
+        Ok(tls.connect(&address.ip().to_string(), stream, &[self.protocol]).await?.into())
+    }
+}
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<ClientStream>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<TcpStream>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let netns = self.0.clone();
-        Box::pin(async move {
-            let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
-            let address = authority.parse().map_err(io::Error::other)?;
-            let stream = netns.connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(TokioIo::new(stream))
-        })
+        let connector = self.clone();
+        let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
+        Box::pin(async move { connector.connect(&authority).await.map(TokioIo::new) })
     }
 }

@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use super::{
     RESPONSE_TIMEOUT,
-    host::{Connector, NetNamespace},
+    host::{Connector, HTTP_1, HTTP_2, NetNamespace},
+    secure::Credentials,
     within,
 };
 
@@ -18,6 +19,7 @@ use super::{
 #[derive(Clone)]
 pub struct Http {
     base: String,
+    authorization: Option<String>,
     client: Client<Connector, Full<Bytes>>,
 }
 
@@ -44,15 +46,34 @@ impl Http {
 
     /// A client that speaks HTTP/2 from the first byte on.
     pub fn with_http2(address: &str) -> Self {
-        let mut builder = Client::builder(TokioExecutor::new());
-        let client = builder.http2_only(true).build(Connector(NetNamespace::default()));
-        Self { base: format!("http://{address}"), client }
+        Self::with_http2_as(address, &Credentials::default())
+    }
+
+    /// Like [`with_http2`](Self::with_http2), with credentials.
+    pub fn with_http2_as(address: &str, credentials: &Credentials) -> Self {
+        Self::build(&NetNamespace::default(), address, credentials, HTTP_2)
     }
 
     /// Like [`new`](Self::new), connecting from `netns`.
     pub fn at(netns: &NetNamespace, address: &str) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build(Connector(netns.clone()));
-        Self { base: format!("http://{address}"), client }
+        Self::at_as(netns, address, &Credentials::default())
+    }
+
+    /// Like [`at`](Self::at), with credentials. A request's own `Authorization` header wins.
+    pub fn at_as(netns: &NetNamespace, address: &str, credentials: &Credentials) -> Self {
+        Self::build(netns, address, credentials, HTTP_1)
+    }
+
+    fn build(
+        netns: &NetNamespace,
+        address: &str,
+        credentials: &Credentials,
+        protocol: &'static [u8],
+    ) -> Self {
+        let connector = Connector::new(netns, credentials, protocol);
+        let mut builder = Client::builder(TokioExecutor::new());
+        let client = builder.http2_only(protocol == HTTP_2).build(connector);
+        Self { base: credentials.url(address), authorization: credentials.authorization(), client }
     }
 
     /// Reads the first sample whose name starts with `name`.
@@ -115,7 +136,10 @@ impl Call<'_> {
 
     /// Sends the request; a connection error is returned with its whole chain.
     pub async fn try_send(self) -> Result<HttpResponse, String> {
-        let request = self.builder.body(Full::new(self.body)).unwrap();
+        let mut request = self.builder.body(Full::new(self.body)).unwrap();
+        if let Some(value) = &self.http.authorization {
+            request.headers_mut().entry("authorization").or_insert(value.parse().unwrap());
+        }
         let name = format!("{} {}", request.method(), request.uri());
         let exchange = async {
             let response = self.http.client.request(request).await.map_err(error_chain)?;

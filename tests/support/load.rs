@@ -20,11 +20,11 @@ use nomad_proto::{
 use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::sleep};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use super::{
     eventually,
-    grpc::group_at,
+    grpc::{Channel, group},
     http::{Http, segment},
     json::{base64, value_of},
     node::Node,
@@ -64,7 +64,7 @@ impl LoadClient {
     pub async fn number(index: usize, node: &Node) -> Self {
         match index % 2 {
             0 => Self::Rest(node.http()),
-            _ => Self::Grpc(group_at(&node.storage).await),
+            _ => Self::Grpc(group(node).await),
         }
     }
 

@@ -26,6 +26,7 @@ pub mod node;
 pub mod objects;
 pub mod raw;
 pub mod relay;
+pub mod secure;
 pub mod shared;
 pub mod watch;
 

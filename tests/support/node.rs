@@ -20,7 +20,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{RESPONSE_TIMEOUT, eventually, host::NetNamespace, http::Http};
+use super::{
+    RESPONSE_TIMEOUT, eventually,
+    host::NetNamespace,
+    http::Http,
+    secure::{Credentials, SecureNetwork},
+};
 
 /// Clears the child's environment of anything that could change a setting, and disables mDNS to
 /// isolate tests.
@@ -102,12 +107,26 @@ pub struct Builder {
     data_dir: Option<PathBuf>,
     files_max: Option<u32>,
     netns: NetNamespace,
+    credentials: Credentials,
 }
 
 impl Builder {
     /// Sets an environment variable of the node.
     pub fn env(mut self, name: &str, value: impl ToString) -> Self {
         self.env.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Runs the node in a secure network, in `mode`: `open`, `permissive` or `enforced`. Unless it
+    /// is open, its clients use TLS and are admins.
+    pub fn secure(mut self, network: &SecureNetwork, mode: &str) -> Self {
+        self.env.extend(network.env(mode));
+        self.credentials(if mode == "open" { Credentials::default() } else { network.admin() })
+    }
+
+    /// Sets what the node's clients connect with.
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = credentials;
         self
     }
 
@@ -219,6 +238,7 @@ impl Builder {
             storage: String::new(),
             running: Value::Null,
             netns: self.netns.clone(),
+            credentials: self.credentials.clone(),
             _scratch: scratch,
         }
     }
@@ -249,6 +269,8 @@ pub struct Node {
     /// The whole "Node running" line.
     pub running: Value,
     pub netns: NetNamespace,
+    /// What its clients connect with.
+    pub credentials: Credentials,
     _scratch: TempDir,
 }
 
@@ -265,7 +287,12 @@ impl Node {
 
     /// A new HTTP client of this node.
     pub fn http(&self) -> Http {
-        Http::at(&self.netns, &self.rest)
+        self.http_as(&self.credentials)
+    }
+
+    /// A new HTTP client of this node, with other credentials.
+    pub fn http_as(&self, credentials: &Credentials) -> Http {
+        Http::at_as(&self.netns, &self.rest, credentials)
     }
 
     /// The multiaddr of the overlay listener, for use as a bootstrap address.

@@ -14,16 +14,15 @@ use nomad_proto::{
     models::GameObjectGrpc,
 };
 use serde_json::json;
-use tonic::{
-    Code, Request, Response, Status,
-    transport::{Channel, Endpoint},
-};
+use tonic::{Code, Request, Response, Status};
 
 use super::{
-    host::{Connector, NetNamespace},
+    grpc::{Channel, lazy_channel},
+    host::NetNamespace,
     http::{Call, Http, HttpResponse, segment},
     json::{base64, value_of},
     node::Node,
+    secure::Credentials,
 };
 
 /// The client timeout, which is longer than any node's request timeout.
@@ -99,13 +98,16 @@ pub struct Member {
     pub storage: String,
     /// The namespace of the node and of its clients.
     pub netns: NetNamespace,
+    /// What its clients connect with.
+    pub credentials: Credentials,
 }
 
 impl Member {
     /// Returns the addresses of a running node.
     pub fn of(id: &str, node: &Node) -> Self {
         let (rest, storage) = (node.rest.clone(), node.storage.clone());
-        Self { id: id.to_owned(), rest, storage, netns: node.netns.clone() }
+        let (netns, credentials) = (node.netns.clone(), node.credentials.clone());
+        Self { id: id.to_owned(), rest, storage, netns, credentials }
     }
 }
 
@@ -171,13 +173,12 @@ pub struct Client {
 impl Client {
     /// Returns a client that connects lazily.
     pub fn of(member: &Member) -> Self {
-        let endpoint: Endpoint = format!("http://{}", member.storage).parse().unwrap();
-        let endpoint = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        let channel = endpoint.connect_with_connector_lazy(Connector(member.netns.clone()));
+        let Member { netns, rest, storage, credentials, .. } = member;
+        let channel = lazy_channel(netns, storage, credentials, REQUEST_TIMEOUT);
         let grpc = GroupStorageServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Self { member: member.clone(), http: Http::at(&member.netns, &member.rest), grpc }
+        Self { member: member.clone(), http: Http::at_as(netns, rest, credentials), grpc }
     }
 
     pub fn http(&self) -> &Http {

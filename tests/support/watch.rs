@@ -17,9 +17,16 @@ use nomad_proto::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming, transport::Channel};
+use tonic::{Status, Streaming};
 
-use super::{RESPONSE_TIMEOUT, cluster::CONVERGE_TIMEOUT, within};
+use super::{
+    RESPONSE_TIMEOUT,
+    cluster::CONVERGE_TIMEOUT,
+    grpc::{Channel, try_channel},
+    host::NetNamespace,
+    secure::Credentials,
+    within,
+};
 
 pub type Point = (f64, f64);
 
@@ -145,8 +152,16 @@ impl Mirror {
 
 /// Connects to the storage listener at `address`.
 pub async fn spatial_client(address: &str) -> Result<SpatialServiceClient<Channel>, Status> {
-    let connected = SpatialServiceClient::connect(format!("http://{address}")).await;
-    connected.map_err(|error| Status::unavailable(error.to_string()))
+    spatial_client_as(address, &Credentials::default()).await
+}
+
+/// Like [`spatial_client`], with credentials.
+pub async fn spatial_client_as(
+    address: &str,
+    credentials: &Credentials,
+) -> Result<SpatialServiceClient<Channel>, Status> {
+    let connected = try_channel(&NetNamespace::default(), address, credentials).await;
+    connected.map(SpatialServiceClient::new).map_err(|error| Status::unavailable(error.to_string()))
 }
 
 /// Starts a watch with versions, from a bookmark if one is given.
@@ -155,9 +170,20 @@ pub async fn open(
     start: &Start,
     token: Option<String>,
 ) -> Result<Streaming<WatchResponse>, Status> {
+    open_as(address, &Credentials::default(), start, token).await
+}
+
+/// Like [`open`], with credentials.
+pub async fn open_as(
+    address: &str,
+    credentials: &Credentials,
+    start: &Start,
+    token: Option<String>,
+) -> Result<Streaming<WatchResponse>, Status> {
     let start = Start { token: token.unwrap_or_default(), versions: true, ..start.clone() };
     let request = WatchRequest { request: Some(Request::Start(start)) };
-    Ok(spatial_client(address).await?.watch(stream::iter([request])).await?.into_inner())
+    let mut client = spatial_client_as(address, credentials).await?;
+    Ok(client.watch(stream::iter([request])).await?.into_inner())
 }
 
 /// A watch that a test reads step by step.
@@ -171,17 +197,31 @@ pub struct Watcher {
 impl Watcher {
     /// Starts a watch, and reads its snapshot.
     pub async fn start(address: &str, start: Start) -> Self {
-        let mut watcher = Self::resume(address, start, Mirror::default()).await;
+        Self::start_as(address, &Credentials::default(), start).await
+    }
+
+    /// Like [`start`](Self::start), with credentials.
+    pub async fn start_as(address: &str, credentials: &Credentials, start: Start) -> Self {
+        let mut watcher = Self::resume_as(address, credentials, start, Mirror::default()).await;
         watcher.until("the snapshot", |mirror| mirror.is_current).await;
         watcher
     }
 
     /// Continues from the state of an earlier connection, and reads nothing yet.
-    pub async fn resume(address: &str, start: Start, mut mirror: Mirror) -> Self {
+    pub async fn resume(address: &str, start: Start, mirror: Mirror) -> Self {
+        Self::resume_as(address, &Credentials::default(), start, mirror).await
+    }
+
+    /// Like [`resume`](Self::resume), with credentials.
+    pub async fn resume_as(
+        address: &str,
+        credentials: &Credentials,
+        start: Start,
+        mut mirror: Mirror,
+    ) -> Self {
         mirror.reconnect(&start);
-        let opened =
-            within("a watch", RESPONSE_TIMEOUT, open(address, &start, mirror.token.clone()));
-        let responses = opened.await.unwrap();
+        let opened = open_as(address, credentials, &start, mirror.token.clone());
+        let responses = within("a watch", RESPONSE_TIMEOUT, opened).await.unwrap();
         Self { mirror, start, responses, pending: VecDeque::new() }
     }
 
@@ -252,8 +292,13 @@ pub struct Mover {
 
 impl Mover {
     pub async fn connect(address: &str) -> Result<Self, Status> {
+        Self::connect_as(address, &Credentials::default()).await
+    }
+
+    /// Like [`connect`](Self::connect), with credentials.
+    pub async fn connect_as(address: &str, credentials: &Credentials) -> Result<Self, Status> {
         let (batches, receiver) = mpsc::channel(1);
-        let mut client = spatial_client(address).await?;
+        let mut client = spatial_client_as(address, credentials).await?;
         let call = client.stream_positions(ReceiverStream::new(receiver));
         let acks = within("a position stream", RESPONSE_TIMEOUT, call).await?.into_inner();
         Ok(Self { batches, acks, seq: 0 })
@@ -271,7 +316,7 @@ impl Mover {
         });
         self.seq += 1;
         let ended = || Status::unavailable("the stream has ended");
-        let batch = PositionBatch { seq: self.seq, moves: moves.collect() };
+        let batch = PositionBatch { seq: self.seq, moves: moves.collect(), token: String::new() };
         self.batches.send(batch).await.map_err(|_| ended())?;
         let ack = within("an acknowledgement", RESPONSE_TIMEOUT, self.acks.message()).await?;
         let ack = ack.ok_or_else(ended)?;
