@@ -1,5 +1,8 @@
 // A multiplayer game without a game server. `nomad dev --demo` serves it and prints its address.
 // Each player is an object. One WebSocket sends its position and receives its surroundings.
+//
+// A secure node needs a token, as `#token=…` in the address or when the page asks for it:
+//   nomad token create ada --grant 'write,move,delete:player:{sub} read:* within:2:player:{sub}'
 
 /** @typedef {{x: number, y: number}} Point */
 
@@ -7,15 +10,42 @@ const canvas = /** @type {HTMLCanvasElement} */ (document.querySelector("canvas"
 const pen = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
 const status = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
 
+const given = new URLSearchParams(location.hash.slice(1)).get("token");
+if (given !== null) {
+  sessionStorage.setItem("nomad.token", given);
+  history.replaceState(null, "", location.pathname + location.search);
+}
+const token = sessionStorage.getItem("nomad.token") ?? "";
+/** @type {Record<string, string>} */
+const authorization = token ? { Authorization: `Bearer ${token}` } : {};
+
+/** Sends a request. If the node wants another token, asks for it. @param {string} path @param {RequestInit} [init] */
+async function call(path, init) {
+  const response = await fetch(path, { ...init, headers: { ...init?.headers, ...authorization } });
+  if (response.ok) return response;
+  const { detail } = await response.json();
+  status.textContent = detail;
+  if (response.status !== 401) throw new Error(detail);
+  const entered = prompt(`${detail}\n\nToken:`);
+  if (entered) {
+    sessionStorage.setItem("nomad.token", entered.trim());
+    location.reload();
+  }
+  return /** @type {Promise<never>} */ (new Promise(() => {})); // The game ends here.
+}
+
 /** @type {{width: number, height: number}} */
-const world = (await (await fetch("/nomad/v1/world")).json()).world;
-const SIGHT = world.width / 5;
+const world = (await (await call("/nomad/v1/world")).json()).world;
+/** @type {{subject?: string, grants?: string[]}} */
+const { subject, grants = [] } = token ? await (await call("/nomad/v1/whoami")).json() : {};
+const bounds = grants.filter((grant) => grant.startsWith("within:")).map((grant) => Number(grant.split(":")[1]));
+const SIGHT = Math.min(world.width / 5, ...bounds);
 const SPEED = world.width / 12; // per second
 const HALF = canvas.width / 2, SCALE = HALF / SIGHT; // in pixels
 const TTL_S = 90; // A browser runs the timers of a hidden tab as rarely as once a minute.
 
-const id = `player:${crypto.randomUUID().slice(0, 6)}`;
-const url = `/nomad/v1/objects/${id}`;
+const id = `player:${subject || crypto.randomUUID().slice(0, 6)}`;
+const url = `/nomad/v1/objects/${encodeURIComponent(id)}`;
 const me = { x: world.width * (0.45 + Math.random() / 10), y: world.height * (0.45 + Math.random() / 10) };
 /** @type {Map<string, {drawn: Point, target: Point}>} */
 const others = new Map();
@@ -23,14 +53,14 @@ const others = new Map();
 /** Creates the player or renews its ttl. If the tab crashes, the player expires. */
 async function save() {
   const headers = { "Nomad-Ttl": `${TTL_S}`, "Nomad-Position": `${me.x},${me.y}` };
-  const response = await fetch(url, { method: "PUT", headers, body: '{"gold":0}' });
-  if (!response.ok) throw new Error((await response.json()).detail);
+  await call(url, { method: "PUT", headers, body: '{"gold":0}' });
 }
 
 /** Plays until the connection closes. */
 async function play() {
   await save();
-  const socket = new WebSocket(`${location.origin.replace("http", "ws")}/nomad/v1/watch`, "nomad.watch.v1");
+  const protocols = ["nomad.watch.v1", ...token ? [`bearer.${token}`] : []];
+  const socket = new WebSocket(`${location.origin.replace("http", "ws")}/nomad/v1/watch`, protocols);
   const send = (/** @type {object} */ request) => socket.readyState === WebSocket.OPEN && socket.send(JSON.stringify(request));
   socket.onopen = () => send({ start: { watch: 1, area: { around: { objectId: id, radius: SIGHT } } } });
   socket.onmessage = ({ data }) => {
@@ -61,7 +91,7 @@ let pointer = null;
 onkeydown = (event) => void keys.add(event.key);
 onkeyup = (event) => void keys.delete(event.key);
 onblur = () => keys.clear();
-onpagehide = () => void fetch(url, { method: "DELETE", keepalive: true });
+onpagehide = () => void fetch(url, { method: "DELETE", headers: authorization, keepalive: true });
 canvas.onpointerdown = canvas.onpointermove = canvas.onpointerup = canvas.onpointerleave = ({ type, buttons, offsetX, offsetY }) => {
   pointer = buttons && type !== "pointerleave" ? { x: offsetX - canvas.clientWidth / 2, y: canvas.clientHeight / 2 - offsetY } : null;
 };

@@ -1,12 +1,13 @@
 // Starts `nomad dev` and Chromium for the tests, and observes pages.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
+import { promisify } from "node:util";
 
 import { chromium } from "playwright-core";
 
@@ -45,6 +46,30 @@ export async function startDev(args, env = {}) {
       clearTimeout(stopTimer);
       await rm(cwd, { recursive: true });
       assert.ok(code === 0 && !output.includes("panicked at"), `exit code ${code}\n${output}`);
+    },
+  };
+}
+
+/** Starts a node with a new network key, and returns once it runs. */
+export async function startSecureNode() {
+  const cwd = await mkdtemp(path.join(tmpdir(), "nomad-browser-"));
+  const env = { PATH: process.env.PATH, BOOTSTRAP_MDNS: "false", BOOTSTRAP_DISCOVERYWINDOW: "1s", SECURITY_NETWORKKEY: "secrets/network.key" };
+  /** Runs a command as an admin, and returns its output. */
+  const run = async (...args) => (await promisify(execFile)(process.env.NOMAD_BINARY, args, { cwd, env, timeout: TIMEOUT_MS })).stdout.trim();
+  await run("network", "init", "secrets");
+  const child = spawn(process.env.NOMAD_BINARY, ["start"], { cwd, env, stdio: ["ignore", "pipe", "inherit"], timeout: 10 * TIMEOUT_MS });
+  process.once("exit", () => child.kill("SIGKILL"));
+  const closed = once(child, "close");
+  const running = new Promise((resolve) => createInterface(child.stdout).on("line", (line) => line.includes('"Node running"') && resolve(JSON.parse(line))));
+  const { REST } = await Promise.race([running, closed.then(() => ({}))]);
+  assert.ok(REST, "the node has ended");
+  return {
+    origin: `https://${REST}`,
+    run,
+    async stop() {
+      child.kill("SIGKILL");
+      await closed;
+      await rm(cwd, { recursive: true });
     },
   };
 }

@@ -19,8 +19,9 @@ const HTML: &str = "text/html; charset=utf-8";
 const ROOT_PAGE: &str = include_str!("root.html");
 
 /// The map's modules, each after those that it imports.
-const MAP_MODULES: [&str; 8] = [
+const MAP_MODULES: [&str; 9] = [
     include_str!("map/view.js"),
+    include_str!("map/token.js"),
     include_str!("map/connection.js"),
     include_str!("map/objects.js"),
     include_str!("map/selection.js"),
@@ -30,11 +31,15 @@ const MAP_MODULES: [&str; 8] = [
     include_str!("map/main.js"),
 ];
 
-/// The map with its style, and with its modules joined into one.
+/// The map with its style, and with its modules joined into one, without their one-line comments.
 static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
     let lines = MAP_MODULES.iter().flat_map(|module| module.lines());
-    let script: Vec<_> =
-        lines.filter(|line| !line.starts_with("import ")).map(str::trim_start).collect();
+    let is_comment = |line: &str| {
+        let is_block = line.starts_with("/*") && line.find("*/") == Some(line.len() - 2);
+        is_block || line.starts_with("//")
+    };
+    let lines = lines.filter(|line| !line.starts_with("import ")).map(str::trim_start);
+    let script: Vec<_> = lines.filter(|line| !is_comment(line)).collect();
     include_str!("map/index.html").replacen("{script}", &script.join("\n"), 1).replacen(
         "{style}",
         include_str!("map/style.css"),

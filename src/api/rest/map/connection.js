@@ -8,7 +8,18 @@ const SILENCE_MAX_MS = 25_000;
 
 /** @typedef {(event: WatchEvent) => void} WatchHandler */
 
+/** An error response of the node. */
+export class Refusal extends Error {
+  /** @param {number} status @param {string} detail */
+  constructor(status, detail) {
+    super(detail);
+    this.status = status;
+  }
+}
+
 export class Connection {
+  /** Sent with every request, unless it is empty. */
+  token = "";
   /** The origin of the node in use. */
   origin = location.origin;
   /** @type {string[]} The nodes to fail over to. Only the demo has any. */
@@ -21,6 +32,7 @@ export class Connection {
   #watches = new Map();
   #lastWatch = 0;
   #silenceTimer = 0;
+  #reopenTimer = 0;
   #onChange;
 
   /** @param {() => void} onChange called when the socket opens or closes; either way, no watch is running */
@@ -33,7 +45,9 @@ export class Connection {
   }
 
   open() {
-    const socket = new WebSocket(`${this.origin.replace(/^http/, "ws")}/nomad/v1/watch`, "nomad.watch.v1");
+    // A browser cannot set headers on a WebSocket, so the token is a subprotocol.
+    const protocols = ["nomad.watch.v1", ...this.token ? [`bearer.${this.token}`] : []];
+    const socket = new WebSocket(`${this.origin.replace(/^http/, "ws")}/nomad/v1/watch`, protocols);
     this.#socket = socket;
     this.#expectMessage();
     socket.onopen = this.#onChange;
@@ -50,15 +64,21 @@ export class Connection {
   /** Drops the socket, and opens another one after a backoff, at the next node if there is one. */
   reconnect() {
     if (!this.#socket) return;
-    this.#socket.onopen = this.#socket.onclose = this.#socket.onmessage = null;
-    this.#socket.close();
-    this.#socket = null;
-    this.#watches.clear();
+    this.close();
     const { alternatives } = this;
     this.origin = alternatives[(alternatives.indexOf(this.origin) + 1) % alternatives.length] ?? this.origin;
     const backoff = Math.min(BACKOFF_MIN_MS * 2 ** this.failures++, BACKOFF_MAX_MS);
-    setTimeout(() => this.open(), backoff * (0.5 + Math.random() / 2));
+    this.#reopenTimer = setTimeout(() => this.open(), backoff * (0.5 + Math.random() / 2));
     this.#onChange();
+  }
+
+  /** Drops the socket, and opens no other. */
+  close() {
+    clearTimeout(this.#reopenTimer);
+    if (this.#socket) this.#socket.onopen = this.#socket.onclose = this.#socket.onmessage = null;
+    this.#socket?.close();
+    this.#socket = null;
+    this.#watches.clear();
   }
 
   #expectMessage() {
@@ -95,9 +115,10 @@ export class Connection {
    * @template T @param {string} path @returns {Promise<T>}
    */
   async request(path, method = "GET", origin = this.origin) {
-    const response = await fetch(origin + path, { method, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const headers = new Headers(this.token ? { Authorization: `Bearer ${this.token}` } : {});
+    const response = await fetch(origin + path, { method, headers, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
     const body = await response.json();
-    if (!response.ok) throw new Error(body.detail ?? `status ${response.status}`);
+    if (!response.ok) throw new Refusal(response.status, body.detail ?? `status ${response.status}`);
     return body;
   }
 }

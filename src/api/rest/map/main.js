@@ -3,11 +3,12 @@
 // A node serves all modules as one inline script, without the lines that import. So an import fits
 // on one line and renames nothing, and top-level names are unique across the modules.
 
-import { Connection, reasonOf } from "./connection.js";
+import { Connection, Refusal, reasonOf } from "./connection.js";
 import { Painter } from "./draw.js";
 import { ObjectLayer } from "./objects.js";
 import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showSuggestions, showText } from "./panel.js";
 import { SelectedObject } from "./selection.js";
+import { boundOf, describeIdentity, isToken, loadToken, switchToken } from "./token.js";
 import { Topology } from "./topology.js";
 import { View, ZOOM_STEP, attachKeys, attachPointer, distance } from "./view.js";
 
@@ -48,6 +49,7 @@ const connection = new Connection(restartWatches);
 // The demo lists its nodes by address, but the page may have been loaded from localhost.
 connection.origin = demoOrigins.find((url) => url === location.origin.replace("localhost", "127.0.0.1")) ?? location.origin;
 connection.alternatives = demoOrigins;
+connection.token = loadToken();
 const objects = new ObjectLayer(connection, view, refresh);
 /** @type {import("./draw.js").Scene} */
 const scene = { view, topology, objects, selected: null };
@@ -59,6 +61,8 @@ let inspected = "";
 let following = "off";
 let isPaused = false;
 let pollError = "";
+/** Whether the node has refused the token, or the lack of one. Only a reload ends this. */
+let needsToken = false;
 /** @type {Point | null} */
 let pointer = null;
 /** What the event list last reported about the watch. */
@@ -83,7 +87,7 @@ function refresh() {
 }
 
 function restartWatches() {
-  const isIdle = isPaused || document.hidden;
+  const isIdle = isPaused || needsToken || document.hidden;
   objects.restart(isIdle);
   if (isIdle) scene.selected?.stop();
   else scene.selected?.start();
@@ -109,7 +113,7 @@ function showPanel() {
   const via = topology.demoNodes.find(({ url }) => url === connection.origin)?.name ?? topology.nameOf(world?.nodeId ?? "");
   if (objects.isLive) logWatch(via, missing);
   const watchState = !objects.isLive ? "connecting" : missing ? "degraded" : "live";
-  const state = isPaused ? "paused" : objects.fallback && !pollError ? "density" : watchState;
+  const state = isPaused || needsToken ? "paused" : objects.fallback && !pollError ? "density" : watchState;
   showText("status", state);
   byId("status", HTMLElement).className = state;
   showText("trouble", pollError || objects.fallback || (missing && `Changes from ${missing} may be late.`));
@@ -173,7 +177,31 @@ function setDemoNodes({ nodes }) {
   refresh();
 }
 
+/** Learns and shows what the viewer may see. */
+async function identify() {
+  /** @type {Partial<Identity>} An anonymous viewer has no subject. */
+  const { subject, grants = [] } = await connection.request("/nomad/v1/whoami");
+  if (!subject) return;
+  objects.bound = boundOf({ subject, grants });
+  showText("identity", describeIdentity({ subject, grants }));
+  byId("viewer", HTMLElement).hidden = false;
+  byId("sign-out", HTMLElement).hidden = !connection.token;
+}
+
+/** Stops the map, and asks for a token. @param {string} reason */
+function askForToken(reason) {
+  needsToken = true;
+  connection.close();
+  restartWatches();
+  objects.markers.clear();
+  inspect({});
+  showText("refusal", connection.token ? `The token was refused: ${reason}` : "");
+  byId("sign-in", HTMLDialogElement).showModal();
+}
+
 async function pollWorld() {
+  // Over TLS, the browser may have presented a certificate.
+  if (!topology.world && (connection.token || location.protocol === "https:")) await identify();
   /** @type {World} */
   const world = await connection.request("/nomad/v1/world");
   if (JSON.stringify(world.world) !== JSON.stringify(topology.world?.world)) {
@@ -183,17 +211,22 @@ async function pollWorld() {
   const isFirst = !topology.world;
   topology.update(world).forEach(logEvent);
   pollError = "";
-  if (isFirst) void poll(SLOW_POLL_MS, () => objects.poll());
+  if (!isFirst) return;
+  connection.open();
+  void poll(SLOW_POLL_MS, () => objects.poll());
 }
 
 /** Repeats `action` with a pause between its runs, while the map is active. @param {number} pauseMs @param {() => Promise<void>} action */
 async function poll(pauseMs, action) {
-  for (;;) {
+  while (!needsToken) {
     const { origin } = connection;
     try {
       if (!isPaused && !document.hidden) await action();
     } catch (error) {
-      if (origin === connection.origin) pollError = `The node does not respond: ${reasonOf(error)}`;
+      const status = error instanceof Refusal ? error.status : 0;
+      const problem = status === 403 || status === 429 ? "The node refuses the map" : "The node does not respond";
+      if (status === 401) askForToken(reasonOf(error));
+      else if (origin === connection.origin) pollError = `${problem}: ${reasonOf(error)}`;
     }
     refresh();
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
@@ -218,6 +251,7 @@ onClickOf("pause", () => {
   showText("pause", isPaused ? "Resume" : "Pause");
   restartWatches();
 });
+onClickOf("sign-out", () => switchToken(""));
 onClickOf("close", () => inspect({}));
 onClickOf("groups", ({ target }) => {
   const node = topology.nodes().find(({ nodeId }) => target instanceof HTMLElement && target.dataset.node === nodeId);
@@ -231,7 +265,17 @@ byId("find", HTMLFormElement).addEventListener("submit", (event) => {
   inspect({ id: search.value });
   following = "pending";
 });
+byId("token-form", HTMLFormElement).addEventListener("submit", (event) => {
+  event.preventDefault();
+  const token = byId("token", HTMLInputElement).value.trim();
+  if (isToken(token)) switchToken(token);
+  else showText("refusal", "That is not a token: it has three parts, with dots between them.");
+});
+// There is nothing to see behind the dialog.
+byId("sign-in", HTMLDialogElement).addEventListener("close", () => byId("sign-in", HTMLDialogElement).showModal());
+addEventListener("hashchange", () => loadToken() !== connection.token && location.reload());
 document.addEventListener("keydown", (event) => {
+  if (needsToken) return;
   if (event.key === "Escape") inspect({});
   if (event.key !== "/" || event.target === search) return;
   event.preventDefault();
@@ -261,7 +305,6 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
 });
 document.addEventListener("visibilitychange", restartWatches);
 
-connection.open();
 void poll(POLL_MS, pollWorld);
 if (demoOrigins.length > 0) {
   byId("demo", HTMLElement).hidden = false;

@@ -74,8 +74,12 @@ export class ObjectLayer {
   missing = [];
   /** Whether the markers are current. */
   isLive = false;
+  /** @type {Around | null} The circle outside which the viewer may not look. It replaces the view's box. */
+  bound = null;
   /** @type {number | null} */
   #watch = null;
+  /** @type {number | null} The watch on the centre of the bound, which a watch around it leaves out. */
+  #centreWatch = null;
   #watchedBox = "";
   /** @type {Set<string> | null} The markers that the running snapshot has not confirmed yet. */
   #unconfirmed = null;
@@ -110,7 +114,7 @@ export class ObjectLayer {
 
   /** Starts, moves or ends the watch, to match the view. */
   sync() {
-    const { density } = this, connection = this.#connection, box = this.#view.box(), refusal = this.#refusal;
+    const { density, bound } = this, connection = this.#connection, box = this.#view.box(), refusal = this.#refusal;
     const isRefused = refusal && performance.now() < refusal.until && areaOf(box) > refusal.area / 2;
     if (!density || this.#isPaused || isRefused) {
       // Nothing can start yet.
@@ -120,8 +124,9 @@ export class ObjectLayer {
       if (connection.failures >= FAILURES_MAX) this.#fallBack("The WebSocket does not connect.");
     } else if (this.#watch === null) {
       this.#unconfirmed = new Set(this.markers.keys());
-      this.#watch = connection.start({ area: { box }, maxHz: RATE_HZ }, (event) => this.#apply(event));
-    } else if (JSON.stringify(box) !== this.#watchedBox) {
+      this.#watch = connection.start({ area: bound ? { around: bound } : { box }, maxHz: RATE_HZ }, (event) => this.#apply(event));
+      if (bound) this.#centreWatch = connection.start({ ids: [bound.objectId], maxHz: RATE_HZ }, (event) => this.#applyCentre(event));
+    } else if (!bound && JSON.stringify(box) !== this.#watchedBox) {
       connection.update(this.#watch, box);
     }
     this.#watchedBox = JSON.stringify(box);
@@ -130,7 +135,8 @@ export class ObjectLayer {
 
   #stop() {
     this.#connection.cancel(this.#watch);
-    this.#watch = null;
+    this.#connection.cancel(this.#centreWatch);
+    this.#watch = this.#centreWatch = null;
     this.isLive = false;
     this.missing = [];
   }
@@ -149,6 +155,11 @@ export class ObjectLayer {
   }
 
   /** @param {WatchEvent} event */
+  #applyCentre(event) {
+    if (event.id) this.#apply(event.object?.position && ["put", "move"].includes(event.kind) ? event : { kind: "exit", id: event.id });
+  }
+
+  /** @param {WatchEvent} event */
   #apply({ kind, id = "", object, missing = [], code, message }) {
     const now = performance.now(), marker = this.markers.get(id);
     if (object?.position && kind !== "exit") {
@@ -161,7 +172,7 @@ export class ObjectLayer {
     } else if (kind === "gap") {
       this.#unconfirmed = new Set(this.markers.keys());
     } else if (kind === "snapshotEnd") {
-      this.#unconfirmed?.forEach((gone) => this.markers.delete(gone));
+      this.#unconfirmed?.forEach((gone) => gone !== this.bound?.objectId && this.markers.delete(gone));
       this.#unconfirmed = null;
       this.isLive = true;
       this.fallback = "";

@@ -3,6 +3,10 @@
 interface Point { x: number; y: number }
 interface Box { minX: number; minY: number; maxX: number; maxY: number }
 interface Size { width: number; height: number }
+interface Around { objectId: string; radius: number }
+
+/** `GET /nomad/v1/whoami`. */
+interface Identity { subject: string; grants: string[] }
 
 /** `GET /nomad/v1/world`. */
 interface World {
