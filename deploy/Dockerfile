@@ -1,5 +1,5 @@
 # The image contains the nomad binary, its shared libraries and an empty data directory. It has no shell,
-# and no certificates because nomad does not use TLS.
+# and no public authorities: nomad trusts only those that it is given.
 #
 #   deploy/build-image.sh                                        with docker or podman
 #   docker build -f deploy/Dockerfile -t nomad .                 the same by hand

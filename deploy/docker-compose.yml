@@ -5,7 +5,8 @@
 #   curl http://localhost:8080/nomad/v1/status                the super-peer; the peers are on 8081, 8082 and 8083
 #   docker compose -f deploy/docker-compose.yml down -v       stops them and deletes their data
 #
-# nomad has no authentication. On a machine that others can reach, prefix the published ports with 127.0.0.1:.
+# These nodes are open: whoever reaches a published port has full access. On a machine that others can reach,
+# add docker-compose.secure.yml, or prefix the ports with 127.0.0.1:.
 
 name: nomad
 

@@ -87,8 +87,9 @@ def main():
     down(files)
 
 
-try:
-    main()
-finally:
-    for extra in [], ["-f", "deploy/docker-compose.two-groups.yml"]:
-        run("podman-compose", *BASE, *extra, "down", "-v", check=False)
+if __name__ == "__main__":
+    try:
+        main()
+    finally:
+        for extra in [], ["-f", "deploy/docker-compose.two-groups.yml"]:
+            run("podman-compose", *BASE, *extra, "down", "-v", check=False)

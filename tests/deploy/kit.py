@@ -10,6 +10,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 START = time.monotonic()
+# For a secure network: the TLS context and the token of `ask`.
+CLIENT = {}
 
 
 def say(text):
@@ -30,11 +32,14 @@ def podman(*arguments, check=True):
     return run("podman", *arguments, check=check)
 
 
-def ask(host, path, method="GET", body=None, headers=None, timeout=5):
+def ask(host, path, method="GET", body=None, headers=None, timeout=5, client=CLIENT):
     """Asks a node, and returns the status and the body. Status 0: there is no answer."""
-    request = urllib.request.Request(f"http://{host}{path}", data=body, method=method, headers=headers or {})
+    scheme = "https" if "context" in client else "http"
+    request = urllib.request.Request(f"{scheme}://{host}{path}", data=body, method=method, headers=headers or {})
+    if "token" in client:
+        request.add_header("Authorization", f"Bearer {client['token']}")
     try:
-        with urllib.request.urlopen(request, timeout=timeout) as answer:
+        with urllib.request.urlopen(request, timeout=timeout, context=client.get("context")) as answer:
             return answer.status, answer.read()
     except urllib.error.HTTPError as refused:
         return refused.code, refused.read()

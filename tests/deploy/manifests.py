@@ -44,12 +44,24 @@ def main():
     sum_line = run("systemd-analyze", "security", "--offline=true", ROOT / "deploy/systemd/nomad.service").splitlines()[-1]
     say(f"systemd/nomad.service: {sum_line.strip()}")
 
+    # A drop-in counts only in a folder that is named after its unit.
+    units = ROOT / "target/deploy/units"
+    (units / "nomad.service.d").mkdir(parents=True, exist_ok=True)
+    (units / "nomad.service").write_text((ROOT / "deploy/systemd/nomad.service").read_text().replace("/usr/local/bin/nomad", "/bin/true"))
+    shutil.copy(ROOT / "deploy/systemd/secure.conf", units / "nomad.service.d")
+    run("systemd-analyze", "verify", "--recursive-errors=no", units / "nomad.service")
+    say("systemd/secure.conf is valid")
+
     if shutil.which("promtool"):
         say(run("promtool", "check", "rules", ROOT / "deploy/grafana/alerts.yaml").splitlines()[-1].strip())
 
     base = ["-f", "deploy/docker-compose.yml"]
-    for more in [], ["-f", "deploy/docker-compose.static.yml"], ["-f", "deploy/docker-compose.two-groups.yml"]:
+    for names in [], ["static"], ["two-groups"], ["secure"], ["secure", "static"], ["secure", "two-groups", "two-groups.secure"]:
+        more = [part for name in names for part in ("-f", f"deploy/docker-compose.{name}.yml")]
         services = yaml.safe_load(run("podman-compose", *base, *more, "config"))["services"]
+        is_secure = [bool(service.get("secrets") and service["environment"]["SECURITY_NETWORKKEY"]) for service in services.values()]
+        if set(is_secure) != {"secure" in names}:
+            sys.exit(f"{names}: these nodes are secure: {dict(zip(services, is_secure))}")
         say(f"{' '.join(base + more)}: {len(services)} nodes")
 
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Tests deploy/ with podman containers on this machine.
 #
-#   tests/deploy/run.sh [--binary FILE] [manifests|image|compose|statefulset ..]
+#   tests/deploy/run.sh [--binary FILE] [manifests|image|compose|statefulset|secure ..]
 #
 # Without --binary the image is built from the sources, as a user does; target/debug/nomad will do for a try. As root. Needs
 # Debian's packages `podman runc iptables netavark aardvark-dns binutils`, kubectl or kustomize, and python3 with venv; what it
@@ -13,7 +13,7 @@ case ${1-} in
 --binary) [ $# -ge 2 ] || { sed -n '2,8p' "$0" | cut -c3- >&2; exit 2; }; set_binary=$2; shift 2 ;;
 *) set_binary= ;;
 esac
-[ $# -gt 0 ] || set -- manifests image compose statefulset
+[ $# -gt 0 ] || set -- manifests image compose statefulset secure
 
 work=$root/target/deploy
 mkdir -p "$work"
@@ -35,7 +35,7 @@ CONF
 export CONTAINERS_CONF="$work/containers.conf" STORAGE_DRIVER=vfs ENGINE=podman
 
 case " $* " in
-*" image "* | *" compose "* | *" statefulset "*)
+*" image "* | *" compose "* | *" statefulset "* | *" secure "*)
     echo "== the image"
     if [ -n "$set_binary" ]; then set -- "$@" -- --binary "$set_binary" nomad; else set -- "$@" -- nomad; fi
     tests=

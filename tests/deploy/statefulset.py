@@ -40,6 +40,8 @@ class StatefulSet:
         self.replicas = 0
         self.pods = {}
         self.last_address = 9
+        # The folder that stands for each Secret, by name.
+        self.secrets = {}
         self.is_over = False
 
     def scale(self, replicas):
@@ -105,7 +107,7 @@ class Pod:
         """Makes the container, with a new address."""
         self.set.last_address += 1
         address = f"{SUBNET}.{self.set.last_address}"
-        known = {"POD_IP": address, "POD_NAMESPACE": "default"}
+        known = {"POD_IP": address, "POD_NAMESPACE": "default", "POD_NAME": self.name}
         settings = []
         for variable in self.set.container["env"]:
             name = variable["name"]
@@ -115,7 +117,11 @@ class Pod:
             known[name] = re.sub(r"\$\((\w+)\)", lambda found: known[found[1]], value)
             settings += ["-e", f"{name}={known[name]}"]
         context = self.set.pod["securityContext"]
-        [mount] = self.set.container["volumeMounts"]
+        mounts = {mount["name"]: mount for mount in self.set.container["volumeMounts"]}
+        mount = mounts["data"]
+        for volume in self.set.pod.get("volumes", []):
+            folder = self.set.secrets[volume["secret"]["secretName"]]
+            settings += ["--volume", f"{folder}:{mounts[volume['name']]['mountPath']}:ro"]
         podman(
             "run", "-d", "--replace", "--name", f"{NETWORK}-{self.ordinal}", "--hostname", self.name,
             "--network", NETWORK, "--ip", address, "--network-alias", self.set.headless,
@@ -138,7 +144,7 @@ class Pod:
                 if (name == "startup") == has_started or time.monotonic() < due[name]:
                     continue
                 due[name] = time.monotonic() + probe["periodSeconds"]
-                code, _ = ask(host, probe["httpGet"]["path"], timeout=probe.get("timeoutSeconds", 1))
+                code, _ = ask(host, probe["httpGet"]["path"], timeout=probe.get("timeoutSeconds", 1), client={})
                 is_good = 200 <= code < 400
                 failures[name] = 0 if is_good else failures[name] + 1
                 is_bad = failures[name] >= probe.get("failureThreshold", 3)
@@ -292,17 +298,21 @@ def clear():
     podman("network", "rm", "-f", NETWORK, check=False)
 
 
-if __name__ == "__main__":
-    played = StatefulSet(list(yaml.safe_load_all(rendered(ROOT / "deploy/kubernetes/base"))))
+def play(played, scenario):
+    """Runs a scenario on a set, and removes all afterwards."""
     Proxy.of = played
     proxy = ThreadingHTTPServer(("0.0.0.0", PROXY_PORT), Proxy)
     threading.Thread(target=proxy.serve_forever, daemon=True).start()
     clear()
     try:
         podman("network", "create", "--subnet", f"{SUBNET}.0/24", NETWORK)
-        main(played)
+        scenario(played)
     finally:
         played.is_over = True
         clear()
     if FAILURES:
         sys.exit(f"{len(FAILURES)} failures")
+
+
+if __name__ == "__main__":
+    play(StatefulSet(list(yaml.safe_load_all(rendered(ROOT / "deploy/kubernetes/base")))), main)

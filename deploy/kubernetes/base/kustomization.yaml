@@ -1,4 +1,5 @@
 # Four nodes in one group: kubectl apply -k deploy/kubernetes/base
+# They are open: any pod of the namespace has full access. Prefer ../secure.
 # To customize it, write your own kustomization.yaml with this folder in `resources`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -181,8 +181,7 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: nomad}
 ---
-# nomad has no authentication. Nodes reach each other on every port; other pods of this namespace reach
-# only the client ports.
+# Nodes reach each other on every port; other pods of this namespace reach only the client ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
