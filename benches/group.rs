@@ -1,6 +1,6 @@
 //! `cargo bench --bench group`: the cost of replication. Compares three nomad nodes with three etcd
 //! servers, Redis with two replicas and three NATS servers. All run at once and are loaded in turn
-//! by the same kind of client.
+//! by the same kind of client. `--only secure` compares a group with TLS and tokens with an open one.
 //!
 //! Only the ratio of the medians is meaningful; absolute numbers hold for one machine on one day.
 //! `benches/peers/install.sh` installs the other systems; a missing one is reported and skipped.
@@ -22,6 +22,7 @@ use peers::{
     recovery::{self, Recovery, Replacement, recover},
     redis::Redis,
     rows::{Row, RowResult, Stats, Subject, Systems, count_allocations, measure, rows},
+    subdir,
 };
 use serde::Serialize;
 use support::{
@@ -43,6 +44,13 @@ const GUARANTEES: [(&str, &str); 5] = [
         "the first server has it on disk, one replica has received it (WAIT 1); a failover can lose it",
     ),
     ("nats", "a majority has received it, the disk follows within two minutes; reads may be stale"),
+];
+
+/// The heading of each table, and the prefix of its rows.
+const HEADINGS: [(&str, &str); 3] = [
+    ("safe, next to etcd", "safe-"),
+    ("fast, next to a single node", "fast-"),
+    ("with TLS and tokens, next to an open group", "secure-"),
 ];
 
 /// Prints the speed table of replicated objects.
@@ -133,19 +141,27 @@ async fn bench(flags: Flags) -> Result<()> {
     flags.common.print(&report, render_text, &report.failures)
 }
 
-/// Starts every system once and measures all rows on them.
+/// Starts once each system that the rows need, and measures all rows on them.
 async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -> Result<()> {
     let programs = Programs::in_dir(&flags.common.peers);
-    let systems = Systems {
-        etcd: Etcd::start(&programs, dir).await.context("starting etcd")?,
-        redis: Redis::start(&programs, dir).await.context("starting redis")?,
-        nats: Nats::start(&programs, dir).await.context("starting nats")?,
-        single: Server::start(Kind::Node, dir).context("starting a single node")?,
-        group: Nodes::start(3, dir).await.context("starting a group")?,
-        spread: flags.spread,
-    };
+    let is_needed = |subject| rows.iter().any(|row| row.needs(subject));
+    let group = Nodes::start(3, dir).await.context("starting a group")?;
+    let (secure, single, etcd, redis, nats) = Default::default();
+    let mut systems = Systems { group, secure, single, etcd, redis, nats, spread: flags.spread };
+    if is_needed(Subject::Etcd) {
+        systems.etcd = Etcd::start(&programs, dir).await.context("starting etcd")?;
+        systems.redis = Redis::start(&programs, dir).await.context("starting redis")?;
+        systems.nats = Nats::start(&programs, dir).await.context("starting nats")?;
+    }
+    if is_needed(Subject::Single) {
+        systems.single = Some(Server::start(Kind::Node, dir).context("starting a single node")?);
+    }
+    if is_needed(Subject::SecureSafe) || is_needed(Subject::SecureFast) {
+        let secure = Nodes::start_secure(3, &subdir(dir, "secure")?).await;
+        systems.secure = Some(secure.context("starting a secure group")?);
+    }
     for subject in [Subject::Etcd, Subject::Redis, Subject::Nats] {
-        if !systems.has(subject) {
+        if is_needed(subject) && !systems.has(subject) {
             let name = subject.name();
             eprintln!("{name} is MISSING, and left out: run benches/peers/install.sh");
             report.missing.push(name);
@@ -191,9 +207,7 @@ fn render_text(report: &Report) -> String {
     for name in &report.missing {
         text += &format!("  {name} is MISSING here: run benches/peers/install.sh\n");
     }
-    for (heading, prefix) in
-        [("safe, next to etcd", "safe-"), ("fast, next to a single node", "fast-")]
-    {
+    for (heading, prefix) in HEADINGS {
         let rows: Vec<_> = report.rows.iter().filter(|row| row.name.starts_with(prefix)).collect();
         if !rows.is_empty() {
             text += &format!("\n{heading}\n\n{}", speed_table(&rows));
@@ -246,7 +260,8 @@ fn row_cells(row: &RowResult) -> Vec<String> {
         stats.map_or_else(dash, |stats| short(what(stats)))
     };
     let own = row.stats.first();
-    let baseline = of(Subject::Etcd).or(of(Subject::Single));
+    // Without its baseline a row has no ratio, and the second system is a reference.
+    let baseline = row.stats.get(1).filter(|_| row.ratio.is_some());
     let usage = own.and_then(|it| it.usage).unwrap_or_default();
     let line = [
         row.name.clone(),

@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use nomad::cli::{Connector, Credentials, bench::RestBase};
 use nomad::proto::{
     groupstorage::{
         GetObjectRequest, PutObjectRequest, UpdateObjectRequest,
@@ -18,12 +19,16 @@ use nomad::proto::{
     models::GameObjectGrpc,
     peerservice::{RemovePeerRequest, peer_service_client::PeerServiceClient},
 };
+use nomad_security::{
+    NetworkKey,
+    token::{self, TokenSpec},
+};
 use rustix::process::Signal;
 use serde_json::Value;
 use tonic::{
     Request as Call,
-    metadata::MetadataValue,
-    transport::{Channel, Endpoint},
+    metadata::{Ascii, MetadataValue},
+    transport::Channel,
 };
 
 use super::{
@@ -35,6 +40,12 @@ use crate::support::{allocations, counters, process::Process, server::node_binar
 
 /// How long the group waits before it removes an unresponsive member.
 pub const REMOVE_AFTER: Duration = Duration::from_secs(5);
+
+/// The grants of a secure group's client. It is no admin, so that its prefixes are checked and its
+/// requests are counted against a rate.
+const GRANTS: [&str; 4] = ["read,write:bench:*", "write:new:*", "metrics", "rate:100000000"];
+const GROUP_SIZE: usize = 8;
+const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// The consistency mode of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +78,9 @@ pub struct Nodes {
     group_size: usize,
     /// Whether the nodes' allocators collect statistics.
     counts_allocations: bool,
+    /// The network key in PEM, if the group is secure.
+    network_key: Option<String>,
+    credentials: Credentials,
     /// The running nodes.
     pub nodes: Vec<Node>,
 }
@@ -74,12 +88,22 @@ pub struct Nodes {
 impl Nodes {
     /// Starts `count` nodes and waits until they form one group.
     pub async fn start(count: usize, dir: &Path) -> Result<Self> {
-        Self::start_with(count, dir, false).await
+        Self::empty(GROUP_SIZE, dir)?.with_members(count).await
+    }
+
+    /// Like [`start`](Self::start), with TLS everywhere and a token for the clients.
+    pub async fn start_secure(count: usize, dir: &Path) -> Result<Self> {
+        let key = NetworkKey::generate("bench")?;
+        let (subject, grants) = ("bench".to_owned(), GRANTS.map(str::to_owned).to_vec());
+        let spec = TokenSpec { subject, grants, roles: Vec::new(), lifetime: TOKEN_LIFETIME };
+        let credentials = Credentials::new(&key.certificates_pem(), &token::create(&key, &spec)?)?;
+        let network_key = Some(key.to_pem());
+        Self { network_key, credentials, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
     }
 
     /// Like [`start`](Self::start), with allocation counting. Finish with [`end`](Self::end).
     pub async fn start_counted(count: usize, dir: &Path) -> Result<Self> {
-        Self::start_with(count, dir, true).await
+        Self { counts_allocations: true, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
     }
 
     /// Stops the nodes and returns their total number of allocations.
@@ -104,17 +128,18 @@ impl Nodes {
             started: 0,
             group_size,
             counts_allocations: false,
+            network_key: None,
+            credentials: Credentials::default(),
             nodes: Vec::new(),
         })
     }
 
-    async fn start_with(count: usize, dir: &Path, counts_allocations: bool) -> Result<Self> {
-        let mut group = Self { counts_allocations, ..Self::empty(8, dir)? };
+    async fn with_members(mut self, count: usize) -> Result<Self> {
         for _ in 0..count {
-            group.add()?;
+            self.add()?;
         }
-        group.wait_for_group().await?;
-        Ok(group)
+        self.wait_for_group().await?;
+        Ok(self)
     }
 
     /// Starts one more node.
@@ -131,6 +156,7 @@ impl Nodes {
         let remove_after = format!("{}s", REMOVE_AFTER.as_secs());
         command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");
+        command.envs(self.network_key.iter().map(|key| ("SECURITY_NETWORKKEY", key)));
         if self.started == 0 {
             let (_, port) = self.bootstrap.rsplit_once(':').context("no port")?;
             command.args(["--type", "super-peer"]).env("NODE_PORTS_OVERLAY", port);
@@ -179,8 +205,8 @@ impl Nodes {
     pub async fn wait_for_group(&self) -> Result<()> {
         retry_until_ok("a nomad group", async || {
             for node in &self.nodes {
-                let status: Value =
-                    serde_json::from_str(&counters::get(&node.rest, "/nomad/v1/status").await?)?;
+                let status = counters::get_as(&node.rest, "/nomad/v1/status", &self.credentials);
+                let status: Value = serde_json::from_str(&status.await?)?;
                 let members = status.get("members").and_then(Value::as_array);
                 let count = members.map_or(0, Vec::len);
                 let ready = status.get("ready") == Some(&Value::Bool(true));
@@ -195,15 +221,15 @@ impl Nodes {
     /// `spread`.
     pub async fn clients(&self, count: usize, mode: Mode, spread: bool) -> Result<Vec<NodeClient>> {
         let wanted = if spread { self.nodes.len() } else { 1 };
-        let nodes = self.nodes.iter().take(wanted);
-        NodeClient::connect(nodes.map(|node| node.storage.as_str()), count, Some(mode)).await
+        let addresses = self.nodes.iter().take(wanted).map(|node| node.storage.as_str());
+        NodeClient::connect_as(addresses, &self.credentials, count, Some(mode)).await
     }
 
     /// Sums every counter and gauge over all nodes, by name without labels. Skips actor metrics.
     pub async fn metrics(&self) -> Result<BTreeMap<String, f64>> {
         let mut sums = BTreeMap::new();
         for node in &self.nodes {
-            let text = counters::get(&node.rest, "/metrics").await?;
+            let text = counters::get_as(&node.rest, "/metrics", &self.credentials).await?;
             for line in text.lines().filter(|line| !line.starts_with('#')) {
                 let name = line.split(['{', ' ']).next().unwrap_or_default();
                 let value = line.rsplit(' ').next().and_then(|value| value.parse::<f64>().ok());
@@ -241,8 +267,10 @@ fn is_size_metric(name: &str) -> bool {
 }
 
 /// One worker's client.
+#[derive(Clone)]
 pub struct NodeClient {
     client: GroupStorageServiceClient<Channel>,
+    authorization: Option<MetadataValue<Ascii>>,
     mode: Option<Mode>,
 }
 
@@ -253,13 +281,26 @@ impl NodeClient {
         count: usize,
         mode: Option<Mode>,
     ) -> Result<Vec<Self>> {
-        let mut channels = Vec::new();
+        Self::connect_as(addresses, &Credentials::default(), count, mode).await
+    }
+
+    async fn connect_as<'a>(
+        addresses: impl Iterator<Item = &'a str>,
+        credentials: &Credentials,
+        count: usize,
+        mode: Option<Mode>,
+    ) -> Result<Vec<Self>> {
+        let mut all = Vec::new();
         for address in addresses {
-            let endpoint: Endpoint = format!("http://{address}").parse()?;
-            channels.push(endpoint.tcp_nodelay(true).connect().await?);
+            let connector = Connector::new(&RestBase::at(address), credentials)?;
+            let authorization = connector.authorization(TOKEN_LIFETIME)?;
+            let authorization =
+                authorization.map(|value| value.as_bytes().try_into()).transpose()?;
+            let (connector, endpoint) = connector.for_grpc().map_err(|error| anyhow!(error))?;
+            let channel = endpoint.connect_with_connector(connector).await?;
+            all.push(Self { client: GroupStorageServiceClient::new(channel), authorization, mode });
         }
-        let all = channels.into_iter().map(GroupStorageServiceClient::new).collect::<Vec<_>>();
-        Ok(all.iter().cycle().take(count).map(|it| Self { client: it.clone(), mode }).collect())
+        Ok(all.iter().cycle().take(count).cloned().collect())
     }
 
     fn with_mode<T>(&self, message: T) -> Call<T> {
@@ -270,6 +311,9 @@ impl NodeClient {
         });
         if let Some(mode) = mode {
             call.metadata_mut().insert("nomad-mode", mode);
+        }
+        if let Some(value) = &self.authorization {
+            call.metadata_mut().insert("authorization", value.clone());
         }
         call
     }

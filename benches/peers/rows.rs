@@ -27,7 +27,9 @@ const FILLERS: usize = 64;
 /// All running systems.
 pub struct Systems {
     pub group: Nodes,
-    pub single: Server,
+    /// A group with TLS and tokens.
+    pub secure: Option<Nodes>,
+    pub single: Option<Server>,
     pub etcd: Option<Etcd>,
     pub redis: Option<Redis>,
     pub nats: Option<Nats>,
@@ -43,6 +45,10 @@ pub enum Subject {
     Safe,
     /// Three nomad nodes, fast mode.
     Fast,
+    /// Three nomad nodes with TLS and tokens, safe mode.
+    SecureSafe,
+    /// The same in fast mode.
+    SecureFast,
     /// A single nomad node.
     Single,
     Etcd,
@@ -56,6 +62,8 @@ impl Subject {
         match self {
             Self::Safe => "nomad safe",
             Self::Fast => "nomad fast",
+            Self::SecureSafe => "secure safe",
+            Self::SecureFast => "secure fast",
             Self::Single => "single node",
             Self::Etcd => "etcd",
             Self::Redis => "redis",
@@ -87,18 +95,33 @@ impl Systems {
     /// Whether the subject's system is running.
     pub fn has(&self, subject: Subject) -> bool {
         match subject {
-            Subject::Safe | Subject::Fast | Subject::Single => true,
+            Subject::Safe | Subject::Fast => true,
+            Subject::SecureSafe | Subject::SecureFast => self.secure.is_some(),
+            Subject::Single => self.single.is_some(),
             Subject::Etcd => self.etcd.is_some(),
             Subject::Redis => self.redis.is_some(),
             Subject::Nats => self.nats.is_some(),
         }
     }
 
+    /// Returns the group and the mode of a subject that is a nomad group.
+    fn group_of(&self, subject: Subject) -> Option<(&Nodes, Mode)> {
+        match subject {
+            Subject::Safe => Some((&self.group, Mode::Safe)),
+            Subject::Fast => Some((&self.group, Mode::Fast)),
+            Subject::SecureSafe => Some((self.secure.as_ref()?, Mode::Safe)),
+            Subject::SecureFast => Some((self.secure.as_ref()?, Mode::Fast)),
+            Subject::Single | Subject::Etcd | Subject::Redis | Subject::Nats => None,
+        }
+    }
+
     /// Returns the process ids of a subject or baseline; `None` for a reference system.
     fn pids(&self, subject: Subject) -> Option<Vec<u32>> {
         match subject {
-            Subject::Safe | Subject::Fast => Some(self.group.pids()),
-            Subject::Single => Some(vec![self.single.pid()]),
+            Subject::Safe | Subject::Fast | Subject::SecureSafe | Subject::SecureFast => {
+                self.group_of(subject).map(|(group, _)| group.pids())
+            }
+            Subject::Single => self.single.as_ref().map(|single| vec![single.pid()]),
             Subject::Etcd => self.etcd.as_ref().map(Etcd::pids),
             Subject::Redis | Subject::Nats => None,
         }
@@ -108,10 +131,13 @@ impl Systems {
         let missing = || format!("{} is not running", subject.name());
         let nodes = |clients: Vec<NodeClient>| clients.into_iter().map(AnyClient::Node).collect();
         Ok(match subject {
-            Subject::Safe => nodes(self.group.clients(count, Mode::Safe, self.spread).await?),
-            Subject::Fast => nodes(self.group.clients(count, Mode::Fast, self.spread).await?),
+            Subject::Safe | Subject::Fast | Subject::SecureSafe | Subject::SecureFast => {
+                let (group, mode) = self.group_of(subject).with_context(missing)?;
+                nodes(group.clients(count, mode, self.spread).await?)
+            }
             Subject::Single => {
-                let address = std::iter::once(self.single.storage()?);
+                let address =
+                    std::iter::once(self.single.as_ref().with_context(missing)?.storage()?);
                 nodes(NodeClient::connect(address, count, None).await?)
             }
             Subject::Etcd => {
@@ -133,7 +159,8 @@ impl Systems {
 
     /// Prefills every system with the keys that are read and updated.
     pub async fn fill(&self, sizes: &[usize], keys: u64) -> Result<()> {
-        let all = [Subject::Safe, Subject::Single, Subject::Etcd, Subject::Redis, Subject::Nats];
+        use Subject::*;
+        let all = [Safe, SecureSafe, Single, Etcd, Redis, Nats];
         for subject in all.into_iter().filter(|subject| self.has(*subject)) {
             for size in sizes {
                 let clients = self.clients(subject, FILLERS).await?;
@@ -162,6 +189,13 @@ pub struct Row {
     kind: Kind,
     size_bytes: usize,
     concurrency: usize,
+}
+
+impl Row {
+    /// Whether the row measures a subject.
+    pub fn needs(&self, subject: Subject) -> bool {
+        self.subject == subject || self.baseline == subject || self.references.contains(&subject)
+    }
 }
 
 pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
@@ -200,7 +234,35 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
             });
         }
     }
+    rows.extend(secure_rows(concurrencies));
     rows
+}
+
+/// The cost of security: a group with TLS and tokens against an open one.
+fn secure_rows(concurrencies: &[usize]) -> Vec<Row> {
+    let (safe, fast) = ((Subject::SecureSafe, Subject::Safe), (Subject::SecureFast, Subject::Fast));
+    let loads = [
+        ("create-100B", safe, Kind::Create, 100),
+        ("update-1KiB", safe, Kind::Update, 1024),
+        ("get-1KiB", safe, Kind::Get, 1024),
+        ("fast-put-100B", fast, Kind::Create, 100),
+        ("fast-get-100B", fast, Kind::Get, 100),
+    ];
+    let concurrencies = concurrencies.iter().copied().filter(|concurrency| *concurrency <= 64);
+    let rows = loads.into_iter().flat_map(|(load, (subject, baseline), kind, size_bytes)| {
+        concurrencies.clone().map(move |concurrency| Row {
+            name: format!("secure-{load}-{concurrency}"),
+            subject,
+            baseline,
+            references: Vec::new(),
+            target: 0.85,
+            aim: None,
+            kind,
+            size_bytes,
+            concurrency,
+        })
+    });
+    rows.collect()
 }
 
 /// The measurements of one subject.
@@ -282,6 +344,7 @@ pub async fn measure(
 ) -> Result<RowResult> {
     let all = [row.subject, row.baseline].into_iter().chain(row.references.iter().copied());
     let subjects: Vec<_> = all.filter(|subject| systems.has(*subject)).collect();
+    let (group, _) = systems.group_of(row.subject).context("the subject is not a running group")?;
     let mut clients = BTreeMap::new();
     for subject in &subjects {
         clients.insert(*subject, systems.clients(*subject, row.concurrency).await?);
@@ -306,20 +369,22 @@ pub async fn measure(
                 run: *run,
             };
             let own = subject == row.subject;
-            let before = if own { Some(systems.group.metrics().await?) } else { None };
+            let before = if own { Some(group.metrics().await?) } else { None };
             let workers = clients.remove(&subject).unwrap_or_default();
             let meter = systems.pids(subject).map(Meter::begin).transpose()?;
             let measured = drive(workers, &plan).await;
             let (done, workers) = measured.with_context(|| subject.name())?;
             clients.insert(subject, workers);
-            if subject == Subject::Fast && row.kind != Kind::Get {
-                systems.group.wait_until_drained().await?;
+            if let Some((loaded, Mode::Fast)) = systems.group_of(subject)
+                && row.kind != Kind::Get
+            {
+                loaded.wait_until_drained().await?;
             }
             if let Some(meter) = meter {
                 usages.entry(subject).or_default().push(meter.end(done.done as f64)?);
             }
             if let Some(before) = before {
-                cost.add(&before, &systems.group.metrics().await?, done.done);
+                cost.add(&before, &group.metrics().await?, done.done);
             }
             runs.entry(subject).or_default().push(done);
         }
@@ -331,15 +396,15 @@ pub async fn measure(
             Stats::of(*subject, runs, usages.get(subject).map(Vec::as_slice))
         })
         .collect();
-    let cost = cost.per_request(systems.group.nodes.len())?;
+    let cost = cost.per_request(group.nodes.len())?;
     Ok(row_result(row, stats, cost))
 }
 
 /// Counts allocations per get, in a separate group because counting slows the nodes. `None` if the
-/// row has no gets.
+/// row has no gets, or is about security.
 pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>> {
     const KEYS: u64 = 100;
-    if row.kind != Kind::Get {
+    if row.kind != Kind::Get || !matches!(row.subject, Subject::Safe | Subject::Fast) {
         return Ok(None);
     }
     let mode = if row.subject == Subject::Fast { Mode::Fast } else { Mode::Safe };

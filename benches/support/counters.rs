@@ -1,13 +1,18 @@
 //! Reads a server's counters: the node's from `/metrics`, the minimal baseline's through its
 //! control line.
 
-use anyhow::{Context as _, Result, bail};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
-use http::{Request, header::HOST};
+use http::{
+    Request,
+    header::{AUTHORIZATION, HOST},
+};
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
+use nomad::cli::{Connector, Credentials, bench::RestBase};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 
 /// Counts since a server's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -59,16 +64,25 @@ pub fn sample(text: &str, name: &str) -> Option<u64> {
 
 /// Fetches `path` from a node as text.
 pub async fn get(rest: &str, path: &str) -> Result<String> {
-    let stream = TcpStream::connect(rest).await.with_context(|| format!("cannot reach {rest}"))?;
+    get_as(rest, path, &Credentials::default()).await
+}
+
+/// Like [`get`], with credentials.
+pub async fn get_as(rest: &str, path: &str, credentials: &Credentials) -> Result<String> {
+    let connector = Connector::new(&RestBase::at(rest), credentials)?;
+    let stream = connector.connect().await.map_err(|error| anyhow!(error));
+    let stream = stream.with_context(|| format!("cannot reach {rest}"))?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let driving = tokio::spawn(driver);
-    let request = Request::get(path).header(HOST, rest).body(Empty::<Bytes>::new())?;
+    let mut request = Request::get(path).header(HOST, rest).body(Empty::<Bytes>::new())?;
+    let authorization = connector.authorization(Duration::from_secs(60))?;
+    request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value)));
     let response = sender.send_request(request).await?;
     let status = response.status();
     let body = response.into_body().collect().await?.to_bytes();
     driving.abort();
     if !status.is_success() {
-        bail!("http://{rest}{path} returned {status}");
+        bail!("{rest}{path} returned {status}");
     }
-    String::from_utf8(body.to_vec()).with_context(|| format!("http://{rest}{path} is not text"))
+    String::from_utf8(body.to_vec()).with_context(|| format!("{rest}{path} is not text"))
 }
