@@ -104,7 +104,9 @@ impl ServiceCall {
             // An id sorts first among those that start with it.
             let left = if is_prefix { limit - whole.items.len() } else { 1 };
             let page = self.list_prefix(scope, &text, after, left).await?;
-            whole.items.extend(page.items.into_iter().filter(|item| access.may_read(&item.id)));
+            whole.items.extend(
+                page.items.into_iter().filter(|item| is_prefix || item.id.as_str() == text),
+            );
             whole.next = page.next.filter(|_| is_prefix);
             if whole.next.is_some() {
                 break;

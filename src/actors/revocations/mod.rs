@@ -6,6 +6,8 @@
 
 mod peers;
 mod store;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

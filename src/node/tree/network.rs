@@ -222,7 +222,7 @@ fn wire_revocations(
         transport: node.peer_links.clone(),
         remote: Some((groups.with_service(Service::RemoteRevocations), Arc::clone(&node.tables))),
     };
-    let (handle, spec) = RevocationsHandle::new(NETWORK, peers, true);
+    let (handle, spec) = RevocationsHandle::new(NETWORK, peers, node.security.is_some());
     let members = MemberRevocationsHandler::new(node.system.clone(), handle.actor.clone());
     node.links
         .serve(Service::Revocations, storage.member_filter.wrap(Service::Revocations, members));
