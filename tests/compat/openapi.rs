@@ -70,14 +70,22 @@ fn request_schemas(document: &Value) -> BTreeSet<&str> {
     names
 }
 
+fn required_fields(schema: &Value) -> String {
+    let fields = all(schema, "required").into_iter().filter_map(Value::as_array).flatten();
+    format!("{:?}", fields.filter_map(Value::as_str).collect::<BTreeSet<_>>())
+}
+
 /// What a client has to send. Unlike other lists these may not grow.
 fn required_inputs(document: &Value) -> Contract {
     let mut contract = Contract::new();
     for name in request_schemas(document) {
-        let lists = all(&document["components"]["schemas"][name], "required");
-        let fields = lists.into_iter().filter_map(Value::as_array).flatten();
-        let fields: BTreeSet<_> = fields.filter_map(Value::as_str).collect();
-        contract.insert(format!("required fields of {name}"), format!("{fields:?}"));
+        let mut schema = document["components"]["schemas"][name].clone();
+        // A client sends only one alternative, so a new one requires nothing of it.
+        let one_of = schema.as_object_mut().and_then(|schema| schema.remove("oneOf"));
+        for (index, choice) in one_of.iter().filter_map(Value::as_array).flatten().enumerate() {
+            contract.insert(format!("required fields of {name} {index}"), required_fields(choice));
+        }
+        contract.insert(format!("required fields of {name}"), required_fields(&schema));
     }
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
