@@ -21,6 +21,7 @@ node:
   storage:
     replicationFactor: 3        # replicas per object in its group
     storageMode: fast           # default write mode: fast | safe
+    conditionalMode: safe       # default mode of a write with a condition: safe | default (= storageMode)
     retrievalMode: fast         # default read mode: fast | safe | parallel
     durability: always          # always | interval:100ms (a crash can lose what was written in the interval)
     maxObjectBytes: 4MiB

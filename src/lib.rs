@@ -61,6 +61,7 @@ pub use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
         change::Condition,
+        edit::Increment,
         object::{Object, ObjectId, Tier, Version},
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixSecs},

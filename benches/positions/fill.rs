@@ -33,7 +33,9 @@ pub async fn fill(storage: &str, objects: u64, position: fn(u64) -> (f64, f64)) 
                 (worker * BATCH_SIZE..objects).step_by((CONCURRENT_BATCHES * BATCH_SIZE) as usize)
             {
                 let operations = (first..(first + BATCH_SIZE).min(objects)).map(put).collect();
-                let response = client.batch(BatchRequest { operations }).await?.into_inner();
+                let mut request = tonic::Request::new(BatchRequest { operations });
+                request.metadata_mut().insert("nomad-mode", "fast".parse()?);
+                let response = client.batch(request).await?.into_inner();
                 let refused = response.results.into_iter().find(|result| result.status != 201);
                 ensure!(refused.is_none(), "an object was not put: {refused:?}");
             }

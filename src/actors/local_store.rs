@@ -34,7 +34,7 @@ pub enum LocalStoreMsg {
 impl Traceable for LocalStoreMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Write { change: Change::Write { .. }, .. } => "Write",
+            Self::Write { change: Change::Write { .. } | Change::Edit(_), .. } => "Write",
             Self::Write { change: Change::Delete { .. }, .. } => "Delete",
             Self::Write { change: Change::Move { .. }, .. } => "Move",
             Self::Sweep { .. } => "Sweep",
@@ -91,9 +91,9 @@ impl Completion for PendingWrite {
     fn complete(self: Box<Self>, receipt: Receipt) {
         let Receipt { result, queued_us, commit_us, batch_len } = receipt;
         let outcome = match &result {
-            Ok(Ok(Written::Stored { created: true, .. })) => Outcome::Done("created"),
-            Ok(Ok(Written::Stored { created: false, .. })) => Outcome::Done("replaced"),
             Ok(Ok(Written::Removed)) => Outcome::Done("removed"),
+            Ok(Ok(written)) if written.is_created() => Outcome::Done("created"),
+            Ok(Ok(_)) => Outcome::Done("replaced"),
             Ok(Err(_)) => Outcome::Refused("precondition failed"),
             Err(StoreError::Abandoned) => Outcome::Dropped("its caller had gone"),
             Err(error) => Outcome::Failed(error.to_string().into()),

@@ -224,6 +224,8 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
         page_size: config.limits.page_size,
         object_bytes_max: config.node.storage.max_object_bytes,
         durability: config.node.storage.durability,
+        has_safe_conditions: config.node.storage.conditional_mode
+            == nomad_config::ConditionalMode::Safe,
     }
 }
 

@@ -7,6 +7,7 @@ use http::StatusCode;
 
 use super::{
     backend::Call,
+    edit::EditRequest,
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{
@@ -40,6 +41,8 @@ pub struct OperationResult {
     /// The version written or read; `None` if the object is absent or the operation failed.
     pub version: Option<Version>,
     pub object: Option<Object>,
+    /// The result of an increment.
+    pub number: Option<i64>,
     pub error: Option<ApiError>,
     pub durability: DurabilityGuarantee,
 }
@@ -70,6 +73,11 @@ pub fn put(
 pub fn delete(id: ObjectId, version: Option<Version>) -> BatchItem {
     let condition = version.map_or(Condition::Any, Condition::Version);
     (id, BatchOperation::Change(Change::Delete { condition }))
+}
+
+pub fn edit(request: EditRequest) -> Result<BatchItem, ApiError> {
+    let (id, change) = request.into_change()?;
+    Ok((id, BatchOperation::Change(change)))
 }
 
 /// Checks that a batch has 1 to [`BATCH_MAX`] operations.
@@ -146,24 +154,39 @@ fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
 }
 
 fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> OperationResult {
+    let number = match done {
+        BatchOutput::Written(Written::Incremented { number, .. }) => Some(number),
+        _ => None,
+    };
     let (status, version, object) = match done {
         BatchOutput::Read(Some(object)) => (StatusCode::OK, Some(object.version), Some(object)),
         BatchOutput::Read(None) => {
             let error = ApiError::new(ErrorCode::NotFound, "there is no object with this id");
             return failed(error, durability);
         }
-        BatchOutput::Written(Written::Stored { version, created: true }) => {
-            (StatusCode::CREATED, Some(version), None)
-        }
+        BatchOutput::Written(
+            Written::Stored { version, created: true }
+            | Written::Incremented { version, created: true, .. },
+        ) => (StatusCode::CREATED, Some(version), None),
         BatchOutput::Written(Written::Stored { version, created: false }) => {
             (StatusCode::NO_CONTENT, Some(version), None)
         }
+        BatchOutput::Written(Written::Incremented { version, .. }) => {
+            (StatusCode::OK, Some(version), None)
+        }
         BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
     };
-    OperationResult { status, version, object, error: None, durability }
+    OperationResult { status, version, object, number, error: None, durability }
 }
 
 fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
     let status = error.code.http();
-    OperationResult { status, version: None, object: None, error: Some(error), durability }
+    OperationResult {
+        status,
+        version: None,
+        object: None,
+        number: None,
+        error: Some(error),
+        durability,
+    }
 }

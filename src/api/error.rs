@@ -43,6 +43,8 @@ error_codes! {
     NotFound: "NOT_FOUND", NOT_FOUND, NotFound, "Not found";
     MethodNotAllowed: "METHOD_NOT_ALLOWED", METHOD_NOT_ALLOWED, Unimplemented, "Method not allowed";
     AlreadyExists: "ALREADY_EXISTS", CONFLICT, AlreadyExists, "The object already exists";
+    /// An increment or a patch does not fit the current value. Repeating it does not help.
+    EditRefused: "EDIT_REFUSED", CONFLICT, FailedPrecondition, "The edit does not fit the value";
     /// A precondition of the request does not hold.
     FailedPrecondition: "FAILED_PRECONDITION", PRECONDITION_FAILED, FailedPrecondition, "Precondition failed";
     /// The idempotency key was already used for a different request.
@@ -169,6 +171,9 @@ impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
         let code = match error.kind() {
             _ if matches!(error, ServiceError::Denied(_)) => ErrorCode::PermissionDenied,
+            _ if matches!(error, ServiceError::Refused(WriteRefusal::Edit(_))) => {
+                ErrorCode::EditRefused
+            }
             ErrorKind::Invalid => ErrorCode::InvalidArgument,
             ErrorKind::TooLarge => ErrorCode::TooLarge,
             ErrorKind::Missing => ErrorCode::NotFound,

@@ -12,6 +12,7 @@ pub mod access;
 pub mod backend;
 mod batch;
 pub mod demo;
+mod edit;
 pub mod error;
 pub mod groups;
 pub mod grpc;

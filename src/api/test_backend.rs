@@ -271,6 +271,7 @@ impl TestNode {
         let (revocations, spec) = nomad_service::RevocationsHandle::new("node", peers, false);
         storage.children.push(spec);
         let service = Arc::new(NodeService {
+            filtered_scan: Default::default(),
             realtime,
             revocations,
             system: system.clone(),

@@ -12,6 +12,7 @@ use http::HeaderValue;
 use super::{
     bench::{BenchArgs, RestBase},
     credentials::CredentialArgs,
+    edits::{IncrementArgs, PatchArgs, TouchArgs},
     help,
     security::{NetworkCommand, TokenCommand},
     watch::args::WatchArgs,
@@ -57,6 +58,15 @@ pub(super) enum Command {
     /// Replace an existing object
     #[command(after_help = help::UPDATE)]
     Update(UpdateArgs),
+    /// Add to an integer value, or to a member of a JSON value
+    #[command(after_help = help::INCREMENT)]
+    Increment(IncrementArgs),
+    /// Set or remove members of a JSON value
+    #[command(after_help = help::PATCH)]
+    Patch(PatchArgs),
+    /// Change when an object expires
+    #[command(after_help = help::TOUCH)]
+    Touch(TouchArgs),
     /// Delete objects
     #[command(after_help = help::DELETE)]
     Delete(DeleteArgs),
@@ -261,7 +271,7 @@ pub(super) struct ContentArgs {
     /// Position of the object: X,Y or X,Y,Z [default: its current position, if any]
     #[arg(long, value_name = "X,Y", allow_hyphen_values = true)]
     pub at: Option<Spot>,
-    /// When the write is acknowledged [default: the node's setting]
+    /// When the write is acknowledged [default: safe; for put --replace, the node's setting]
     #[arg(long, value_parser = storage_mode())]
     pub mode: Option<StorageMode>,
 }
@@ -336,6 +346,9 @@ pub(super) struct MoveArgs {
 pub(super) struct PutArgs {
     #[command(flatten)]
     pub content: ContentArgs,
+    /// Replace the object if it exists
+    #[arg(long)]
+    pub replace: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
@@ -720,7 +733,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     if span.is_zero() { Err("it must be above 0".to_owned()) } else { Ok(span) }
 }
 
-fn ttl(text: &str) -> Result<Duration, String> {
+pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let span = duration(text)?;
     match span.subsec_nanos() {
         0 => Ok(span),
@@ -732,7 +745,7 @@ fn header_value(text: &str) -> Result<HeaderValue, String> {
     HeaderValue::from_str(text).map_err(|_| "it must be printable ASCII on one line".to_owned())
 }
 
-fn version(text: &str) -> Result<String, String> {
+pub(super) fn version(text: &str) -> Result<String, String> {
     // The version may have been copied from an ETag, quotes included.
     let bare = text.trim_matches('"');
     let is_valid =

@@ -14,6 +14,9 @@ const SECTIONS: [(&str, &[&str]); 5] = [
             "get",
             "list",
             "update",
+            "increment",
+            "patch",
+            "touch",
             "delete",
             "move",
             "nearby",
@@ -102,9 +105,9 @@ Examples:
   nomad put item:99 '{\"x\":1}' --content-type application/json
   nomad put map:7 --file map.bin --ttl 1h
   nomad put player:3 ada --at 0.5,0.25
-  date | nomad put now
+  date | nomad put now --replace
 
-Fails if the object exists; use nomad update to replace it. Put values that begin with a dash
+Fails if the object exists, unless --replace is given. Put values that begin with a dash
 after --, as in: nomad put item:1 -- --value";
 
 pub(super) const UPDATE: &str = "\
@@ -114,6 +117,31 @@ Examples:
 
 Fails if the object does not exist; use nomad put to create it. The expiry is replaced too: without --ttl
 or --expires the object never expires. nomad get --output json shows the version.";
+
+pub(super) const INCREMENT: &str = "\
+Examples:
+  nomad increment visits
+  nomad increment player:3 -30 --pointer /gold --min 0
+  nomad increment logins:ada --max 5 --ttl 1m
+
+Prints the new number. A missing object or member starts at 0. The write is safe, and concurrent increments
+all count. If the value is no integer or the result is out of bounds, nothing changes and the exit code is 3.
+Without --ttl or --expires the expiry stays.";
+
+pub(super) const PATCH: &str = "\
+Examples:
+  nomad patch player:3 '{\"hp\":9,\"shield\":null}'
+  nomad patch player:3 --file changes.json --if-version \"$VERSION\"
+
+Members of the patch are set, null removes one, and all others stay. The write is safe. If there is no such
+object or its value is not JSON, the exit code is 3. Without --ttl or --expires the expiry stays.";
+
+pub(super) const TOUCH: &str = "\
+Examples:
+  nomad touch session:7 --ttl 30m
+  nomad touch session:7 --expires 0     never expire
+
+The value stays, and the object gets a new version. The write is safe.";
 
 pub(super) const GET: &str = "\
 Examples:

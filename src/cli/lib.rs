@@ -12,6 +12,7 @@ mod client;
 mod connector;
 mod credentials;
 mod dev;
+mod edits;
 mod error;
 mod format;
 mod groups;
@@ -110,12 +111,22 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
             output::write(&script)?;
         }
         Command::Put(args) => {
-            objects::check(&args.content)?;
+            objects::check(args.content.value.as_deref(), args.content.file.as_deref())?;
             run_and_print(&args.connection, async |client| objects::put(&client, &args).await)?;
         }
         Command::Update(args) => {
-            objects::check(&args.content)?;
+            objects::check(args.content.value.as_deref(), args.content.file.as_deref())?;
             run_and_print(&args.connection, async |client| objects::update(&client, &args).await)?;
+        }
+        Command::Increment(args) => {
+            run_and_print(&args.connection, async |client| edits::increment(&client, &args).await)?
+        }
+        Command::Patch(args) => {
+            objects::check(args.patch.as_deref(), args.file.as_deref())?;
+            run_and_print(&args.connection, async |client| edits::patch(&client, &args).await)?;
+        }
+        Command::Touch(args) => {
+            run_and_print(&args.connection, async |client| edits::touch(&client, &args).await)?
         }
         Command::Get(args) => with_client(&args.connection, async |client| {
             objects::get(&client, &args, output::write).await

@@ -1,9 +1,12 @@
 //! `nomad put`, `get`, `update` and `delete`.
 
 use std::{
+    ffi::OsStr,
     fs::File,
     io::{IsTerminal as _, Read, stdin, stdout},
-    os::unix::ffi::OsStringExt as _,
+    os::unix::ffi::OsStrExt as _,
+    path::Path,
+    time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -32,9 +35,15 @@ pub(super) const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-po
 const SHADOWED: [&str; 3] = ["health", "peer-ledger", "object-ledger"];
 
 pub(super) async fn put(client: &ApiClient, args: &PutArgs) -> Result<Vec<u8>, CliError> {
-    let request =
-        write(&args.content, "put")?.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
-    let hint = "; nomad update replaces it";
+    let request = write(&args.content, "put")?;
+    if args.replace {
+        let response = client.send(request).await?;
+        let what =
+            if response.headers.contains_key(header::LOCATION) { "created" } else { "replaced" };
+        return Ok(format_result(&response, &args.content.id, what, args.output));
+    }
+    let request = request.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+    let hint = "; --replace or nomad update replaces it";
     let response = client.send(request).await.map_err(|error| with_hint(error, hint))?;
     Ok(format_result(&response, &args.content.id, "created", args.output))
 }
@@ -174,13 +183,9 @@ pub(super) fn path(id: &str) -> String {
 
 fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     let what = format!("{verb} {:?}", content.id);
-    let mut request = CliRequest::new(Method::PUT, path(&content.id), what).body(value(content)?);
-    if let Some(ttl) = content.ttl {
-        request = request.header(TTL, ttl.as_secs().into());
-    }
-    if let Some(at) = content.expires {
-        request = request.header(EXPIRES, at.into());
-    }
+    let body = value(content.value.as_deref(), content.file.as_deref())?;
+    let request = CliRequest::new(Method::PUT, path(&content.id), what).body(body);
+    let mut request = with_expiry(request, content.ttl, content.expires);
     if let Some(at) = &content.at {
         request = request.header(POSITION, header_value(&at.to_string())?);
     }
@@ -193,19 +198,33 @@ fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     Ok(request)
 }
 
+pub(super) fn with_expiry(
+    mut request: CliRequest,
+    ttl: Option<Duration>,
+    expires: Option<u64>,
+) -> CliRequest {
+    if let Some(ttl) = ttl {
+        request = request.header(TTL, ttl.as_secs().into());
+    }
+    if let Some(at) = expires {
+        request = request.header(EXPIRES, at.into());
+    }
+    request
+}
+
 /// Checks that a value is given, before any node is looked up.
-pub(super) fn check(content: &ContentArgs) -> Result<(), CliError> {
-    match (&content.value, &content.file) {
+pub(super) fn check(argument: Option<&OsStr>, file: Option<&Path>) -> Result<(), CliError> {
+    match (argument, file) {
         (None, None) if !has_input() => Err(CliError::NoValue),
         _ => Ok(()),
     }
 }
 
 /// The value's bytes: the argument, a file, or standard input when that is a pipe or a file.
-fn value(content: &ContentArgs) -> Result<Vec<u8>, CliError> {
-    let is_stdin = |name: &std::ffi::OsStr| name == "-";
-    match (&content.value, &content.file) {
-        (Some(value), _) if !is_stdin(value) => Ok(value.clone().into_vec()),
+pub(super) fn value(argument: Option<&OsStr>, file: Option<&Path>) -> Result<Vec<u8>, CliError> {
+    let is_stdin = |name: &OsStr| name == "-";
+    match (argument, file) {
+        (Some(value), _) if !is_stdin(value) => Ok(value.as_bytes().to_vec()),
         (None, Some(file)) if !is_stdin(file.as_os_str()) => {
             let from = file.display().to_string();
             let opened = File::open(file);
@@ -235,7 +254,7 @@ fn has_input() -> bool {
     })
 }
 
-fn quoted(version: &str) -> Result<HeaderValue, CliError> {
+pub(super) fn quoted(version: &str) -> Result<HeaderValue, CliError> {
     header_value(&format!("\"{version}\""))
 }
 
@@ -258,19 +277,28 @@ fn with_hint(error: CliError, hint: &'static str) -> CliError {
     }
 }
 
-fn format_result(response: &CliResponse, id: &str, what: &str, output: Output) -> Vec<u8> {
+/// The result of a write as JSON; `what` is a past participle.
+pub(super) fn result_document(response: &CliResponse, id: &str, what: &str) -> Value {
+    json!({
+        "id": id,
+        "result": what,
+        "version": response.version(),
+        "durability": response.header("nomad-durability"),
+        "replicas": response.header("nomad-replicas").and_then(|count| count.parse::<u32>().ok()),
+        "requestId": response.header("nomad-request-id"),
+    })
+}
+
+pub(super) fn format_result(
+    response: &CliResponse,
+    id: &str,
+    what: &str,
+    output: Output,
+) -> Vec<u8> {
     let version = response.version();
     let durability = response.header("nomad-durability");
-    let replicas = response.header("nomad-replicas").and_then(|count| count.parse::<u32>().ok());
     match output {
-        Output::Json => pretty(&json!({
-            "id": id,
-            "result": what,
-            "version": version,
-            "durability": durability,
-            "replicas": replicas,
-            "requestId": response.header("nomad-request-id"),
-        })),
+        Output::Json => pretty(&result_document(response, id, what)),
         Output::Text => {
             let mut text = format!("{what} {id}");
             if let Some(version) = version {

@@ -167,6 +167,7 @@ const KEYS: &[ConfigKey] = &[
     key("node.group.voronoiGrouping", ValueType::Bool, "join the group of the nearest super-peer (otherwise the first with a free slot)"),
     key("node.storage.replicationFactor", count(1, 64), "replicas per object in its group"),
     key("node.storage.storageMode", ValueType::Choice(&["fast", "safe"]), "default write mode"),
+    key("node.storage.conditionalMode", ValueType::Choice(&["safe", "default"]), "default mode of a write with an explicit condition; `default` = that of other writes, with which several writers can all meet one condition"),
     key("node.storage.retrievalMode", ValueType::Choice(&["fast", "safe", "parallel"]), "default read mode"),
     key("node.storage.durability", ValueType::Text(Syntax::Durability), "when a write reaches the disk: before the response, or within the interval after it; a crash can lose that interval's writes"),
     key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "maximum size of an object's value"),

@@ -39,8 +39,8 @@ pub use model::{
     TraceConfig,
 };
 pub use node::{
-    GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position, RetrievalMode,
-    StorageConfig, StorageMode, WorldConfig,
+    ConditionalMode, GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position,
+    RetrievalMode, StorageConfig, StorageMode, WorldConfig,
 };
 pub use secret::{KeySource, redact};
 pub use security::{ClientTlsConfig, SecurityConfig, SecurityMode, TokensConfig};

@@ -43,6 +43,16 @@ pub struct NodeConfig {
     pub position: Position,
 }
 
+/// The mode of a write that has an explicit condition and names no mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ConditionalMode {
+    /// Mode `safe`, in which only one of several writers can meet a condition.
+    Safe,
+    /// That of other writes.
+    Default,
+}
+
 /// Serde mirror of [`Position`].
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Position", deny_unknown_fields)]
@@ -101,6 +111,8 @@ pub struct StorageConfig {
     pub replication_factor: usize,
     /// The default write mode.
     pub storage_mode: StorageMode,
+    /// The default mode of a write with an explicit condition.
+    pub conditional_mode: ConditionalMode,
     /// The default read mode.
     pub retrieval_mode: RetrievalMode,
     /// When a write reaches the disk.
@@ -122,6 +134,7 @@ impl Default for StorageConfig {
         Self {
             replication_factor: 3,
             storage_mode: StorageMode::Fast,
+            conditional_mode: ConditionalMode::Safe,
             retrieval_mode: RetrievalMode::Fast,
             durability: Durability::Always,
             max_object_bytes: 4 * unit::MIB,

@@ -222,26 +222,38 @@ impl Node {
         self.write(kind, id, Change::Write { content, condition }, &options).await
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
         kind: &'static str,
         id: &str,
         change: Change,
         options: &WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
+        Ok(self.execute(kind, id, change, options).await?.1)
+    }
+
+    pub(super) async fn execute(
+        &self,
+        kind: &'static str,
+        id: &str,
+        change: Change,
+        options: &WriteOptions,
+    ) -> Result<(Written, WriteReceipt), ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
+        let mode = match options.condition {
+            Some(Condition::Any) | None => options.mode,
+            Some(_) => call.conditional_mode(options.mode),
+        };
         let written = match (change, options.expires_at) {
             (Change::Move { spot, .. }, at @ Some(_)) => call.move_with_expiry(&id, spot, at).await,
-            (change, _) => call.write(Tier::Group, &id, change, options.mode).await,
+            (change, _) => call.write(Tier::Group, &id, change, mode).await,
         };
         let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
         let written = match written {
-            Ok(Ok(Written::Stored { version, created })) => {
-                Ok(WriteReceipt { version: Some(version), created, assurance, replicas })
-            }
-            Ok(Ok(Written::Removed)) => {
-                Ok(WriteReceipt { version: None, created: false, assurance, replicas })
+            Ok(Ok(written)) => {
+                let (version, created) = (written.version(), written.is_created());
+                Ok((written, WriteReceipt { version, created, assurance, replicas }))
             }
             Ok(Err(refusal)) => Err(refusal.into()),
             Err(error) => Err(error),

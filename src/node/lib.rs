@@ -11,6 +11,8 @@ mod boot_marker;
 #[deny(missing_docs, reason = "part of the library API")]
 mod client_api;
 mod data_dir;
+#[deny(missing_docs, reason = "part of the library API")]
+mod edits;
 mod fencing;
 mod identity;
 mod limits;

@@ -53,14 +53,20 @@ impl NodeLimits {
             let max = usize::try_from(files).unwrap_or(usize::MAX).min(limits.connections);
             ConnectionSlots::new(max, Arc::clone(clock))
         };
+        let exempt = || Arc::new(Admission::new(EXEMPT_REQUESTS_MAX, EXEMPT_BYTES_MAX));
         let clients = ListenerLimits {
             admission: Arc::new(Admission::new(limits.requests, limits.request_bytes)),
-            exempt: Arc::new(Admission::new(EXEMPT_REQUESTS_MAX, EXEMPT_BYTES_MAX)),
+            exempt: exempt(),
             connection_slots: slots(budget.clients),
             limits: limits.clone(),
             tls: None,
         };
-        let nodes = ListenerLimits { connection_slots: slots(budget.nodes), ..clients.clone() };
+        // Links open with exempt permits, which clients must not be able to use up.
+        let nodes = ListenerLimits {
+            connection_slots: slots(budget.nodes),
+            exempt: exempt(),
+            ..clients.clone()
+        };
         Self { clients, nodes, overlay_connections: budget.overlay as u32 }
     }
 

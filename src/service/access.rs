@@ -3,9 +3,11 @@
 //!
 //! The restriction comes before the limit, and no cursor names an object that the caller may not read.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use tokio::sync::MutexGuard;
 
 use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError, SpatialResult};
 use nomad_core::{
@@ -13,24 +15,19 @@ use nomad_core::{
     group::RetrievalMode,
     model::{
         change::Change,
+        edit::ValueEdit,
         object::{Object, ObjectId, Tier},
     },
     read::listing::ListingPage,
+    register::error::ReplicationError,
     spatial::{PlacedObject, SPATIAL_PAGE_MAX, SpatialQuery},
     world::{Area, Circle, Position, Shape},
 };
 
 /// The number of a caller's ranges that are queried concurrently.
 const QUERIES_MAX: usize = 8;
-
-/// Returns the verb that a change needs.
-pub(super) fn verb_of(change: &Change) -> Verb {
-    match change {
-        Change::Write { .. } => Verb::Write,
-        Change::Delete { .. } => Verb::Delete,
-        Change::Move { .. } => Verb::Move,
-    }
-}
+/// The longest wait for another caller's scan.
+const SCAN_WAIT: Duration = Duration::from_secs(1);
 
 fn position_of(object: &Object) -> Option<Position> {
     Some(object.position.as_ref()?.spot.as_ref()?.at)
@@ -53,9 +50,38 @@ impl ServiceCall {
         self.authorize(|access| access.check(verb, id))
     }
 
+    pub(super) fn check_change(&self, id: &ObjectId, change: &Change) -> Result<(), ServiceError> {
+        match change {
+            // Its result and its refusals show the value.
+            Change::Edit(edit) if matches!(edit.value, ValueEdit::Increment(_)) => {
+                self.check(Verb::Write, id).and_then(|()| self.check(Verb::Read, id))
+            }
+            Change::Write { .. } | Change::Edit(_) => self.check(Verb::Write, id),
+            Change::Delete { .. } => self.check(Verb::Delete, id),
+            Change::Move { .. } => self.check(Verb::Move, id),
+        }
+    }
+
     /// Returns the caller's grants, unless it may see everything.
     pub(super) fn restriction(&self) -> Option<Arc<Access>> {
         self.access.as_ref().filter(|access| !access.sees_everything()).cloned()
+    }
+
+    /// Waits for the turn to scan a whole table for a few readable entries. A node runs one such scan
+    /// at a time.
+    pub(super) async fn begin_scan(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
+        let turn = tokio::time::timeout(SCAN_WAIT, self.service.filtered_scan.lock()).await;
+        Ok(turn.map_err(|_| ReplicationError::Busy)?)
+    }
+
+    /// Omits an object's home from the response if the caller has a bound, since homes follow positions.
+    pub(super) fn hide_home(&mut self, id: &ObjectId) {
+        self.provenance.take_if(|_| self.access.as_ref().is_some_and(|it| !it.may_locate(id)));
+    }
+
+    /// Checks a move that sets the expiry, by which it could delete the object.
+    pub(super) fn check_expiring_move(&self, id: &ObjectId) -> Result<(), ServiceError> {
+        self.check(Verb::Move, id).and_then(|()| self.check(Verb::Write, id))
     }
 
     /// Removes a position that lies outside the caller's bound.

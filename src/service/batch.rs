@@ -15,8 +15,7 @@ use futures::{
 };
 
 use super::{
-    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, access::verb_of,
-    writes::WriteOutcome,
+    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome,
 };
 use nomad_core::{
     access::Verb,
@@ -146,12 +145,12 @@ impl ServiceCall {
                 }
                 (written.map(BatchOutput::Written).map_err(Into::into), scope)
             };
-            let verb = match &operation {
-                BatchOperation::Get => Verb::Read,
-                BatchOperation::Change(change) => verb_of(change),
-                BatchOperation::MoveAndExpire(..) => Verb::Move,
+            let checked = match &operation {
+                BatchOperation::Get => self.check(Verb::Read, &id),
+                BatchOperation::Change(change) => self.check_change(&id, change),
+                BatchOperation::MoveAndExpire(..) => self.check_expiring_move(&id),
             };
-            if let Err(denied) = self.check(verb, &id) {
+            if let Err(denied) = checked {
                 done.push((index, Err(denied), DurabilityScope::Local));
                 continue;
             }
@@ -161,6 +160,8 @@ impl ServiceCall {
                     read.map(|(object, scope)| (Ok(BatchOutput::Read(object)), scope))
                 }
                 BatchOperation::Change(change) => {
+                    let is_conditional = !change.is_unconditional() && !change.is_move();
+                    let mode = if is_conditional { self.conditional_mode(mode) } else { mode };
                     self.change(cx, Tier::Group, &id, change, mode).await.map(written)
                 }
                 BatchOperation::MoveAndExpire(spot, expires_at) => {

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 
 use super::{
     DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source,
-    access::verb_of, writes::WriteOutcome,
+    writes::WriteOutcome,
 };
 use nomad_actors::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
@@ -24,7 +24,7 @@ use nomad_core::{
     },
     ledger::{ENTRIES_MAX, LedgerPage},
     model::{
-        change::{Change, WriteRefusal, Written},
+        change::{Change, ContentError, WriteRefusal, Written},
         object::{Object, ObjectId, Tier},
         time::MonotonicUs,
         trace::{IdempotencyKey, SpanId, TraceContext, TraceId},
@@ -202,6 +202,7 @@ impl ServiceCall {
         let ((mut object, provenance), scope) = self.fetch(tier, id, mode).await?;
         self.hide_position(&mut object).await?;
         (self.scope, self.provenance) = (scope, provenance);
+        self.hide_home(id);
         Ok(object)
     }
 
@@ -227,6 +228,7 @@ impl ServiceCall {
         let (mut object, provenance) = self.with_current_position(id, found).await?;
         self.hide_position(&mut object).await?;
         (self.scope, self.provenance) = (scope, provenance);
+        self.hide_home(id);
         Ok(object)
     }
 
@@ -292,9 +294,15 @@ impl ServiceCall {
     ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        self.check(verb_of(&change), id)?;
+        self.check_change(id, &change)?;
         let ended = self.change(self.cx, tier, id, change, mode).await?;
         Ok(self.record_write(id, ended))
+    }
+
+    /// Returns the mode of a write with an explicit condition. In mode `fast`, several writers could
+    /// all find it to hold.
+    pub fn conditional_mode(&self, mode: Option<StorageMode>) -> Option<StorageMode> {
+        mode.or(self.service.limits.has_safe_conditions.then_some(StorageMode::Safe))
     }
 
     /// Takes the response's durability, provenance and number of replicas from a write.
@@ -305,6 +313,7 @@ impl ServiceCall {
     ) -> Result<Written, WriteRefusal> {
         self.replicas = written.is_ok().then(|| self.count_replicas(id, provenance.as_ref()));
         (self.scope, self.provenance) = (scope, provenance);
+        self.hide_home(id);
         written
     }
 
@@ -331,7 +340,7 @@ impl ServiceCall {
         cx: RequestContext,
         tier: Tier,
         id: &ObjectId,
-        change: Change,
+        mut change: Change,
         mode: Option<StorageMode>,
     ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
         let service = &self.service;
@@ -343,16 +352,26 @@ impl ServiceCall {
                 view.world.position(spot.at.x, spot.at.y)?;
             }
             match tier {
+                _ if matches!(change, Change::Edit(_)) => StorageMode::Safe,
                 Tier::Group => mode.unwrap_or(view.settings.storage_mode),
                 Tier::Overlay => StorageMode::Fast,
             }
         };
         let system = &service.system;
-        if let Change::Write { content, .. } = &change {
-            content.check(system.clock.wall(), service.limits.object_bytes_max)?;
-            if let (Some(_), Some(trouble)) = (content.expires_at, system.clock.fault()) {
-                return Err(ServiceError::Clock(trouble));
+        let max_bytes = service.limits.object_bytes_max;
+        match &mut change {
+            Change::Write { content, .. } => content.check(system.clock.wall(), max_bytes)?,
+            Change::Edit(edit) => {
+                edit.max_bytes = max_bytes;
+                edit.check()?;
+                ContentError::check_expiry(edit.expiry.flatten(), system.clock.wall())?;
             }
+            Change::Delete { .. } | Change::Move { .. } => {}
+        }
+        if change.expires_at().is_some()
+            && let Some(fault) = system.clock.fault()
+        {
+            return Err(ServiceError::Clock(fault));
         }
         if let Err(refusal) = self.register_idempotency_key(cx) {
             return Ok(((Err(refusal), None), DurabilityScope::Local));
@@ -423,6 +442,7 @@ impl ServiceCall {
     ) -> Result<LedgerPage, ServiceError> {
         let Some(access) = self.restriction() else { return self.whole_ledger(after, limit).await };
         access.check_any(Verb::Read)?;
+        let _turn = self.begin_scan().await?;
         let (mut readable, mut left) = (LedgerPage::default(), limit);
         let mut after = after.map(str::to_owned);
         loop {

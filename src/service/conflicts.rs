@@ -471,6 +471,7 @@ impl ServiceCall {
             return self.all_conflicts(after, limit).await;
         };
         access.check_any(Verb::Read)?;
+        let _turn = self.begin_scan().await?;
         let limit = limit.min(self.service.limits.page_size);
         let (mut items, mut after) = (Vec::new(), after.cloned());
         loop {

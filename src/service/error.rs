@@ -13,6 +13,7 @@ use nomad_core::{
     home::group_message::HomeError,
     model::{
         change::{ContentError, WriteRefusal},
+        edit::EditError,
         object::ObjectIdError,
         position::SpotError,
     },
@@ -110,6 +111,9 @@ pub enum ServiceError {
     /// The caller's grants do not allow the request. Embedders have all grants.
     #[error(transparent)]
     Denied(#[from] Denied),
+    /// The edit is invalid, regardless of the stored object.
+    #[error(transparent)]
+    Edit(#[from] EditError),
     /// A revocation failed.
     #[error(transparent)]
     Revocation(#[from] RevocationError),
@@ -167,13 +171,14 @@ impl ServiceError {
             | Self::Position(_)
             | Self::Spot(_)
             | Self::Content(ContentError::ExpiryPassed { .. })
+            | Self::Edit(_)
             | Self::Denied(_)
             | Self::ReplicationFactor(_) => Kind::Invalid,
             Self::Content(ContentError::TooLarge { .. }) | Self::BatchFull { .. } => Kind::TooLarge,
             Self::Refused(refusal) => match refusal {
                 WriteRefusal::Exists { .. } => Kind::Exists,
                 WriteRefusal::Missing => Kind::Missing,
-                WriteRefusal::VersionMismatch { .. } => Kind::Unmet,
+                WriteRefusal::VersionMismatch { .. } | WriteRefusal::Edit(_) => Kind::Unmet,
                 WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
             },
             Self::NotDone(error) => match error {
@@ -293,6 +298,7 @@ impl ServiceError {
     pub fn field(&self) -> Option<&'static str> {
         match self {
             Self::Id(_) => Some("id"),
+            Self::Edit(error) => Some(error.field),
             Self::Watch(WatchError::Invalid { field, .. }) => Some(field),
             Self::Content(ContentError::TooLarge { .. }) => Some("value"),
             Self::Content(ContentError::ExpiryPassed { .. }) | Self::Clock(_) => Some("ttl"),

@@ -3,7 +3,6 @@
 
 use super::{DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome};
 use nomad_core::{
-    access::Verb,
     group::{RetrievalMode, StorageMode},
     model::{
         change::{Change, Condition, Content, WriteRefusal, Written},
@@ -28,7 +27,7 @@ impl ServiceCall {
         expires_at: Option<Expiry>,
     ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
         self.set_object(id);
-        self.check(Verb::Move, id)?;
+        self.check_expiring_move(id)?;
         let ended = Box::pin(self.move_and_expire(self.cx, id, spot, expires_at)).await?;
         Ok(self.record_write(id, ended))
     }

@@ -84,6 +84,8 @@ pub struct ServiceLimits {
     pub object_bytes_max: u64,
     /// The fsync policy (`node.storage.durability`).
     pub durability: Durability,
+    /// Whether a condition makes a write safe by default (`node.storage.conditionalMode`).
+    pub has_safe_conditions: bool,
 }
 
 /// The handles to a node's actors and state that requests need.
@@ -103,6 +105,8 @@ pub struct NodeService {
     /// Watches and live moves.
     pub realtime: Realtime,
     pub revocations: RevocationsHandle,
+    /// Held while the ledger or the lost-and-found is scanned for what a caller may read.
+    pub filtered_scan: tokio::sync::Mutex<()>,
     /// Checks whether another node is reachable.
     pub probe: Arc<dyn PeerProbe>,
     pub limits: ServiceLimits,

@@ -11,7 +11,8 @@ use nomad_core::{
 /// expiry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// The storage mode, which sets when the write is acknowledged. `None` uses the node's setting.
+    /// The storage mode, which sets when the write is acknowledged. `None` uses the node's setting,
+    /// which is `safe` for a write with a `condition`.
     pub mode: Option<StorageMode>,
     /// The precondition. `None` uses the method's default.
     pub condition: Option<Condition>,

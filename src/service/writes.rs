@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{
     ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
@@ -28,6 +28,10 @@ use nomad_runtime::{Address, RequestContext};
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a safe write waits for this node's fast write of the same object, and how often it looks.
+const OWN_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
+const OWN_WRITE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The result or refusal of a write, and its provenance if there are several groups.
 pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
@@ -73,6 +77,9 @@ impl WritePath {
             view.is_single_member() && !view.is_federated()
         };
         if mode == StorageMode::Safe || is_standalone {
+            if change.reads_value() && !change.is_move() && self.has_fast_write(id) {
+                Box::pin(self.await_fast_write(id)).await;
+            }
             let outcome = self.write_safe(from, cx, id, change).await?;
             // A single node's reads already show a salvaged object, which its register lacks until
             // the outbox has merged it.
@@ -86,6 +93,21 @@ impl WritePath {
         }
         // Boxed, because the future takes kilobytes, which every enclosing future would copy.
         Box::pin(self.write_fast(from, cx, id, change)).await
+    }
+
+    fn has_fast_write(&self, id: &ObjectId) -> bool {
+        matches!(self.store.outbox_entry(id), Ok(Some(_)))
+    }
+
+    /// Waits until this node's fast write of an object is replicated, so that a client's condition or
+    /// edit which follows it finds it in the register. Without a quorum, the round fails anyway.
+    async fn await_fast_write(&self, id: &ObjectId) {
+        let replicated = async {
+            while self.has_fast_write(id) {
+                sleep(OWN_WRITE_INTERVAL).await;
+            }
+        };
+        let _ = timeout(OWN_WRITE_TIMEOUT, replicated).await;
     }
 
     async fn write_safe(

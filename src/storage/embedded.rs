@@ -201,7 +201,7 @@ impl Store {
         let content =
             Content { value, creation_time: None, expires_at, content_type: None, spot: None };
         match self.change(id, Change::Write { content, condition }).await? {
-            Written::Stored { version, .. } => Ok(version),
+            Written::Stored { version, .. } | Written::Incremented { version, .. } => Ok(version),
             Written::Removed => unreachable!("a write of content never removes the object"),
         }
     }

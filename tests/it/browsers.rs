@@ -16,7 +16,8 @@ async fn cors_allows_only_listed_origins() {
     };
     let allowed = preflight(GAME).await.expect(204);
     assert_eq!(allowed.header("access-control-allow-origin"), GAME);
-    assert!(allowed.header("access-control-allow-methods").contains("PUT"));
+    let methods = allowed.header("access-control-allow-methods");
+    assert!(methods.contains("PUT") && methods.contains("PATCH"), "{methods}");
     assert_eq!(allowed.header("access-control-allow-headers"), "if-match,nomad-mode");
     let denied = preflight("https://evil.example").await;
     denied.problem(405, "METHOD_NOT_ALLOWED");

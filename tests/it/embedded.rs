@@ -5,9 +5,9 @@ use std::{thread, time::Duration};
 use crate::support::{RESPONSE_TIMEOUT, http::Http, within};
 use futures::StreamExt as _;
 use nomad::{
-    Condition, Config, DurabilityScope, ErrorKind, ExitCause, Node, Position, ReadOptions,
-    Selector, SpatialQuery, Spot, StartOptions, StorageMode, Watch, WatchError, WatchEvent,
-    WatchSpec, WriteOptions,
+    Condition, Config, DurabilityScope, ErrorKind, ExitCause, Increment, Node, Position,
+    ReadOptions, Selector, SpatialQuery, Spot, StartOptions, StorageMode, Watch, WatchError,
+    WatchEvent, WatchSpec, WriteOptions,
 };
 
 #[path = "../../examples/embedded_network.rs"]
@@ -131,6 +131,30 @@ async fn embedded_calls_are_traced_as_embedded() {
     };
     assert_eq!(step("client", "embedded")["kind"], "put");
     assert_eq!(step("embedded", "replica_writer-")["kind"], "Write");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_api_supports_edits() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, any) = (start(&dir).await, WriteOptions::default);
+    let mut gold = Increment::by(5);
+    (gold.pointer, gold.min) = (Some("/gold".into()), Some(0));
+    let (number, receipt) = node.increment("bag", gold.clone(), any()).await.unwrap();
+    assert_eq!((number, receipt.created), (5, true));
+    gold.by = -6;
+    assert_eq!(node.increment("bag", gold, any()).await.unwrap_err().kind(), ErrorKind::Unmet);
+
+    let expiry = nomad::Expiry::from(nomad::UnixSecs(4_000_000_000));
+    node.touch("bag", Some(expiry), any()).await.unwrap();
+    node.patch("bag", r#"{"sword":1}"#, any()).await.unwrap();
+    let bag = node.get("bag", ReadOptions::safe()).await.unwrap().unwrap();
+    assert_eq!((&bag.value[..], bag.expires_at), (&br#"{"gold":5,"sword":1}"#[..], Some(expiry)));
+
+    let stale = any().when(Condition::Version(receipt.version.unwrap()));
+    assert_eq!(node.touch("bag", None, stale).await.unwrap_err().kind(), ErrorKind::Unmet);
+    assert_eq!(node.patch("bag", "{", any()).await.unwrap_err().field(), Some("patch"));
+    assert_eq!(node.patch("none", "{}", any()).await.unwrap_err().kind(), ErrorKind::Missing);
     node.stop().await;
 }
 

@@ -7,8 +7,9 @@ use nomad::proto::{
     groupstorage::{
         AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
         DeleteObjectRequest, DeleteObjectResponse, GetObjectRequest, GetObjectResponse,
-        HealthCheckResponse, ListObjectsRequest, ListObjectsResponse, PutObjectRequest,
-        PutObjectResponse, RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse,
+        HealthCheckResponse, IncrementRequest, IncrementResponse, ListObjectsRequest,
+        ListObjectsResponse, PatchRequest, PatchResponse, PutObjectRequest, PutObjectResponse,
+        RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse,
         UpdateObjectRequest, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
         group_storage_service_server::GroupStorageService,
     },
@@ -106,6 +107,18 @@ impl<T: Objects> GroupStorageService for Service<T> {
     }
 
     async fn upsert(&self, _: Request<UpsertObjectRequest>) -> RpcResult<UpsertObjectResponse> {
+        Err(Status::unimplemented("not implemented by the baseline"))
+    }
+
+    async fn increment(&self, _: Request<IncrementRequest>) -> RpcResult<IncrementResponse> {
+        Err(Status::unimplemented("not implemented by the baseline"))
+    }
+
+    async fn patch(&self, _: Request<PatchRequest>) -> RpcResult<PatchResponse> {
+        Err(Status::unimplemented("not implemented by the baseline"))
+    }
+
+    async fn touch(&self, _: Request<TouchRequest>) -> RpcResult<TouchResponse> {
         Err(Status::unimplemented("not implemented by the baseline"))
     }
 

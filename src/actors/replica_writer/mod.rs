@@ -48,7 +48,9 @@ use super::{
 use nomad_core::{
     group::table::GroupIncarnation,
     ledger::LedgerChange,
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext},
+    model::{
+        change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
+    },
     register::{
         self, Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp,
         RegisterOutcome, Registers, ShardState,
@@ -180,6 +182,7 @@ impl Traceable for ReplicaWriterMsg {
         match self {
             Self::Begin { operation, .. } => match operation {
                 RegisterOp::Change(change) if change.is_delete() => "Delete",
+                RegisterOp::Change(Change::Edit(_)) => "Edit",
                 RegisterOp::Change(_) => "Write",
                 RegisterOp::Read => "Read",
                 RegisterOp::Merge(_) => "Merge",

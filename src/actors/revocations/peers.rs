@@ -30,6 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const GROUP_WAIT: Duration = Duration::from_secs(15);
 const LISTS_WAIT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+const CHANGE_POLL: Duration = Duration::from_millis(200);
 const GROUPS_IN_FLIGHT_MAX: usize = 64;
 
 /// The result of a revocation.
@@ -98,16 +99,24 @@ impl RevocationPeers {
         let _ = timeout(LISTS_WAIT, self.catch_up()).await;
         is_current.send_replace(true);
         loop {
-            let epoch = self.view.load().epoch();
+            let surroundings = self.surroundings();
             let group = self.pick(self.groups()).filter(|_| self.view.load().state.leads());
             let peers = self.pick(self.members()).into_iter().chain(group);
             join_all(peers.map(|peer| self.reconcile(peer))).await;
-            // A node that joins a group compares at once.
-            let has_changed = |(): &()| self.view.load().epoch() != epoch;
-            if timeout(INTERVAL, views.wait_for(has_changed)).await.is_ok() {
-                sleep(RETRY_DELAY).await;
-            }
+            // A node that joins a group, or a group that joins a network, compares at once.
+            let changed = async {
+                while self.surroundings() == surroundings {
+                    sleep(CHANGE_POLL).await;
+                }
+            };
+            let _ = timeout(INTERVAL, changed).await;
         }
+    }
+
+    /// Returns the group's epoch, and whether the node knows of other groups.
+    fn surroundings(&self) -> (u64, bool) {
+        let table = self.remote.as_ref().and_then(|(_, tables)| tables.status().table.clone());
+        (self.view.load().epoch(), table.is_some_and(|table| table.groups().len() > 1))
     }
 
     /// Compares with a majority of the members, of which one has each confirmed revocation.

@@ -82,6 +82,13 @@ pub static TABLE: &[(Need, &[&str])] = &[
             "/grpc.groupstorage.GroupStorageService/put",
             "/grpc.groupstorage.GroupStorageService/update",
             "/grpc.groupstorage.GroupStorageService/upsert",
+            // For an increment, which returns the number, the service also requires `read`.
+            "POST /nomad/v1/objects/{id}/increment",
+            "/grpc.groupstorage.GroupStorageService/increment",
+            "PATCH /nomad/v1/objects/{id}",
+            "/grpc.groupstorage.GroupStorageService/patch",
+            "POST /nomad/v1/objects/{id}/touch",
+            "/grpc.groupstorage.GroupStorageService/touch",
             "/grpc.peerstorage.PeerStorageService/put",
             "/grpc.peerstorage.PeerStorageService/update",
             "POST /nomad/storage/put",

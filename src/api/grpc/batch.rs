@@ -1,6 +1,6 @@
 //! Conversion between protobuf batch messages and [`crate::batch`].
 
-use super::{call::GrpcCall, object};
+use super::{call::GrpcCall, edits, object};
 use crate::{
     batch::{self, BatchItem, OperationResult},
     error::ApiError,
@@ -21,7 +21,8 @@ pub(super) async fn run(
     let mut items = Vec::with_capacity(operations.len());
     for (index, operation) in operations.into_iter().enumerate() {
         let operation = operation.operation.ok_or_else(|| {
-            let detail = format!("operations[{index}] is none of put, get and delete; set one");
+            let detail =
+                format!("operations[{index}] is empty; set put, get, delete or another operation");
             ApiError::invalid("operations", detail)
         })?;
         items.push(decode_operation(operation));
@@ -46,11 +47,16 @@ fn decode_operation(operation: batch_operation::Operation) -> Result<BatchItem, 
             let version = object::version(&delete.version)?;
             Ok(batch::delete(object::id("id", &delete.id)?, version))
         }
+        batch_operation::Operation::Increment(request) => {
+            batch::edit(edits::decode_increment(request)?)
+        }
+        batch_operation::Operation::Patch(request) => batch::edit(edits::decode_patch(request)?),
+        batch_operation::Operation::Touch(request) => batch::edit(edits::decode_touch(&request)?),
     }
 }
 
 fn to_proto(result: OperationResult) -> BatchResult {
-    let OperationResult { status, version, object, error, durability } = result;
+    let OperationResult { status, version, object, number, error, durability } = result;
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),
         None => ("", String::new(), ""),
@@ -63,5 +69,6 @@ fn to_proto(result: OperationResult) -> BatchResult {
         code: code.to_owned(),
         detail,
         field: field.to_owned(),
+        number,
     }
 }

@@ -19,6 +19,7 @@
 mod batch;
 mod call;
 mod control;
+mod edits;
 mod health;
 mod link;
 mod list;

@@ -140,7 +140,9 @@ async fn set_position(
     let change = Change::Move { spot: object::spot(position, detail)?, version: None };
     let mode = ctx.mode()?;
     match ctx.call.write(Tier::Group, &id, change, mode).await? {
-        Ok(Written::Stored { version, .. }) => Ok((true, version.to_string())),
+        Ok(Written::Stored { version, .. } | Written::Incremented { version, .. }) => {
+            Ok((true, version.to_string()))
+        }
         Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok((false, String::new())),
         Err(refusal) => Err(refusal.into()),
     }

@@ -6,7 +6,7 @@ use tonic::Request;
 use super::{
     Services, batch,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    control, list, object,
+    control, edits, list, object,
 };
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{
@@ -35,6 +35,12 @@ unary_service! {
             delete(ctx, Tier::Group, &request.id, &request.version);
         upsert(request: group::UpsertObjectRequest) -> group::UpsertObjectResponse { created, version, durability } =
             upsert(ctx, request.object);
+        increment(request: group::IncrementRequest) -> group::IncrementResponse =
+            edits::increment(ctx, request);
+        patch(request: group::PatchRequest) -> group::PatchResponse { result, version, durability } =
+            edits::change_existing(ctx, edits::decode_patch(request));
+        touch(request: group::TouchRequest) -> group::TouchResponse { result, version, durability } =
+            edits::change_existing(ctx, edits::decode_touch(&request));
         batch(request: group::BatchRequest) -> group::BatchResponse { results } =
             batch::run(ctx, request.operations);
         add_to_group_ledger(request: AddToGroupLedgerRequest) -> AddToGroupLedgerResponse { result } =
@@ -102,7 +108,7 @@ async fn get(
 }
 
 /// Whether the write took effect, the version written, and its durability.
-type WriteResponse = (bool, String, String);
+pub(super) type WriteResponse = (bool, String, String);
 
 /// Creates an object. Returns `false` if the id exists.
 async fn put(
@@ -116,9 +122,11 @@ async fn put(
     Ok(write_response(ctx, written))
 }
 
-fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
+pub(super) fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
     let version = match written {
-        Some(Written::Stored { version, .. }) => version.to_string(),
+        Some(Written::Stored { version, .. } | Written::Incremented { version, .. }) => {
+            version.to_string()
+        }
         Some(Written::Removed) | None => String::new(),
     };
     (written.is_some(), version, ctx.call.durability().text().into_owned())
@@ -172,13 +180,17 @@ fn condition(version: &str) -> Result<Condition, ApiError> {
 
 /// Executes a write. An unexpectedly present or missing object is a normal result, `None`; a
 /// version mismatch is an error.
-async fn write(
+pub(super) async fn write(
     ctx: &mut GrpcCall,
     tier: Tier,
     id: &ObjectId,
     change: Change,
 ) -> Result<Option<Written>, ApiError> {
-    let mode = ctx.mode()?;
+    let mode = match change.condition() {
+        Condition::Version(_) => ctx.call.conditional_mode(ctx.mode()?),
+        // These are implied by the call, and the client has not asked for them.
+        Condition::Any | Condition::Absent | Condition::Present => ctx.mode()?,
+    };
     match ctx.call.write(tier, id, change, mode).await? {
         Ok(written) => Ok(Some(written)),
         Err(WriteRefusal::Exists { .. } | WriteRefusal::Missing) => Ok(None),

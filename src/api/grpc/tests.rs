@@ -2,6 +2,7 @@
 //! requests, and tonic's client against the real listener.
 
 mod control;
+mod edits;
 mod health;
 mod malformed;
 mod spatial;

@@ -6,6 +6,7 @@ use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, SeqAccess, Visitor},
 };
+use serde_json::value::RawValue;
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
@@ -16,6 +17,7 @@ use utoipa::{
 use warp::reply::Response;
 
 use super::{
+    batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
     body::is_ndjson,
     json::{self, Members},
     object_json::{AsText, GameObject, RestObject},
@@ -52,6 +54,12 @@ enum RawOperation<'a> {
     Get(Members<'a>),
     #[serde(borrow)]
     Delete(Members<'a>),
+    #[serde(borrow)]
+    Increment(Members<'a>),
+    #[serde(borrow)]
+    Patch(&'a RawValue),
+    #[serde(borrow)]
+    Touch(Members<'a>),
 }
 
 /// The members of a put: those of an object that was read, and `create`.
@@ -81,6 +89,7 @@ impl RawOperation<'_> {
             }
             Self::Get(members) => members.check_names(&["id"])?,
             Self::Delete(members) => members.check_names(&["id", "version"])?,
+            Self::Increment(_) | Self::Patch(_) | Self::Touch(_) => Vec::new(),
         };
         Ok((self.read()?, warnings))
     }
@@ -100,6 +109,9 @@ impl RawOperation<'_> {
                 let version = version.map(str::parse::<Version>).transpose()?;
                 Ok(batch::delete(id(members)?, version))
             }
+            Self::Increment(members) => batch_edits::increment(members),
+            Self::Patch(operation) => batch_edits::patch(operation),
+            Self::Touch(members) => batch_edits::touch(members),
         }
     }
 }
@@ -132,7 +144,7 @@ fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de
 }
 
 fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError> {
-    let wanted = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}} or {"delete":{"id":..}}"#;
+    let wanted = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
     if !is_ndjson {
         let document: Document<'_> = serde_json::from_slice(body).map_err(|error| {
             let detail = format!(
@@ -164,6 +176,7 @@ pub struct BatchResults<'a> {
 
 /// The result of one operation.
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ShownResult<'a> {
     /// The HTTP status that the operation would have had on its own at `/nomad/v1/objects/{id}`.
     #[schema(minimum = 200, maximum = 599)]
@@ -175,6 +188,13 @@ pub struct ShownResult<'a> {
     /// The object that was read.
     #[serde(skip_serializing_if = "Option::is_none")]
     object: Option<GameObject<'a>>,
+    /// The number after an increment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    number: Option<i64>,
+    /// The same in decimal, for clients whose JSON numbers have only 53 bits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    number_text: Option<AsText<i64>>,
     /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
     /// The error code, if the operation failed.
@@ -193,11 +213,13 @@ pub struct ShownResult<'a> {
 
 impl<'a> ShownResult<'a> {
     fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
-        let OperationResult { status, version, object, error, durability } = result;
+        let OperationResult { status, version, object, number, error, durability } = result;
         Self {
             status: status.as_u16(),
             version: version.map(AsText),
             object: object.as_ref().map(GameObject::of),
+            number: *number,
+            number_text: number.map(AsText),
             durability: durability.text(),
             code: error.as_ref().map(|error| error.code.as_str()),
             detail: error.as_ref().map(|error| &*error.detail),
@@ -228,6 +250,12 @@ pub enum NewOperation {
     Get(NamedObject),
     /// Deletes an object. With `version` only that version is deleted.
     Delete(OldObject),
+    /// Adds to an integer.
+    Increment(BatchIncrement),
+    /// Applies a JSON merge patch.
+    Patch(BatchPatch),
+    /// Sets or removes an object's expiry.
+    Touch(BatchTouch),
 }
 
 /// An object to store, with the `create` flag.
@@ -271,12 +299,13 @@ pub struct OldObject {
     version: Option<String>,
 }
 
-/// Executes up to 1,000 puts, gets and deletes.
+/// Executes up to 1,000 puts, gets, deletes, increments, patches and touches.
 ///
 /// A batch is not a transaction: each operation succeeds or fails independently and has its own
 /// result. Operations on the same object run in the given order, others in any order. `Nomad-Mode`
-/// applies to all of them. With `application/x-ndjson`, the request has one operation per line and
-/// the response one result per line.
+/// applies to all of them, but increments, patches and touches are always safe. With
+/// `application/x-ndjson`, the request has one operation per line and the response one result per
+/// line.
 #[utoipa::path(
     post, path = "/nomad/v1/batch", operation_id = "batch", tag = "objects",
     params(WriteHeaders), request_body = NewBatch,

@@ -83,6 +83,17 @@ pub fn small(headers: &HeaderMap, body: Result<Bytes, ApiError>) -> Result<Bytes
     }
 }
 
+/// Checks a body that was buffered as [`BodyKind::Raw`] as a JSON merge patch.
+pub fn merge_patch(headers: &HeaderMap, body: Result<Bytes, ApiError>) -> Result<Bytes, ApiError> {
+    check_types(BodyKind::Small, headers)?;
+    // As a merge patch, its array of operations would replace the whole value.
+    if essence(headers).eq_ignore_ascii_case("application/json-patch+json") {
+        let detail = "JSON Patch (RFC 6902) is not supported; send application/merge-patch+json";
+        return Err(ApiError::new(ErrorCode::UnsupportedMediaType, detail));
+    }
+    without_mark(&body?)
+}
+
 fn without_mark(body: &Bytes) -> Result<Bytes, ApiError> {
     let text = byte_order_mark::strip(body)
         .map_err(|error| ApiError::invalid("body", format!("the body cannot be read: {error}")))?;
@@ -171,10 +182,15 @@ fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
     refuse(format!("the content type {text:?} is not supported; send JSON as application/json"))
 }
 
+/// Returns the content type without its parameters; empty if there is none.
+fn essence(headers: &HeaderMap) -> &str {
+    let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    given.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
+}
+
 /// Returns whether the content type is newline-delimited JSON.
 pub fn is_ndjson(headers: &HeaderMap) -> bool {
-    let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let essence = given.and_then(|text| text.split(';').next()).unwrap_or_default().trim();
+    let essence = essence(headers);
     ["application/x-ndjson", "application/ndjson", "application/jsonl"]
         .iter()
         .any(|lines| essence.eq_ignore_ascii_case(lines))

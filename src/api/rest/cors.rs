@@ -9,7 +9,7 @@ use warp::reply::Response;
 
 use super::response;
 
-const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
+const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, PATCH, DELETE");
 /// Response headers that a page may read, in addition to the CORS-safelisted ones.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Complete, \

@@ -76,6 +76,15 @@ impl<'a> Members<'a> {
         names.filter(|name| !known.contains(name)).map(check).collect()
     }
 
+    /// Refuses any member but the `known` ones.
+    pub fn refuse_unknown(&self, known: &[&'static str]) -> Result<(), ApiError> {
+        let mut names = self.0.iter().map(|(name, _)| &**name);
+        let Some(name) = names.find(|name| !known.contains(name)) else { return Ok(()) };
+        let (name, known) = (shorten(name), known.join(", "));
+        let detail = format!("there is no member {name:?} here; there are {known}");
+        Err(ApiError::invalid("body", detail))
+    }
+
     /// Returns a string member, if present.
     pub fn text(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
@@ -117,6 +126,15 @@ impl<'a> Members<'a> {
             _ => None,
         };
         let range = "must be an integer from 0 to 9223372036854775807, as a number or as a string of digits";
+        integer.map(Some).ok_or_else(|| refuse(name, given, range))
+    }
+
+    /// Like [`integer`](Self::integer), for a member that may be negative and must be exact.
+    pub fn signed(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
+        let Some(given) = self.get(name) else { return Ok(None) };
+        let is_rounded = matches!(given, JsonValue::Float(it) if it.abs() >= EXACT_INTEGER_MAX);
+        let integer = self.integer(name).ok().flatten().filter(|_| !is_rounded);
+        let range = "must be a signed integer of 64 bits, as digits or as a string of digits";
         integer.map(Some).ok_or_else(|| refuse(name, given, range))
     }
 

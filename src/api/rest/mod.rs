@@ -13,11 +13,13 @@
 mod actors;
 mod adopt;
 mod batch;
+mod batch_edits;
 mod body;
 mod compat;
 mod conflicts;
 mod cors;
 mod demo;
+mod edits;
 mod etag;
 mod groups;
 mod header_check;
@@ -244,7 +246,7 @@ impl RestEdge {
     fn refuse_without_path<B>(&self, request: &Request<B>) -> Response {
         let method = request.method().clone();
         let trace = request_id::trace(request.headers());
-        let allow = "GET, HEAD, PUT, POST, DELETE";
+        let allow = "GET, HEAD, PUT, POST, PATCH, DELETE";
         method_not_allowed(&self.shared, &MethodNotAllowed { method, allow, trace })
     }
 }
@@ -267,6 +269,8 @@ fn routes(shared: &RestContext) -> Routes {
 fn other_routes(shared: &RestContext) -> Routes {
     let nested = |segment, routes| warp::path("nomad").and(warp::path(segment)).and(routes).boxed();
     let v1 = first_of([
+        route(shared, &edits::INCREMENT, edits::increment),
+        route(shared, &edits::TOUCH, edits::touch),
         route(shared, &listing::OBJECTS, listing::objects),
         route(shared, &batch::BATCH, batch::batch),
         route(shared, &location::LOCATION, location::location),
@@ -391,7 +395,7 @@ where
         .then(move |matched_path: MatchedPath, head: RequestHead, query: String, parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
             let response = async move {
-                let has_body = matches!(head.method, Method::PUT | Method::POST);
+                let has_body = matches!(head.method, Method::PUT | Method::POST | Method::PATCH);
                 let mut request = RestRequest::new(shared, matched_path, head, query);
                 if let Err(refusal) = request.admit(rest_route, Fallback::None).await {
                     return *refusal;

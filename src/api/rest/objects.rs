@@ -13,6 +13,7 @@ use warp::reply::Response;
 
 use super::{
     compat::missing,
+    edits,
     etag::{self, Tags},
     json,
     object_json::{self, RawBytes},
@@ -39,11 +40,12 @@ use nomad_core::model::{
 use nomad_service::ServiceError;
 
 pub static OBJECT: RestRoute = RestRoute::new(
-    "GET, HEAD, PUT, DELETE",
+    "GET, HEAD, PUT, PATCH, DELETE",
     &[
         "GET /nomad/v1/objects/{id}",
         "HEAD /nomad/v1/objects/{id}",
         "PUT /nomad/v1/objects/{id}",
+        "PATCH /nomad/v1/objects/{id}",
         "DELETE /nomad/v1/objects/{id}",
     ],
     BodyKind::Raw,
@@ -73,6 +75,8 @@ pub async fn object(request: RestRequest) -> Response {
 pub async fn dispatch(call: &mut Call, request: &RestRequest) -> RestResult {
     match *request.method() {
         Method::PUT => put(call, request).await,
+        // Boxed, so that it does not enlarge the future of every read.
+        Method::PATCH => Box::pin(edits::patch(call, request)).await,
         Method::DELETE => delete(call, request).await,
         _ => get(call, request).await,
     }
@@ -85,6 +89,7 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
     let is_object = match *method {
         Method::GET | Method::HEAD => name == "home",
         Method::PUT | Method::DELETE => name == "home" || name == "location",
+        Method::PATCH => matches!(name, "home" | "location" | "position"),
         _ => false,
     };
     is_object.then(|| format!("/nomad/v1/objects/{parent}%2F{name}").parse().ok())?
@@ -352,24 +357,29 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     let expires_at = expiry(request)?;
     let content_type = object_json::content_type(request.header("content-type")?)?;
-    let expected = Preconditions::read(request)?;
+    let expected = Preconditions::read(request, true)?;
     let spot = spot(request)?;
     let value = request.body()?;
     let creation_time = seconds(request, "nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
     let content = Content { value, creation_time, expires_at, content_type, spot };
     let make = |condition| Change::Write { content: content.clone(), condition };
-    Ok(match expected.write(call, &id, mode, make).await? {
-        Written::Stored { version, created } => {
+    Ok(written_response(&id, expected.write(call, &id, mode, make).await?))
+}
+
+/// Builds the response to a write, without a body.
+pub fn written_response(id: &ObjectId, written: Written) -> Response {
+    match written {
+        Written::Stored { version, created } | Written::Incremented { version, created, .. } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
             let mut response = response::empty(status);
             set(response.headers_mut(), header::ETAG, etag::from_version(version));
             if created {
-                set(response.headers_mut(), header::LOCATION, location(&id));
+                set(response.headers_mut(), header::LOCATION, location(id));
             }
             response
         }
         Written::Removed => response::empty(StatusCode::NO_CONTENT),
-    })
+    }
 }
 
 /// Parses `Nomad-Position` and `Nomad-Position-Detail`.
@@ -405,13 +415,20 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let expected = Preconditions::read(request)?;
+    let expected = Preconditions::read(request, false)?;
     expected.write(call, &id, mode, |condition| Change::Delete { condition }).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
+/// Returns the expiry that a move or an edit sets, if it has a header for that.
+pub fn new_expiry(request: &RestRequest) -> Result<Option<Option<Expiry>>, ApiError> {
+    let is_given =
+        ["nomad-ttl", "nomad-expires"].iter().any(|it| request.headers().contains_key(*it));
+    is_given.then(|| expiry(request)).transpose()
+}
+
 /// Parses the expiry from `Nomad-Expires` (absolute) or `Nomad-Ttl` (relative).
-pub fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
+fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
     match (seconds(request, "nomad-ttl")?, seconds(request, "nomad-expires")?) {
         (None, expires) => Ok(expires.filter(|at| *at > 0).map(|at| UnixSecs(at).into())),
         (Some(_), Some(_)) => {

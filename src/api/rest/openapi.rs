@@ -24,7 +24,7 @@ use utoipa_swagger_ui::Config;
 use warp::reply::Response;
 
 use super::{
-    actors, adopt, batch, compat, conflicts, groups,
+    actors, adopt, batch, compat, conflicts, edits, groups,
     json::shorten,
     leave, listing, location, log_level, nearby, objects, positions, repair,
     request::{RestRequest, RestResult},
@@ -56,6 +56,7 @@ pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"
     ),
     paths(
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
+        edits::increment, edits::patch, edits::touch,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
         nearby::nearby, nearby::within_box, nearby::within, watch::watch,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
@@ -94,8 +95,14 @@ impl Modify for DefaultErrorResponse {
             internal error";
         let response = problem(text);
         for item in document.paths.paths.values_mut() {
-            let operations =
-                [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.head];
+            let operations = [
+                &mut item.get,
+                &mut item.put,
+                &mut item.post,
+                &mut item.delete,
+                &mut item.head,
+                &mut item.patch,
+            ];
             for operation in operations.into_iter().flatten() {
                 operation.responses.responses.insert("default".into(), response.clone());
             }
@@ -120,10 +127,16 @@ impl Modify for Permissions {
         let scheme = SecurityScheme::Http(scheme.description(Some(text)).build());
         document.components.get_or_insert_default().add_security_scheme("bearer", scheme);
         for (path, item) in &mut document.paths.paths {
-            let operations =
-                [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.head];
+            let operations = [
+                &mut item.get,
+                &mut item.put,
+                &mut item.post,
+                &mut item.delete,
+                &mut item.head,
+                &mut item.patch,
+            ];
             for (method, operation) in
-                ["GET", "PUT", "POST", "DELETE", "HEAD"].iter().zip(operations)
+                ["GET", "PUT", "POST", "DELETE", "HEAD", "PATCH"].iter().zip(operations)
             {
                 let denial = table::need(&format!("{method} {path}")).and_then(denial);
                 let Some((operation, denial)) = operation.as_mut().zip(denial) else { continue };

@@ -35,12 +35,28 @@ pub struct ReadModeHeader {
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct WriteHeaders {
     /// The write mode for this request: respond once durable on this node (`fast`) or on a quorum
-    /// (`safe`); defaults to the node's setting.
+    /// (`safe`); defaults to the node's setting, and to `safe` for a conditional write under
+    /// `/nomad/v1`.
     #[param(rename = "Nomad-Mode", pattern = "^(fast|safe)$")]
     mode: Option<String>,
     /// Idempotency key: the write is executed once, however often it is retried. 32 lower-case hex
     /// digits, not all 0; use the same key for each retry and a new one for each write. If absent,
     /// the node generates one.
+    #[param(
+        rename = "Nomad-Request-Id",
+        min_length = 32,
+        max_length = 32,
+        pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
+    )]
+    request_id: Option<String>,
+}
+
+/// The idempotency key of an increment, a patch or a touch, which is always safe.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct EditHeaders {
+    /// Idempotency key, as for other writes. Without it, a retried increment counts twice.
     #[param(
         rename = "Nomad-Request-Id",
         min_length = 32,
@@ -128,6 +144,8 @@ problems! {
     Missing: 404;
     /// An object with this id already exists.
     Conflict: 409;
+    /// The value has the wrong type, or the result would be out of bounds; nothing was changed.
+    EditRefused: 409;
     /// A precondition failed; nothing was changed.
     PreconditionFailed: 412;
     /// The value is larger than `node.storage.maxObjectBytes`.

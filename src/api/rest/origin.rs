@@ -33,7 +33,7 @@ pub fn check(
         );
         return refuse("Host", detail);
     }
-    if !matches!(*method, Method::PUT | Method::POST | Method::DELETE) {
+    if !matches!(*method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE) {
         return Ok(());
     }
     check_writer(headers, origins)

@@ -14,7 +14,7 @@ use super::{
     compat::missing,
     json::{Members, array},
     object_json::{AsText, PointJson, read_spot},
-    objects::{expiry, set_position_version},
+    objects::{new_expiry, set_position_version},
     openapi_parts::{
         BadInput, ExpiryHeaders, IdPath, MediaType, Missing, MoveHeaders, ReadModeHeader,
         RequestIdReused, TooLarge, WriteHeaders,
@@ -210,13 +210,6 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
 
 fn read(members: &Members<'_>) -> Result<Spot, ApiError> {
     read_spot(members, members.base64("detail")?)
-}
-
-/// Returns the expiry that a move sets, if it has a header for that.
-fn new_expiry(request: &RestRequest) -> Result<Option<Option<Expiry>>, ApiError> {
-    let is_given =
-        ["nomad-ttl", "nomad-expires"].iter().any(|it| request.headers().contains_key(*it));
-    is_given.then(|| expiry(request)).transpose()
 }
 
 /// Returns whether the request is in mode `live`, which takes no expiry.

@@ -3,7 +3,7 @@
 //! A write has one condition: a version, or that the object exists or is absent. So other
 //! preconditions are evaluated on the version that a refusal names, and the write is repeated.
 
-use http::{Method, header};
+use http::header;
 
 use super::{
     compat::{missing, refused},
@@ -36,7 +36,8 @@ pub struct Preconditions {
 }
 
 impl Preconditions {
-    pub fn read(request: &RestRequest) -> Result<Self, ApiError> {
+    /// Parses the preconditions of a write. `can_create` says whether it creates a missing object.
+    pub fn read(request: &RestRequest, can_create: bool) -> Result<Self, ApiError> {
         let headers = request.headers();
         if headers.contains_key(header::IF_UNMODIFIED_SINCE) {
             let given = etag::header_text(headers, &header::IF_UNMODIFIED_SINCE);
@@ -48,7 +49,7 @@ impl Preconditions {
         }
         let if_match = Tags::read(headers, &header::IF_MATCH)?;
         let if_none_match = Tags::read(headers, &header::IF_NONE_MATCH)?;
-        let may_create = request.method() == Method::PUT && if_match.is_none();
+        let may_create = can_create && if_match.is_none();
         let first = match (if_match.as_ref().map(Tags::versions), &if_none_match) {
             (None, None) => Condition::Any,
             (Some(None), None) => Condition::Present,
@@ -71,6 +72,7 @@ impl Preconditions {
         make: impl Fn(Condition) -> Change,
     ) -> Result<Written, ApiError> {
         let mut condition = self.first;
+        let mode = if condition == Condition::Any { mode } else { call.conditional_mode(mode) };
         for _ in 0..ATTEMPTS_MAX {
             condition = match call.write(Tier::Group, id, make(condition), mode).await? {
                 Ok(written) => return Ok(written),
@@ -90,6 +92,7 @@ impl Preconditions {
             WriteRefusal::Missing if self.may_create => return Ok(Condition::Absent),
             WriteRefusal::Missing if self.if_match.is_none() => return Err(missing(id)),
             WriteRefusal::IdempotencyKeyReused { .. } => return Err(refusal.into()),
+            WriteRefusal::Edit(_) => return Err(refused(id, refusal)),
             refusal => return Err(precondition_failed(id, refusal)),
         };
         let failed = if self.if_match.as_ref().is_some_and(|it| !it.matches(current, false)) {

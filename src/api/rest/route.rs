@@ -11,7 +11,7 @@ use super::json::shorten;
 use crate::{access::table, error::ApiError, request_id, server::transport::Transport};
 use nomad_core::model::trace::TraceContext;
 
-/// The body that a path reads on `PUT` and `POST`.
+/// The body that a path reads on `PUT`, `POST` and `PATCH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyKind {
     Nothing,

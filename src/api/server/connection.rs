@@ -54,6 +54,10 @@ const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// them with its own error format.
 const HEADER_READ_FACTOR: u64 = 16;
 
+/// Maximum size of the body of an exempt request. Anybody may send a health check, and all stalled ones
+/// together must leave most bytes of the exempt permits free.
+const EXEMPT_BODY_BYTES_MAX: u64 = 2 << 10;
+
 /// Maximum bytes that a peer may send on a link before it is authenticated.
 const UNAUTHENTICATED_BYTES_MAX: u64 = 16 << 10;
 
@@ -301,7 +305,10 @@ async fn handle_request<E: Edge>(
         return Box::pin(handle_session(connection, edge, request, in_flight)).await;
     }
     let is_stream = edge.is_stream(path);
-    let client = if edge.is_exempt(path) { &remote.exempt } else { &remote.client };
+    let (client, body_bytes_max) = match edge.is_exempt(path) {
+        true => (&remote.exempt, EXEMPT_BODY_BYTES_MAX),
+        false => (&remote.client, edge.body_bytes_max()),
+    };
     let permit = match client.admit() {
         Ok(permit) => Arc::new(permit),
         Err(error) => {
@@ -312,7 +319,7 @@ async fn handle_request<E: Edge>(
     };
     let limited = |body| {
         let timeout = remote.listener_limits.limits.body_timeout;
-        LimitedBody::new(body, Arc::clone(&permit), edge.body_bytes_max(), timeout)
+        LimitedBody::new(body, Arc::clone(&permit), body_bytes_max, timeout)
     };
     let response = edge.call(request.map(limited)).await;
     let retained_bytes =

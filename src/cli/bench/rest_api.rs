@@ -91,7 +91,8 @@ impl RestApi {
                 if let Some(JsonPosition { x, y }) = position {
                     request = request.header("nomad-position", format!("{x},{y}"));
                 }
-                if op.kind == OpKind::Put {
+                // Without a mode, a condition would make the write safe whatever the node's setting.
+                if op.kind == OpKind::Put && self.mode.is_some() {
                     request = request.header(IF_NONE_MATCH, "*");
                 }
                 request = request.header(CONTENT_TYPE, "application/octet-stream");
@@ -229,6 +230,12 @@ mod tests {
             let body = request.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(body, op.value);
         }
+    }
+
+    #[test]
+    fn put_without_mode_has_no_condition() {
+        let request = rest_api(BenchApi::Objects, None).request(&op(OpKind::Put)).unwrap();
+        assert_eq!((text(&request, "if-none-match"), text(&request, "nomad-mode")), (None, None));
     }
 
     #[tokio::test]

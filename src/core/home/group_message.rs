@@ -18,12 +18,12 @@ use crate::{
         trace::IdempotencyKey,
     },
     network::directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
-    register::{IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue, Value},
+    register::{
+        IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue,
+        Value,
+    },
     world::Position,
 };
-
-/// Maximum number of idempotency records in a transfer. A register stores fewer.
-const IDEMPOTENCY_RECORDS_MAX: usize = 64;
 
 /// An operation on an object, independent of its home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::model::{
+    edit::{Edit, EditRefusal, ValueEdit},
     object::{Object, ObjectId, Version, plain_bytes},
     position::{ObjectPosition, Spot},
     time::{Expiry, UnixMs, UnixSecs},
@@ -65,6 +66,8 @@ pub enum Change {
         /// `None`, a new version is assigned.
         version: Option<Version>,
     },
+    /// Compute the new content from the current object. Only a round can do that.
+    Edit(Box<Edit>),
 }
 
 /// The effect of a write whose precondition holds.
@@ -93,6 +96,30 @@ pub enum Written {
     },
     /// The object was deleted.
     Removed,
+    /// An increment was stored.
+    Incremented {
+        /// The object's new version.
+        version: Version,
+        /// Whether the object did not exist before.
+        created: bool,
+        /// The integer after the increment.
+        number: i64,
+    },
+}
+
+impl Written {
+    /// Returns the object's new version; `None` if it was deleted.
+    pub fn version(self) -> Option<Version> {
+        match self {
+            Self::Stored { version, .. } | Self::Incremented { version, .. } => Some(version),
+            Self::Removed => None,
+        }
+    }
+
+    /// Returns whether the write has created the object.
+    pub fn is_created(self) -> bool {
+        matches!(self, Self::Stored { created: true, .. } | Self::Incremented { created: true, .. })
+    }
 }
 
 /// Reason why a write was refused. Nothing was changed.
@@ -126,6 +153,9 @@ pub enum WriteRefusal {
         /// When the key was first used.
         first: UnixMs,
     },
+    /// The edit does not apply to the object's value.
+    #[error(transparent)]
+    Edit(#[from] EditRefusal),
 }
 
 /// Reason why content is invalid.
@@ -162,10 +192,18 @@ impl Content {
         if len_bytes > max_bytes {
             return Err(ContentError::TooLarge { len_bytes, max_bytes });
         }
-        match self.expires_at {
+        ContentError::check_expiry(self.expires_at, now)
+    }
+}
+
+impl ContentError {
+    /// Fails if an expiry has passed at `now`.
+    #[doc(hidden)]
+    pub fn check_expiry(expires_at: Option<Expiry>, now: UnixMs) -> Result<(), Self> {
+        match expires_at {
             Some(expires_at) if expires_at.is_over(now) => {
                 let (expires_at, now) = (expires_at.whole(), now.secs());
-                Err(ContentError::ExpiryPassed { expires_at, now })
+                Err(Self::ExpiryPassed { expires_at, now })
             }
             _ => Ok(()),
         }
@@ -182,6 +220,7 @@ impl Change {
     pub fn expires_at(&self) -> Option<Expiry> {
         match self {
             Self::Write { content, .. } => content.expires_at,
+            Self::Edit(edit) => edit.expiry.flatten(),
             Self::Delete { .. } | Self::Move { .. } => None,
         }
     }
@@ -191,6 +230,7 @@ impl Change {
         match self {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
             Self::Move { .. } => Condition::Present,
+            Self::Edit(edit) => edit.condition,
         }
     }
 
@@ -204,8 +244,13 @@ impl Change {
         match self {
             Self::Write { content, .. } => content.spot.as_ref(),
             Self::Move { spot, .. } => spot.as_ref(),
-            Self::Delete { .. } => None,
+            Self::Delete { .. } | Self::Edit(_) => None,
         }
+    }
+
+    /// Returns whether the outcome depends on the current value or version.
+    pub fn reads_value(&self) -> bool {
+        !self.is_unconditional() || matches!(self, Self::Edit(_))
     }
 
     /// Returns whether the change affects only the position.
@@ -222,6 +267,10 @@ impl Change {
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Write { content, .. } => content.value.len(),
+            Self::Edit(edit) => match &edit.value {
+                ValueEdit::Patch(patch) => patch.len(),
+                ValueEdit::Keep | ValueEdit::Increment(_) => 0,
+            },
             Self::Delete { .. } | Self::Move { .. } => 0,
         }
     }
@@ -240,12 +289,27 @@ impl Change {
                 Err(WriteRefusal::VersionMismatch { current: object.version, wanted })
             }
             (_, None) if matches!(self, Self::Delete { .. }) => Err(WriteRefusal::Missing),
+            (_, None) if matches!(self, Self::Edit(edit) if !edit.may_create()) => {
+                Err(WriteRefusal::Missing)
+            }
             _ => Ok(()),
         }
     }
 
-    /// Applies a change that has passed [`check`](Self::check). `current` is the existing,
-    /// unexpired object; `version` is a new version greater than that of `current`.
+    /// Turns an edit into the write that it amounts to, with the result of an increment. Any other
+    /// change stays as it is.
+    ///
+    /// # Errors
+    /// Fails if the edit does not apply to the `current` object.
+    pub fn resolve(&self, current: Option<&Object>) -> Result<(Self, Option<i64>), WriteRefusal> {
+        let Self::Edit(edit) = self else { return Ok((self.clone(), None)) };
+        let (content, number) = edit.evaluate(current)?;
+        Ok((Self::Write { content, condition: edit.condition }, number))
+    }
+
+    /// Applies a change that has passed [`check`](Self::check), and is [resolved](Self::resolve).
+    /// `current` is the existing, unexpired object; `version` is a new version greater than that of
+    /// `current`.
     pub fn apply(
         self,
         id: &ObjectId,
@@ -263,6 +327,7 @@ impl Change {
                 return WriteDecision::Store { object, created: false };
             }
             (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
+            (Self::Edit(_), _) => unreachable!("an edit is resolved to a write first"),
         };
         let creation_time =
             current.map(|object| object.creation_time).or(content.creation_time).unwrap_or(now);

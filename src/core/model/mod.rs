@@ -9,6 +9,8 @@ pub mod byte_order_mark;
 pub mod change;
 pub mod checksum;
 pub mod durability;
+#[deny(missing_docs, reason = "part of the library API")]
+pub mod edit;
 mod hex;
 pub mod hlc;
 pub mod log_limiter;

@@ -1,8 +1,8 @@
 //! The CASPaxos change function: applies a task to the value that phase 1 found.
 
 use super::{
-    GroupVersionVector, History, IdempotencyRecord, OpId, RegisterOutcome, Registers,
-    SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
+    GroupVersionVector, History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome,
+    Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
     round::{PendingOp, RoundTask},
 };
 use crate::{
@@ -74,14 +74,13 @@ impl Evaluation {
             .iter()
             .find(|record| record.key.id_hash() == key.id_hash())
             .copied();
-        let IdempotencyRecord { key: known, version, created } =
+        let IdempotencyRecord { key: known, version, effect } =
             here.or_else(|| history.find(key))?;
         if known != key {
             let first = version.map(hlc::to_wall).unwrap_or_default();
             return Some(RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { first }));
         }
-        let version = version.filter(|_| !change.is_delete());
-        Some(RegisterOutcome::Written { version, created })
+        Some(effect.outcome(version.filter(|_| !change.is_delete())))
     }
 }
 
@@ -167,7 +166,7 @@ impl Registers {
             // An unrecoverable value can be overwritten or deleted, but no condition can be checked
             // against it.
             let is_unrecoverable = matches!(value, Value::Unrecoverable(_));
-            if is_unrecoverable && !change.is_unconditional() {
+            if is_unrecoverable && change.reads_value() {
                 evaluation.results.push((*op, RegisterOutcome::Unrecoverable));
                 continue;
             }
@@ -183,6 +182,13 @@ impl Registers {
                 evaluation.results.push((*op, ended));
                 continue;
             }
+            let (resolved, number) = match change.resolve(current) {
+                Ok(resolved) => resolved,
+                Err(refusal) => {
+                    evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));
+                    continue;
+                }
+            };
             // A new home's versions must be above those of the previous home, and above its own
             // home epoch.
             let new_ownership = self.ownership_on_create((value, history), create_epoch);
@@ -194,7 +200,7 @@ impl Registers {
                 _ => self.counters.next_version(now, least, skew),
             };
             evaluation.ownership = evaluation.ownership.or(new_ownership);
-            let (written, created) = match change.clone().apply(id, current, now.secs(), version) {
+            let (written, created) = match resolved.apply(id, current, now.secs(), version) {
                 WriteDecision::Store { object, created } => {
                     let is_recreated = created && *value != Value::Absent;
                     let object = if is_recreated { object.begun_anew() } else { object };
@@ -206,9 +212,10 @@ impl Registers {
                     (None, false)
                 }
             };
-            let record = key.map(|key| IdempotencyRecord { key, version: Some(version), created });
+            let effect = RecordedEffect::new(created, number);
+            let record = key.map(|key| IdempotencyRecord { key, version: Some(version), effect });
             evaluation.idempotency_records.extend(record);
-            evaluation.results.push((*op, RegisterOutcome::Written { version: written, created }));
+            evaluation.results.push((*op, effect.outcome(written)));
         }
         evaluation
     }

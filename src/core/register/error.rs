@@ -103,6 +103,9 @@ impl RegisterOutcome {
                 Ok(Ok(Written::Stored { version, created }))
             }
             Self::Written { version: None, .. } => Ok(Ok(Written::Removed)),
+            Self::Incremented { version, created, number } => {
+                Ok(Ok(Written::Incremented { version, created, number }))
+            }
             Self::Refused(refusal) => Ok(Err(refusal)),
             other => Err(other.into_error()),
         }
@@ -142,6 +145,7 @@ impl RegisterOutcome {
             // The outcome of another kind of operation says nothing about this one.
             Self::Unknown
             | Self::Written { .. }
+            | Self::Incremented { .. }
             | Self::Refused(_)
             | Self::Read(_)
             | Self::Done

@@ -167,6 +167,8 @@ pub enum RegisterOutcome {
     /// Not applied: this node has too many requests in flight, or the operation requires a stable
     /// configuration and an otherwise idle object.
     Busy,
+    /// An increment took effect, and gave this number.
+    Incremented { version: Version, created: bool, number: i64 },
 }
 
 /// Effects, to be executed in order.
@@ -253,6 +255,13 @@ impl RegisterOp {
 impl RegisterOutcome {
     /// Returns whether an operation with this outcome may have changed the object.
     pub fn may_have_changed(&self) -> bool {
-        matches!(self, Self::Written { .. } | Self::Done | Self::Unknown | Self::Ownership(_))
+        matches!(
+            self,
+            Self::Written { .. }
+                | Self::Incremented { .. }
+                | Self::Done
+                | Self::Unknown
+                | Self::Ownership(_)
+        )
     }
 }

@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Ballot, GroupVersionVector, Value};
+use super::{Ballot, GroupVersionVector, RegisterOutcome, Value};
 use crate::{
     home::Ownership,
     model::{object::Version, trace::IdempotencyKey},
@@ -20,8 +20,11 @@ use crate::{
 
 /// Maximum number of proposers whose last effect is recorded.
 const LAST_MAX: usize = 8;
-/// Maximum number of idempotency records.
-pub(super) const IDEMPOTENCY_RECORDS_MAX: usize = 8;
+/// Maximum number of idempotency records of increments, and of other changes. A counter has many
+/// writers, and a repeated increment does more harm than a repeated put.
+const INCREMENT_RECORDS_MAX: usize = 128;
+const OTHER_RECORDS_MAX: usize = 8;
+pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX;
 
 /// A bounded summary of a value's lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -56,8 +59,40 @@ pub struct IdempotencyRecord {
     /// The version written, also that of a tombstone; `None` = a deletion recorded by an older
     /// build.
     pub version: Option<Version>,
-    /// Whether the object did not exist before.
-    pub created: bool,
+    pub effect: RecordedEffect,
+}
+
+/// What a recorded request did. Do not reorder: the first two variants must encode like the `bool`
+/// of store format 5.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordedEffect {
+    Changed,
+    Created,
+    Incremented { created: bool, number: i64 },
+}
+
+impl RecordedEffect {
+    pub fn new(created: bool, number: Option<i64>) -> Self {
+        match number {
+            Some(number) => Self::Incremented { created, number },
+            None if created => Self::Created,
+            None => Self::Changed,
+        }
+    }
+
+    /// Returns the request's outcome. `version` is `None` for a deletion.
+    pub fn outcome(self, version: Option<Version>) -> RegisterOutcome {
+        match (self, version) {
+            (Self::Incremented { created, number }, Some(version)) => {
+                RegisterOutcome::Incremented { version, created, number }
+            }
+            _ => RegisterOutcome::Written { version, created: self == Self::Created },
+        }
+    }
+
+    fn is_increment(self) -> bool {
+        matches!(self, Self::Incremented { .. })
+    }
 }
 
 impl History {
@@ -96,8 +131,16 @@ impl History {
         idempotency_records: impl IntoIterator<Item = IdempotencyRecord>,
     ) {
         self.idempotency_records.extend(idempotency_records);
-        let excess = self.idempotency_records.len().saturating_sub(IDEMPOTENCY_RECORDS_MAX);
-        self.idempotency_records.drain(..excess);
+        for (is_increment, max) in [(true, INCREMENT_RECORDS_MAX), (false, OTHER_RECORDS_MAX)] {
+            let is_of_kind =
+                |record: &IdempotencyRecord| record.effect.is_increment() == is_increment;
+            let mut count = self.idempotency_records.iter().filter(|it| is_of_kind(it)).count();
+            self.idempotency_records.retain(|record| {
+                let is_evicted = count > max && is_of_kind(record);
+                count -= usize::from(is_evicted);
+                !is_evicted
+            });
+        }
     }
 
     pub(super) fn idempotency_records(&self) -> &[IdempotencyRecord] {
@@ -243,11 +286,35 @@ mod tests {
     }
 
     #[test]
+    fn effects_encode_like_the_former_flag() {
+        for created in [false, true] {
+            let effect = postcard::to_allocvec(&RecordedEffect::new(created, None));
+            assert_eq!(effect, postcard::to_allocvec(&created));
+        }
+    }
+
+    #[test]
+    fn increments_and_other_changes_do_not_evict_each_other() {
+        let (mut history, key) = (History::default(), |key| IdempotencyKey::new(TraceId(key), &[]));
+        let record = |n: u128| {
+            let effect = RecordedEffect::new(false, (!n.is_multiple_of(2)).then_some(1));
+            IdempotencyRecord { key: key(n), version: None, effect }
+        };
+        history.add_idempotency_records((0..1_000).map(record));
+        let known = [743, 745, 982, 984].map(|n| history.find(key(n)).is_some());
+        assert_eq!(known, [false, true, false, true]);
+        assert!(history.is_valid(0));
+    }
+
+    #[test]
     fn recent_idempotency_records_are_found() {
         let mut history = History::default();
         let key = |key| IdempotencyKey::new(TraceId(key), &[]);
-        let idempotency_records =
-            |number| IdempotencyRecord { key: key(number), version: None, created: false };
+        let idempotency_records = |number| IdempotencyRecord {
+            key: key(number),
+            version: None,
+            effect: RecordedEffect::Changed,
+        };
         history.add_idempotency_records((0..20).map(idempotency_records));
         assert_eq!(history.find(key(19)), Some(idempotency_records(19)));
         assert_eq!(

@@ -60,7 +60,8 @@ pub mod version_vector;
 
 pub use ballot::Ballot;
 pub use event::{OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome};
-pub use history::{History, IdempotencyRecord};
+pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
+pub use history::{History, IdempotencyRecord, RecordedEffect};
 pub use message::{Declined, PaxosMessage, RegisterMessage};
 pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
 pub use placement::{

@@ -410,6 +410,7 @@ fn unreadable_objects_are_not_reported_even_on_resuming() {
     h.put("p:1", 1.0);
     h.put("p:10", 2.0);
     assert_eq!(h.start(spec.clone()), ["put p:1 1", "SnapshotEnd"]);
+    assert_eq!(h.watcher.stats().objects, 1);
     h.move_to("p:10", 3.0);
     assert_eq!(h.wait(100), NONE);
     h.step([WatcherEvent::Disconnected(0)]);

@@ -3,6 +3,7 @@
 
 use super::{Selector, WatchSpec};
 use crate::{
+    access::{IdRange, Verb},
     feed::{Scope, ScopeRange},
     world::{Bounds, Position},
 };
@@ -49,8 +50,20 @@ pub(super) fn padded(Bounds { min, max }: Bounds, fraction: f64) -> Bounds {
 }
 
 impl WatchSpec {
+    /// Returns the ids with the watch's prefix that the client may read, so that the node follows no others
+    /// for it.
+    fn ranges(&self) -> Vec<IdRange> {
+        let all = || vec![IdRange { text: self.prefix.clone(), is_prefix: true }];
+        self.access.as_ref().map_or_else(all, |it| it.ids(Verb::Read).with_prefix(&self.prefix))
+    }
+
     pub(super) fn region(&self, bounds: Bounds) -> Scope {
-        let range = ScopeRange::Region(bounds.into(), self.prefix.clone());
+        // A region has one prefix: the longest that all ranges share.
+        let shared = |a: String, b: String| {
+            a.chars().zip(b.chars()).map_while(|(a, b)| (a == b).then_some(a)).collect()
+        };
+        let prefix = self.ranges().into_iter().map(|range| range.text).reduce(shared);
+        let range = ScopeRange::Region(bounds.into(), prefix.unwrap_or_default());
         Scope { range, with_values: self.with_values }
     }
 
@@ -59,7 +72,13 @@ impl WatchSpec {
         let scope = |range| Scope { range, with_values: self.with_values };
         match &self.selector {
             Selector::Ids(ids) => ids.iter().cloned().map(ScopeRange::Id).map(scope).collect(),
-            Selector::All => vec![scope(ScopeRange::Prefix(self.prefix.clone()))],
+            Selector::All => {
+                let of_range = |IdRange { text, is_prefix }| match text.parse() {
+                    Ok(id) if !is_prefix => ScopeRange::Id(id),
+                    _ => ScopeRange::Prefix(text),
+                };
+                self.ranges().into_iter().map(of_range).map(scope).collect()
+            }
             // The factor covers rounding in the distance at which objects exit.
             Selector::Area(area) => vec![self.region(padded(area.bounds(), self.margin * 0.501))],
             Selector::Around { .. } => Vec::new(),

@@ -76,6 +76,7 @@ pub fn backend(
     );
     let metrics = with_collectors(metrics, node, &storage, network_actors);
     let service = Arc::new(NodeService {
+        filtered_scan: Default::default(),
         system: system.clone(),
         store: storage.writer,
         reads: storage.reads,

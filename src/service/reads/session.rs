@@ -88,10 +88,10 @@ impl SessionGuarantees {
         let mut remembered = self.bounds.lock();
         let before = remembered.peek(id).copied();
         let newest = before.map(ReadBound::version);
-        let bound = match (written, before) {
-            (Written::Removed, _) => ReadBound::Above(seen.max(newest).unwrap_or_default()),
-            (Written::Stored { version, .. }, Some(before)) if Some(version) <= newest => before,
-            (Written::Stored { version, .. }, _) => ReadBound::AtLeast(version),
+        let bound = match (written.version(), before) {
+            (None, _) => ReadBound::Above(seen.max(newest).unwrap_or_default()),
+            (Some(version), Some(before)) if Some(version) <= newest => before,
+            (Some(version), _) => ReadBound::AtLeast(version),
         };
         remembered.insert(id.clone(), bound);
     }

@@ -13,7 +13,9 @@ use super::{Fixture, HOUR, Sender, is_for_nodes, token_at};
 use crate::access::table::{Need, TABLE};
 use nomad_config::SecurityMode;
 use nomad_proto::{
-    groupstorage::{DeleteObjectRequest, PutObjectRequest},
+    groupstorage::{
+        DeleteObjectRequest, IncrementRequest, PatchRequest, PutObjectRequest, TouchRequest,
+    },
     models::GameObjectGrpc,
 };
 use nomad_security::NetworkKey;
@@ -62,6 +64,19 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
                 let request = DeleteObjectRequest { id: "old".into(), version: String::new() };
                 fixture.open(sender, call, &request).await
             }
+            "increment" => {
+                let request = IncrementRequest { id: "old".into(), ..Default::default() };
+                fixture.open(sender, call, &request).await
+            }
+            "patch" => {
+                let request =
+                    PatchRequest { id: "old".into(), patch: "{}".into(), ..Default::default() };
+                fixture.open(sender, call, &request).await
+            }
+            "touch" => {
+                let request = TouchRequest { id: "old".into(), ttl: Some(0), ..Default::default() };
+                fixture.open(sender, call, &request).await
+            }
             _ => fixture.open(sender, call, &()).await,
         };
         return match opened.err().map(|status| (status.code(), status)) {
@@ -74,6 +89,7 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
     let body = match call {
         "POST /nomad/v1/batch" => json!({"operations": [{"delete": {"id": "old"}}]}),
         "POST /nomad/v1/positions" => json!([{"id": "old", "x": 2, "y": 2}]),
+        _ if call.ends_with("increment") => json!({}),
         _ if call.ends_with("position") => json!({"x": 2, "y": 2}),
         _ => json!({
             "id": if call.ends_with("put") { "new" } else { "old" },
@@ -82,7 +98,11 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
     };
     let parameters = ["{id}", "{name}", "{key}", "{group}", "{file}"];
     let target = parameters.iter().fold(call.to_owned(), |call, name| call.replace(name, "old"));
-    let reply = fixture.send(sender, &target, body).await;
+    let sender = match call.ends_with("touch") {
+        true => sender.with("nomad-expires", "0"),
+        false => sender.clone(),
+    };
+    let reply = fixture.send(&sender, &target, body).await;
     assert!(reply.status != 405 && !reply.text.contains("there is no path"), "{call}: {reply:?}");
     assert_eq!(reply.headers.contains_key("www-authenticate"), reply.status == 401, "{call}");
     match reply.status {
@@ -160,8 +180,13 @@ async fn every_call_admits_the_least_grant_that_it_needs() {
     let node = Sender::presenting(&fixture.key.issue_node("peer", &[], HOUR).unwrap());
     let before = state(&fixture).await;
     for (need, call) in rows() {
-        let sender =
-            if is_for_nodes(call) { node.clone() } else { fixture.sender("1", &grants(need).0) };
+        let mut least = grants(need).0;
+        if call.ends_with("increment") {
+            let writer = fixture.sender("1", &least);
+            assert_eq!(attempt(&fixture, &writer, call).await, Denied, "{call}");
+            least.push_str(" read:*");
+        }
+        let sender = if is_for_nodes(call) { node.clone() } else { fixture.sender("1", &least) };
         assert_eq!(attempt(&fixture, &sender, call).await, Admitted, "{call}");
     }
     let after = state(&fixture).await;

@@ -102,7 +102,8 @@ async fn write_returns_version_and_durability() {
     let object = GameObjectGrpc { version: created.version, ..object("a", b"two") };
     let update = UpdateObjectRequest { object: Some(object.clone()) };
     let path = format!("{GROUP}/update");
-    let updated = call::<UpdateObjectResponse>(&edge, &path, &update).await.unwrap();
+    let fast = [("nomad-mode", "fast")];
+    let updated = call_with::<UpdateObjectResponse>(&edge, &path, &fast, &update).await.1.unwrap();
     assert_eq!((updated.result, &*updated.durability), (true, "local"));
     let client = Client { edge: edge.clone(), service: GROUP };
     assert_eq!(client.get("a").await.unwrap().version, updated.version);

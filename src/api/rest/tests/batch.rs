@@ -9,6 +9,7 @@ use nomad_config::Config;
 
 const BATCH: &str = "/nomad/v1/batch";
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
+const FAST: (&str, &str) = ("nomad-mode", "fast");
 const STALE_VERSION: &str = "0000000000000001-0000000000000001";
 
 fn lines(operations: &[Value]) -> String {
@@ -16,9 +17,10 @@ fn lines(operations: &[Value]) -> String {
 }
 
 impl Client {
-    /// Sends a batch as a JSON document and returns its results.
+    /// Sends a batch as a JSON document in mode `fast` and returns its results.
     async fn batch(&self, operations: &[Value]) -> Vec<Value> {
-        let response = self.post(BATCH, &json!({ "operations": operations })).await;
+        let body = json!({ "operations": operations }).to_string();
+        let response = self.send(&format!("POST {BATCH}"), &[FAST], body).await;
         assert_eq!(response.status, 200, "{:?}", response.body);
         response.json()["results"].as_array().unwrap().clone()
     }
@@ -51,7 +53,7 @@ async fn batch_results_match_single_operation_results() {
         (json!({ "get": {} }), 400, "INVALID_ARGUMENT"),
     ];
     let operations: Vec<_> = table.iter().map(|(operation, ..)| operation.clone()).collect();
-    let response = client.send(&format!("POST {BATCH}"), &[NDJSON], lines(&operations)).await;
+    let response = client.send(&format!("POST {BATCH}"), &[NDJSON, FAST], lines(&operations)).await;
     assert_eq!((response.status, response.header("content-type")), (200, NDJSON.1));
     let shown = response.body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let shown: Vec<Value> = shown.map(|line| serde_json::from_slice(line).unwrap()).collect();

@@ -3,6 +3,7 @@
 mod batch;
 mod byte_order_mark;
 mod cors;
+mod edits;
 mod expiry;
 mod fingerprint;
 mod groups;
@@ -33,7 +34,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 52] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 54] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -48,6 +49,8 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 52] = [
     &compat::OVERLAY_GET,
     &listing::OBJECTS,
     &super::batch::BATCH,
+    &super::edits::INCREMENT,
+    &super::edits::TOUCH,
     &super::location::LOCATION,
     &super::location::HOME,
     &super::positions::POSITION,
@@ -176,9 +179,9 @@ async fn documented_calls_are_routed_and_other_methods_405() {
             assert!(routed, "{call}: {} {detail}", response.status);
             assert!(route.allow.split(", ").any(|allowed| allowed == method), "{call}");
         }
-        let refused = client.send(&format!("PATCH {path}"), &[], "").await;
+        let refused = client.send(&format!("TRACE {path}"), &[], "").await;
         let (status, _, detail) = refused.problem();
-        assert!(status == 405 && detail.contains("PATCH"), "{path}: {status} {detail}");
+        assert!(status == 405 && detail.contains("TRACE"), "{path}: {status} {detail}");
         assert_eq!(refused.header("allow"), route.allow);
         let allows = |method: &str| route.call(&Method::from_bytes(method.as_bytes()).unwrap());
         for method in route.allow.split(", ") {

@@ -128,7 +128,8 @@ async fn responses_report_durability() {
     for (call, headers, status, durability) in [
         (format!("PUT {OBJECT}"), &create[..], 201, "quorum"),
         (format!("PUT {OBJECT}"), &create[..], 412, "quorum"),
-        (format!("PUT {OBJECT}"), &[("if-none-match", "*")][..], 412, "local"),
+        (format!("PUT {OBJECT}"), &[("if-none-match", "*")][..], 412, "quorum"),
+        (format!("PUT {OBJECT}"), &[("if-none-match", "*"), fast[0]][..], 412, "local"),
         (format!("GET {OBJECT}"), &safe[..], 200, "quorum"),
         (format!("GET {OBJECT}"), &fast[..], 200, "local"),
         ("GET /nomad/group-storage/safe-get/none".to_owned(), &[][..], 404, "quorum"),

@@ -17,9 +17,10 @@ use crate::bench::{
 };
 use nomad_proto::groupstorage::{
     AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
-    DeleteObjectResponse, GetObjectResponse, HealthCheckResponse, ListObjectsRequest,
-    ListObjectsResponse, PutObjectResponse, RemovePeerGroupLedgerRequest,
-    RemovePeerGroupLedgerResponse, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
+    DeleteObjectResponse, GetObjectResponse, HealthCheckResponse, IncrementRequest,
+    IncrementResponse, ListObjectsRequest, ListObjectsResponse, PatchRequest, PatchResponse,
+    PutObjectResponse, RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest,
+    TouchResponse, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
     group_storage_service_server::{GroupStorageService, GroupStorageServiceServer},
 };
 
@@ -80,6 +81,18 @@ impl GroupStorageService for MapService {
     }
 
     async fn upsert(&self, _: Request<UpsertObjectRequest>) -> GrpcResult<UpsertObjectResponse> {
+        Err(Status::unimplemented("not under test"))
+    }
+
+    async fn increment(&self, _: Request<IncrementRequest>) -> GrpcResult<IncrementResponse> {
+        Err(Status::unimplemented("not under test"))
+    }
+
+    async fn patch(&self, _: Request<PatchRequest>) -> GrpcResult<PatchResponse> {
+        Err(Status::unimplemented("not under test"))
+    }
+
+    async fn touch(&self, _: Request<TouchRequest>) -> GrpcResult<TouchResponse> {
         Err(Status::unimplemented("not under test"))
     }
 

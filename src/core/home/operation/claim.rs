@@ -83,7 +83,11 @@ impl HomeOp {
                 if !matches!(*ended, RegisterOutcome::NotHome(_)) =>
             {
                 // Unless the host created the object, its home may be any group.
-                let is_created = matches!(*ended, RegisterOutcome::Written { created: true, .. });
+                let is_created = matches!(
+                    *ended,
+                    RegisterOutcome::Written { created: true, .. }
+                        | RegisterOutcome::Incremented { created: true, .. }
+                );
                 Some(self.end(is_created.then(|| group.clone()), Ok(*ended)))
             }
             // The request had no effect. Any group can be the home, so create the object here; it

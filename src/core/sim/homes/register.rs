@@ -11,8 +11,8 @@ use crate::{
     },
     network::TableVersion,
     register::{
-        GroupVersionVector, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvageOutcome,
-        SalvagedValue, Tombstone, Value,
+        GroupVersionVector, IdempotencyRecord, RecordedEffect, RegisterOp, RegisterOutcome,
+        SalvageOutcome, SalvagedValue, Tombstone, Value,
     },
     state_machine::Now,
 };
@@ -126,7 +126,7 @@ impl AtomicRegister {
             self.idempotency_records.iter().find(|record| Some(record.key) == idempotency_key)
         {
             let version = done.version.filter(|_| !change.is_delete());
-            return RegisterOutcome::Written { version, created: done.created };
+            return done.effect.outcome(version);
         }
         let current = self.value.object();
         if let Err(refusal) = change.check(current) {
@@ -145,7 +145,7 @@ impl AtomicRegister {
         self.idempotency_records.extend(idempotency_key.map(|idempotency_key| IdempotencyRecord {
             key: idempotency_key,
             version: Some(version),
-            created,
+            effect: RecordedEffect::new(created, None),
         }));
         RegisterOutcome::Written { version: live_version, created }
     }

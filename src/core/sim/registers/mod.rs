@@ -14,6 +14,7 @@ pub mod full_disks;
 pub mod group;
 mod homes;
 pub mod host;
+mod increments;
 mod moves;
 pub mod oracle;
 pub mod rounds;

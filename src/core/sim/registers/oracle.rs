@@ -131,6 +131,10 @@ impl Oracle {
             RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => {
                 panic!("{id}: no client used an idempotency key")
             }
+            RegisterOutcome::Incremented { .. }
+            | RegisterOutcome::Refused(WriteRefusal::Edit(_)) => {
+                panic!("{id}: no client sent an edit")
+            }
             RegisterOutcome::Read(object) => {
                 let token = object.as_ref().map(|object| token_of(&object.value));
                 if let (Some(object), Some(token)) = (object, token) {

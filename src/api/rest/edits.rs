@@ -1,0 +1,150 @@
+//! Endpoints that change an object at its home, without the client sending its value: increment,
+//! merge patch and touch.
+
+use http::{StatusCode, header};
+use serde::Serialize;
+use utoipa::ToSchema;
+use warp::reply::Response;
+
+use super::{
+    body,
+    json::Members,
+    object_json::AsText,
+    objects::{new_expiry, written_response},
+    openapi_parts::{
+        BadInput, EditHeaders, EditRefused, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, MediaType,
+        Missing, PreconditionFailed, RequestIdReused, TooLarge,
+    },
+    preconditions::Preconditions,
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
+};
+use crate::{backend::Call, edit, error::ApiError};
+use nomad_core::model::{change::Written, edit::ValueEdit, object::Version};
+
+pub static INCREMENT: RestRoute =
+    RestRoute::post(&["POST /nomad/v1/objects/{id}/increment"], BodyKind::Small);
+pub static TOUCH: RestRoute =
+    RestRoute::post(&["POST /nomad/v1/objects/{id}/touch"], BodyKind::Nothing);
+
+/// An increment. Its integers have 64 bits, and may also be given as strings of digits.
+#[derive(Debug, ToSchema)]
+#[schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 }))]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct NewIncrement {
+    /// The amount to add, which may be negative; default 1.
+    by: Option<i64>,
+    /// A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
+    /// integer.
+    pointer: Option<String>,
+    /// Refuse a result below this.
+    min: Option<i64>,
+    /// Refuse a result above this.
+    max: Option<i64>,
+}
+
+/// The result of an increment.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Incremented {
+    /// The number after this increment.
+    number: i64,
+    /// The same in decimal, for clients whose JSON numbers have only 53 bits.
+    #[schema(value_type = String)]
+    number_text: AsText<i64>,
+    /// The object's new version.
+    #[schema(value_type = String)]
+    version: AsText<Version>,
+}
+
+/// Adds to an integer: the whole value, or a member of a JSON value.
+///
+/// A missing object or member starts at 0. On a node that enforces security, the caller needs
+/// `read` as well as `write`.
+#[utoipa::path(
+    post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
+    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    request_body(content = Option<NewIncrement>, description = "Without a body, adds 1 to the whole value"),
+    responses(
+        (status = 200, description = "The number was changed", body = Incremented, headers(("ETag" = String))),
+        (status = 201, description = "The object was created", body = Incremented,
+         headers(("ETag" = String), ("Location" = String))),
+        BadInput, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+    )
+)]
+pub async fn increment(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| execute(call, request, increment_of(request)?).await)
+        .await
+}
+
+fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
+    let body = request.body()?;
+    let members = Members::read(if body.is_empty() { &b"{}"[..] } else { &body[..] })?;
+    members.refuse_unknown(&["by", "pointer", "min", "max"])?;
+    read_increment(&members)
+}
+
+/// Parses the members `by`, `pointer`, `min` and `max`.
+pub fn read_increment(members: &Members<'_>) -> Result<ValueEdit, ApiError> {
+    let pointer = members.text("pointer")?.map(str::to_owned);
+    let (min, max) = (members.signed("min")?, members.signed("max")?);
+    Ok(edit::increment(members.signed("by")?, pointer, min, max))
+}
+
+/// Applies a JSON merge patch (RFC 7396) to an object's value.
+#[utoipa::path(
+    patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
+    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
+                 description = "The members to set; null removes one", example = json!({ "hp": 9 })),
+    responses(
+        (status = 204, description = "The value was changed", headers(("ETag" = String))),
+        BadInput, Missing, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+    )
+)]
+pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
+    let patch = body::merge_patch(request.headers(), request.body())?;
+    execute(call, request, ValueEdit::Patch(patch)).await
+}
+
+/// Sets or removes an object's expiry, and leaves its value unchanged.
+///
+/// Needs `Nomad-Ttl` or `Nomad-Expires`. The object gets a new `ETag`.
+#[utoipa::path(
+    post, path = "/nomad/v1/objects/{id}/touch", operation_id = "touchObject", tag = "objects",
+    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    responses(
+        (status = 204, description = "The expiry was set", headers(("ETag" = String))),
+        BadInput, Missing, PreconditionFailed, RequestIdReused
+    )
+)]
+pub async fn touch(request: RestRequest) -> Response {
+    request.respond(async |call, request| execute(call, request, ValueEdit::Keep).await).await
+}
+
+async fn execute(call: &mut Call, request: &RestRequest, value: ValueEdit) -> RestResult {
+    let (id, expiry) = (request.id()?, new_expiry(request)?);
+    edit::check_mode(request.storage_mode()?)?;
+    if value == ValueEdit::Keep && expiry.is_none() {
+        let detail = "a touch needs the header Nomad-Ttl, or Nomad-Expires with a Unix time or 0";
+        return Err(ApiError::invalid("nomad-ttl", detail));
+    }
+    if request.headers().contains_key("nomad-position") {
+        let detail = "an increment, a patch or a touch takes no Nomad-Position; \
+                      move the object in another request";
+        return Err(ApiError::invalid("nomad-position", detail));
+    }
+    let expected = Preconditions::read(request, matches!(value, ValueEdit::Increment(_)))?;
+    let make = |condition| edit::change(value.clone(), expiry, condition);
+    let written = expected.write(call, &id, None, make).await?;
+    let mut response = written_response(&id, written);
+    if let Written::Incremented { version, created, number } = written {
+        let shown = Incremented { number, number_text: AsText(number), version: AsText(version) };
+        *response.status_mut() = if created { StatusCode::CREATED } else { StatusCode::OK };
+        *response.body_mut() = response::ok(&shown).into_body();
+        response.headers_mut().insert(header::CONTENT_TYPE, response::JSON);
+    }
+    Ok(response)
+}

@@ -1,0 +1,134 @@
+//! `nomad increment`, `patch` and `touch`.
+
+use std::{ffi::OsString, path::PathBuf, time::Duration};
+
+use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
+use http::{HeaderValue, Method, header};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{
+    args::{ConnectionArgs, Output, ttl, version},
+    client::{ApiClient, CliRequest},
+    error::CliError,
+    objects::{format_result, path, pretty, quoted, result_document, value, with_expiry},
+};
+
+/// The object that an edit applies to, and the flags that all edits have.
+#[derive(Debug, Args)]
+pub(super) struct EditArgs {
+    /// The object's id
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
+    /// Expire after this time, such as 90s or 1h
+    #[arg(long, value_name = "DURATION", value_parser = ttl, conflicts_with = "expires", allow_hyphen_values = true)]
+    pub ttl: Option<Duration>,
+    /// Expire at this Unix time in seconds; 0 = never
+    #[arg(long, value_name = "SECONDS")]
+    pub expires: Option<u64>,
+    /// Change the object only if it has this version
+    #[arg(long, value_name = "VERSION", value_parser = version)]
+    pub if_version: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+/// `nomad increment`.
+#[derive(Debug, Args)]
+pub(super) struct IncrementArgs {
+    #[command(flatten)]
+    pub edit: EditArgs,
+    /// The amount to add, which may be negative
+    #[arg(default_value_t = 1, allow_negative_numbers = true)]
+    pub by: i64,
+    /// Change this member of a JSON value, such as /gold (RFC 6901) [default: the whole value]
+    #[arg(long)]
+    pub pointer: Option<String>,
+    /// Refuse a result below this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub min: Option<i64>,
+    /// Refuse a result above this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub max: Option<i64>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// `nomad patch`.
+#[derive(Debug, Args)]
+pub(super) struct PatchArgs {
+    #[command(flatten)]
+    pub edit: EditArgs,
+    /// The JSON merge patch (RFC 7396); read from standard input if - or omitted
+    #[arg(allow_negative_numbers = true)]
+    pub patch: Option<OsString>,
+    /// Read the patch from this file; - is standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "patch")]
+    pub file: Option<PathBuf>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// `nomad touch`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("expiry").args(["ttl", "expires"]).required(true)))]
+pub(super) struct TouchArgs {
+    #[command(flatten)]
+    pub edit: EditArgs,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+#[derive(Deserialize)]
+struct Incremented {
+    number: i64,
+}
+
+pub(super) async fn increment(
+    client: &ApiClient,
+    args: &IncrementArgs,
+) -> Result<Vec<u8>, CliError> {
+    let IncrementArgs { edit, by, pointer, min, max, .. } = args;
+    let body = json!({ "by": by, "pointer": pointer, "min": min, "max": max }).to_string();
+    let request = request(edit, Method::POST, "/increment", "increment")?
+        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let response = client.send(request.body(body)).await?;
+    let Incremented { number } = response.json()?;
+    Ok(match edit.output {
+        Output::Text => format!("{number}\n").into_bytes(),
+        Output::Json => {
+            let mut document = result_document(&response, &edit.id, "incremented");
+            if let Some(members) = document.as_object_mut() {
+                members.insert("number".into(), number.into());
+            }
+            pretty(&document)
+        }
+    })
+}
+
+pub(super) async fn patch(client: &ApiClient, args: &PatchArgs) -> Result<Vec<u8>, CliError> {
+    let request = request(&args.edit, Method::PATCH, "", "patch")?
+        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json"))
+        .body(value(args.patch.as_deref(), args.file.as_deref())?);
+    Ok(format_result(&client.send(request).await?, &args.edit.id, "patched", args.edit.output))
+}
+
+pub(super) async fn touch(client: &ApiClient, args: &TouchArgs) -> Result<Vec<u8>, CliError> {
+    let request = request(&args.edit, Method::POST, "/touch", "touch")?;
+    Ok(format_result(&client.send(request).await?, &args.edit.id, "touched", args.edit.output))
+}
+
+fn request(
+    edit: &EditArgs,
+    method: Method,
+    suffix: &str,
+    verb: &str,
+) -> Result<CliRequest, CliError> {
+    let request = CliRequest::new(method, path(&edit.id) + suffix, format!("{verb} {:?}", edit.id));
+    let request = with_expiry(request, edit.ttl, edit.expires);
+    Ok(match &edit.if_version {
+        Some(version) => request.header(header::IF_MATCH, quoted(version)?),
+        None => request,
+    })
+}

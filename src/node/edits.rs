@@ -1,0 +1,69 @@
+//! The client API for edits, which an object's home computes in one round.
+
+use bytes::Bytes;
+
+use crate::{Node, WriteReceipt};
+use nomad_core::model::{
+    change::{Change, Condition, Written},
+    edit::{Edit, Increment, ValueEdit},
+    time::Expiry,
+};
+use nomad_service::{ServiceError, WriteOptions};
+
+/// Edits are always safe. Of their options, only the condition, the expiry and the timeout apply.
+/// Without an expiry there, the object retains its own.
+impl Node {
+    /// Adds to an integer, and returns the result. A missing object or member counts as 0.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unmet`](nomad_service::ErrorKind::Unmet) if the value is no integer, or the result
+    /// would be out of range.
+    pub async fn increment(
+        &self,
+        id: &str,
+        increment: Increment,
+        options: WriteOptions,
+    ) -> Result<(i64, WriteReceipt), ServiceError> {
+        match self.edit("increment", id, ValueEdit::Increment(increment), &options).await? {
+            (Written::Incremented { number, .. }, receipt) => Ok((number, receipt)),
+            _ => unreachable!("an increment that succeeds has a number"),
+        }
+    }
+
+    /// Applies a JSON merge patch (RFC 7396) to an existing object.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unmet`](nomad_service::ErrorKind::Unmet) if the value is not JSON.
+    pub async fn patch(
+        &self,
+        id: &str,
+        patch: impl Into<Bytes>,
+        options: WriteOptions,
+    ) -> Result<WriteReceipt, ServiceError> {
+        Ok(self.edit("patch", id, ValueEdit::Patch(patch.into()), &options).await?.1)
+    }
+
+    /// Gives an existing object a new expiry; `None` means never.
+    pub async fn touch(
+        &self,
+        id: &str,
+        expires_at: Option<Expiry>,
+        options: WriteOptions,
+    ) -> Result<WriteReceipt, ServiceError> {
+        let condition = options.condition.unwrap_or(Condition::Any);
+        let edit = Edit::new(ValueEdit::Keep, Some(expires_at), condition);
+        self.write("touch", id, Change::Edit(Box::new(edit)), &options).await
+    }
+
+    async fn edit(
+        &self,
+        kind: &'static str,
+        id: &str,
+        value: ValueEdit,
+        options: &WriteOptions,
+    ) -> Result<(Written, WriteReceipt), ServiceError> {
+        let condition = options.condition.unwrap_or(Condition::Any);
+        let edit = Edit::new(value, options.expires_at.map(Some), condition);
+        self.execute(kind, id, Change::Edit(Box::new(edit)), options).await
+    }
+}
