@@ -150,7 +150,11 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
     let mut systems = Systems { group, secure, single, etcd, redis, nats, spread: flags.spread };
     if is_needed(Subject::Etcd) {
         systems.etcd = Etcd::start(&programs, dir).await.context("starting etcd")?;
+    }
+    if is_needed(Subject::Redis) {
         systems.redis = Redis::start(&programs, dir).await.context("starting redis")?;
+    }
+    if is_needed(Subject::Nats) {
         systems.nats = Nats::start(&programs, dir).await.context("starting nats")?;
     }
     if is_needed(Subject::Single) {
@@ -167,7 +171,9 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
             report.missing.push(name);
         }
     }
-    systems.fill(&SIZES, flags.keys()).await?;
+    if rows.iter().any(Row::needs_keys) {
+        systems.fill(&SIZES, flags.keys()).await?;
+    }
     let mut run = 0;
     for row in rows {
         eprintln!("measuring {} ...", row.name);

@@ -219,7 +219,9 @@ async fn measure_network(
                 Kind::Create => {
                     (network.clients(row.clients, row.mode, true).await?, CREATE_DURATION_FACTOR)
                 }
-                Kind::Get | Kind::Update => (connect(row.clients, row.mode).await?, 1),
+                Kind::Get | Kind::Update | Kind::Increment => {
+                    (connect(row.clients, row.mode).await?, 1)
+                }
             };
             let plan = Plan {
                 kind: row.kind,
@@ -242,7 +244,7 @@ async fn measure(network: &Nodes, clients: Vec<NodeClient>, plan: &Plan) -> Resu
     let (run, _clients) = load::drive(clients, plan).await?;
     let scraped_bytes = match plan.kind {
         Kind::Get => 0,
-        Kind::Create | Kind::Update => wait_until_drained(network).await?,
+        Kind::Create | Kind::Update | Kind::Increment => wait_until_drained(network).await?,
     };
     let bytes = loopback_bytes()?.saturating_sub(bytes_before + scraped_bytes);
     let usage = meter.end(run.done as f64)?;

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
 use tonic::{
@@ -62,8 +62,52 @@ struct RangeResponse {
 struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
+    #[prost(int64, tag = "4")]
+    version: i64,
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
+}
+
+/// Holds if the key has been written `version` times: the default target and result.
+#[derive(Clone, PartialEq, Message)]
+struct Compare {
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(int64, optional, tag = "4")]
+    version: Option<i64>,
+}
+
+/// One of the two is set.
+#[derive(Clone, PartialEq, Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "1")]
+    range: Option<RangeRequest>,
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ResponseOp {
+    #[prost(message, optional, tag = "1")]
+    range: Option<RangeResponse>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+    #[prost(message, repeated, tag = "3")]
+    failure: Vec<RequestOp>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    responses: Vec<ResponseOp>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -170,11 +214,42 @@ impl EtcdClient {
         let codec = ProstCodec::<Q, A>::default();
         Ok(self.0.unary(Call::new(message), path, codec).await?.into_inner())
     }
+
+    /// Reads the counter, then tries to swap it until that succeeds. A failed swap returns the
+    /// current value, so a retry takes one request.
+    async fn increment(&mut self, key: Bytes) -> Result<()> {
+        let range = RangeRequest { key: key.clone() };
+        let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+        let mut read: RangeResponse = self.unary(path, range.clone()).await?;
+        loop {
+            let (number, version) = match read.kvs.first() {
+                Some(found) => (str::from_utf8(&found.value)?.parse::<i64>()?, found.version),
+                None => (0, 0),
+            };
+            ensure!(number == version, "the counter is {number} after {version} increments");
+            let put = PutRequest { key: key.clone(), value: (number + 1).to_string().into() };
+            let swap = TxnRequest {
+                compare: vec![Compare { key: key.clone(), version: Some(version) }],
+                success: vec![RequestOp { range: None, put: Some(put) }],
+                failure: vec![RequestOp { range: Some(range.clone()), put: None }],
+            };
+            let path = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
+            let mut response: TxnResponse = self.unary(path, swap).await?;
+            if response.succeeded {
+                return Ok(());
+            }
+            let current = response.responses.pop().and_then(|response| response.range);
+            read = current.context("a failed swap without the current value")?;
+        }
+    }
 }
 
 impl Client for EtcdClient {
     async fn call(&mut self, request: Request) -> Result<()> {
         let key = Bytes::from(request.key);
+        if request.kind == Kind::Increment {
+            return self.increment(key).await;
+        }
         if request.kind == Kind::Get {
             let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
             let response: RangeResponse = self.unary(path, RangeRequest { key }).await?;

@@ -28,13 +28,15 @@ pub enum Kind {
     Update,
     /// Reads an existing key.
     Get,
+    /// Adds 1 to the counter that all workers share.
+    Increment,
 }
 
 #[derive(Debug, Clone)]
 pub struct Request {
     pub kind: Kind,
     pub key: String,
-    /// Empty for a read.
+    /// Empty for a read and an increment.
     pub value: Bytes,
 }
 
@@ -127,12 +129,13 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                 next += 1;
                 let key = match plan.kind {
                     Kind::Create => format!("new:{}:{}:{number}:{next}", plan.size_bytes, plan.run),
+                    Kind::Increment => "bench:counter".to_owned(),
                     Kind::Update | Kind::Get => {
                         key(plan.size_bytes, rng.random_range(0..plan.keys))
                     }
                 };
                 let value = match plan.kind {
-                    Kind::Get => Bytes::new(),
+                    Kind::Get | Kind::Increment => Bytes::new(),
                     Kind::Create | Kind::Update => values.sample(&mut rng),
                 };
                 let started = now();
@@ -146,7 +149,10 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                 match ended {
                     Ok(()) => {
                         tally.done += 1;
-                        if started >= begin && back < end {
+                        // A compare-and-swap loop can last for much of the interval, so it counts
+                        // even if it has started in the warm-up.
+                        let counted_at = if plan.kind == Kind::Increment { back } else { started };
+                        if counted_at >= begin && back < end {
                             tally.counted += 1;
                             let took = (back - started).as_nanos();
                             tally.histogram.saturating_record(took as u64);

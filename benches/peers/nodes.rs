@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use nomad::cli::{Connector, Credentials, bench::RestBase};
 use nomad::proto::{
     groupstorage::{
-        GetObjectRequest, PutObjectRequest, UpdateObjectRequest,
+        GetObjectRequest, IncrementRequest, PutObjectRequest, UpdateObjectRequest,
         group_storage_service_client::GroupStorageServiceClient,
     },
     models::GameObjectGrpc,
@@ -336,6 +336,10 @@ impl Client for NodeClient {
                 let object = Some(GameObjectGrpc { id, value, ..GameObjectGrpc::default() });
                 let call = self.with_mode(UpdateObjectRequest { object });
                 self.client.update(call).await?.into_inner().result
+            }
+            Kind::Increment => {
+                let call = self.with_mode(IncrementRequest { id, ..IncrementRequest::default() });
+                self.client.increment(call).await?.into_inner().number > 0
             }
         };
         if done { Ok(()) } else { bail!("{kind:?} was refused") }

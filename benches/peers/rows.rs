@@ -196,6 +196,11 @@ impl Row {
     pub fn needs(&self, subject: Subject) -> bool {
         self.subject == subject || self.baseline == subject || self.references.contains(&subject)
     }
+
+    /// Whether the row runs on prefilled systems.
+    pub fn needs_keys(&self) -> bool {
+        self.kind != Kind::Increment
+    }
 }
 
 pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
@@ -219,6 +224,17 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
             }
         }
     }
+    rows.push(Row {
+        name: "safe-increment-hot-64".to_owned(),
+        subject: Subject::Safe,
+        baseline: Subject::Etcd,
+        references: Vec::new(),
+        target: 3.0,
+        aim: None,
+        kind: Kind::Increment,
+        size_bytes: 0,
+        concurrency: 64,
+    });
     for (kind, verb) in [(Kind::Create, "put"), (Kind::Get, "get")] {
         for concurrency in concurrencies.iter().copied() {
             rows.push(Row {
