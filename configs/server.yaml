@@ -1,5 +1,5 @@
-# A node reachable from the network, on the ports of the shipped deployments. It does not authenticate clients: run it
-# only on a trusted network.
+# A node reachable from the network, on the ports of the shipped deployments. Set SECURITY_NETWORKKEY
+# (docs/operation/security.md); without it, run the node only on a trusted network.
 
 node:
   dataDir: /var/lib/nomad

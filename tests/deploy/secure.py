@@ -9,10 +9,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-import yaml
-
 import compose
 import statefulset
+import yaml
 from kit import CLIENT, ROOT, ask, podman, run, say, wait
 from manifests import by_kind, rendered
 
