@@ -1,7 +1,7 @@
 //! Authentication and authorization of requests. An open node has no [`Guard`].
 //!
 //! Invariants:
-//! - A request is authorized before its body is read, by its row in [`table`].
+//! - A request is authorized before its body is read, by its row in `table`.
 //! - Each refusal is counted, and names no object but those of the request.
 //! - No token is logged, and none is repeated in an error.
 
