@@ -75,7 +75,8 @@ pub use nomad_core::{
     world::{Area, Bounds, Circle, Position, Shape},
 };
 pub use nomad_node::{
-    Node, NodeAddresses, NodeStatus, StartError, StartOptions, Watch, WriteReceipt,
+    Node, NodeAddresses, NodeStatus, OperationReceipt, StartError, StartOptions, Transaction,
+    TransactionReceipt, Watch, WriteReceipt,
 };
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,

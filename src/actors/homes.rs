@@ -93,6 +93,7 @@ impl Traceable for HomesMsg {
                 ObjectOp::Merge(_) => "Merge",
                 ObjectOp::Salvage(_) => "Salvage",
                 ObjectOp::Transfer { .. } => "Transfer",
+                ObjectOp::Transaction(step) => (&**step).into(),
             },
             Self::GroupRequest { request, .. } => match &**request {
                 GroupRequest::Execute { .. } => "Execute",

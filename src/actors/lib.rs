@@ -40,6 +40,7 @@ pub mod starts;
 mod test_group;
 #[cfg(test)]
 mod test_tree;
+pub mod transactions;
 pub mod watcher;
 
 #[cfg(test)]

@@ -25,8 +25,10 @@ use nomad_core::{
     home::{GroupName, holder_message::HomeClaim},
     ledger::{HeldObject, LedgerChange},
     model::{
+        change::{Change, Condition, Content, WriteDecision},
         node_id::NodeId,
         object::{Object, ObjectId, Version},
+        position::Spot,
         time::{Expiry, MonotonicUs, UnixMs, UnixSecs},
         trace::TraceContext,
     },
@@ -34,6 +36,8 @@ use nomad_core::{
         Ballot, Register, RegisterOp, RegisterOutcome, Tombstone, Value, replicas, shard_of,
     },
     repair::RepairOptions,
+    transaction::{Intent, Priority, TransactionId},
+    world::Position,
 };
 use nomad_doubles::{MemoryLinks, MemoryNetwork};
 use nomad_ports::{
@@ -154,6 +158,43 @@ impl FakeRegisters {
         self.persist(&up, id, Some(&register));
         RegisterOutcome::Done
     }
+}
+
+/// Stores the registers of a transaction that creates `a`, its primary, and `b`, at the position
+/// (1, 1).
+pub fn persist_transaction(store: &MemoryStore, is_committed: bool) -> [ObjectId; 2] {
+    let ids = ["a", "b"].map(|id| ObjectId::parse(id).unwrap());
+    let lock = Version { time: 9, node: 1 };
+    let transaction = TransactionId { primary: ids[0].clone(), lock, group: "g".into() };
+    for id in &ids {
+        let spot = Some(Spot::of(Position { x: 1.0, y: 1.0 }));
+        let content = Content {
+            value: "v".into(),
+            creation_time: None,
+            expires_at: None,
+            content_type: None,
+            spot,
+        };
+        let put = Change::Write { content, condition: Condition::Any };
+        let WriteDecision::Store { object, .. } = put.apply(id, None, UnixSecs(1), lock) else {
+            panic!()
+        };
+        let value = Value::Tombstone(Tombstone { version: Version { time: 1, node: 0 } });
+        let mut register = Register {
+            accepted: Ballot { epoch: 1, counter: 1, node: 1 },
+            value,
+            ..Register::default()
+        };
+        register.history.set_intent(Some(Intent {
+            transaction: transaction.clone(),
+            lock,
+            priority: Priority { started_at: UnixMs(0), tiebreak: 0 },
+            next: Some(Value::Live(object)),
+            committed: (is_committed && *id == ids[0]).then(|| vec![(ids[1].clone(), lock)]),
+        }));
+        persist(store, id, Some(register));
+    }
+    ids
 }
 
 pub fn persist(store: &MemoryStore, id: &ObjectId, register: Option<Register>) {

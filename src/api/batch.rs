@@ -144,7 +144,7 @@ fn is_conditional(operation: &BatchOperation) -> bool {
 
 /// Reports a conditional operation that finds the object missing or present as a failed
 /// precondition.
-fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
+pub fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
     match error.code {
         ErrorCode::NotFound | ErrorCode::AlreadyExists if is_conditional => {
             ApiError { code: ErrorCode::FailedPrecondition, ..error }
@@ -153,7 +153,7 @@ fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
     }
 }
 
-fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> OperationResult {
+pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> OperationResult {
     let number = match done {
         BatchOutput::Written(Written::Incremented { number, .. }) => Some(number),
         _ => None,

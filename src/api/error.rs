@@ -10,7 +10,7 @@ use nomad_core::{
     group::{ModeError, control::ControlError},
     model::{
         change::WriteRefusal,
-        object::{ObjectIdError, VersionError},
+        object::{ObjectId, ObjectIdError, Version, VersionError},
     },
     world::PositionError,
 };
@@ -104,6 +104,19 @@ pub struct ApiError {
     pub retry_after: Option<Duration>,
     /// The allowed methods, for [`ErrorCode::MethodNotAllowed`].
     pub allow: Option<&'static str>,
+    /// The operation for which a transaction has failed.
+    pub operation: Option<Box<FailedOperation>>,
+}
+
+/// The operation for which a transaction has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedOperation {
+    /// Its position in the request, from 0.
+    pub index: usize,
+    /// `None` if the operation is malformed.
+    pub id: Option<ObjectId>,
+    /// The stored version, if the operation was refused and the object exists.
+    pub current: Option<Version>,
 }
 
 impl ApiError {
@@ -116,6 +129,7 @@ impl ApiError {
             field: None,
             retry_after: is_retryable.then_some(RETRY_AFTER),
             allow: None,
+            operation: None,
         }
     }
 
@@ -169,6 +183,11 @@ impl From<ModeError> for ApiError {
 
 impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
+        let detail = error.to_string();
+        if let ServiceError::Operation { index, id, current, cause } = error {
+            let operation = Some(Box::new(FailedOperation { index, id: Some(id), current }));
+            return Self { detail, operation, ..Self::from(*cause) };
+        }
         let code = match error.kind() {
             _ if matches!(error, ServiceError::Denied(_)) => ErrorCode::PermissionDenied,
             _ if matches!(error, ServiceError::Refused(WriteRefusal::Edit(_))) => {
@@ -185,7 +204,7 @@ impl From<ServiceError> for ApiError {
             ErrorKind::OutcomeUnknown => ErrorCode::DeadlineExceeded,
             ErrorKind::Defect => ErrorCode::Internal,
         };
-        Self { field: error.field(), ..Self::new(code, error.to_string()) }
+        Self { field: error.field(), ..Self::new(code, detail) }
     }
 }
 

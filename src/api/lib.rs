@@ -29,5 +29,6 @@ pub mod startup;
 pub mod status;
 #[cfg(test)]
 pub mod test_backend;
+mod transaction;
 mod watch;
 mod world;

@@ -15,6 +15,7 @@ use super::{
     edits::{IncrementArgs, PatchArgs, TouchArgs},
     help,
     security::{NetworkCommand, TokenCommand},
+    transaction::TransactionArgs,
     watch::args::WatchArgs,
     world::PointArg,
 };
@@ -70,6 +71,9 @@ pub(super) enum Command {
     /// Delete objects
     #[command(after_help = help::DELETE)]
     Delete(DeleteArgs),
+    /// Read and change several objects in a transaction: all or nothing
+    #[command(after_help = help::TXN)]
+    Txn(TransactionArgs),
     /// Show a node's position, group and store
     #[command(after_help = help::STATUS)]
     Status(StatusArgs),

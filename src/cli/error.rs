@@ -12,6 +12,7 @@ use super::{
     security::SecurityCommandError,
 };
 use nomad_config::ConfigErrors;
+use nomad_core::model::trace::TraceId;
 
 /// Any error without a more specific code.
 const FAILED: u8 = 1;
@@ -62,6 +63,11 @@ pub(super) enum CliError {
         humantime::format_duration(*.waited)
     )]
     Timeout { url: RestBase, waited: Duration },
+    /// No attempt at a transaction has shown whether it was committed.
+    #[error(
+        "{cause}. The transaction may have been committed: repeat the command with --request-id {key}, and it commits at most once"
+    )]
+    OutcomeUnknown { key: TraceId, cause: Box<CliError> },
     /// The response is not from a nomad node.
     #[error("the response from {url} is not that of a nomad node: {reason}; check the address")]
     UnexpectedResponse { url: String, reason: String },
@@ -107,6 +113,9 @@ pub(super) enum CliError {
     /// No value is given.
     #[error("no value: give it as an argument, with --file FILE, or on standard input")]
     NoValue,
+    /// A transaction is given no operations.
+    #[error("no operations: give them as arguments, with --file FILE, or on standard input")]
+    NoOperations,
     /// The value cannot be read.
     #[error("cannot read the value from {from}: {source}")]
     Input {
@@ -189,6 +198,7 @@ impl CliError {
             | Self::CaptureWithoutLimit
             | Self::VersionWithMultipleIds
             | Self::NoValue
+            | Self::NoOperations
             | Self::NoNodes
             | Self::TooManyNodes { .. }
             | Self::Credentials(_)
@@ -198,6 +208,7 @@ impl CliError {
             | Self::NoneSelected { .. }
             | Self::NoObject { .. }
             | Self::NotFound { .. } => PRECONDITION_FAILED,
+            Self::OutcomeUnknown { .. } => UNAVAILABLE,
             _ if self.is_unreachable() => UNAVAILABLE,
             Self::Refused { refused, .. } => match refused.status {
                 StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {

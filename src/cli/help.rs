@@ -18,6 +18,7 @@ const SECTIONS: [(&str, &[&str]); 5] = [
             "patch",
             "touch",
             "delete",
+            "txn",
             "move",
             "nearby",
             "within",
@@ -142,6 +143,29 @@ Examples:
   nomad touch session:7 --expires 0     never expire
 
 The value stays, and the object gets a new version. The write is safe.";
+
+pub(super) const TXN: &str = "\
+Examples:
+  nomad txn 'increment gold:ada -30 min=0' 'increment gold:bob 30' 'put sword:7 ada'
+  nomad txn 'get gold:ada' 'get gold:bob'            a consistent read
+  nomad txn --file trade.json
+  echo '{\"operations\":[{\"delete\":{\"id\":\"bid:1\",\"mustExist\":true}}]}' | nomad txn
+
+Up to 64 operations, each of them one argument:
+  get ID
+  check ID VERSION|absent|present
+  put ID VALUE
+  delete ID
+  increment ID [BY] [pointer=P] [min=N] [max=N]
+  patch ID JSON
+  touch ID TIME                                      in Unix seconds; 0 = never
+
+A put creates or replaces; a check before it is its condition. Ids with spaces, binary values and positions
+need the JSON form, which is the body of POST /nomad/v1/transaction.
+
+If an operation is refused, nothing changes and the exit code is 3. Without a response, the command sends
+the transaction twice more with the same idempotency key, so that it commits at most once. If the outcome
+is still unknown, the exit code is 4, and the error names the --request-id with which to repeat it.";
 
 pub(super) const GET: &str = "\
 Examples:

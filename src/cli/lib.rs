@@ -38,6 +38,8 @@ mod status;
 mod stream;
 mod systemd;
 mod trace;
+mod transaction;
+mod transaction_operation;
 mod watch;
 mod world;
 
@@ -127,6 +129,11 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         }
         Command::Touch(args) => {
             run_and_print(&args.connection, async |client| edits::touch(&client, &args).await)?
+        }
+        Command::Txn(args) => {
+            let body = transaction::read_body(&args)?;
+            let run = async |client| transaction::run(&client, &args, &body).await;
+            run_and_print(&args.connection, run)?;
         }
         Command::Get(args) => with_client(&args.connection, async |client| {
             objects::get(&client, &args, output::write).await

@@ -24,6 +24,17 @@ struct LocationJson {
     version: Option<String>,
     replicas: Vec<ReplicaJson>,
     holders: Vec<HolderJson>,
+    intent: Option<IntentJson>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct IntentJson {
+    primary: Option<String>,
+    lock: String,
+    started_at_ms: u64,
+    #[serde(rename = "write")]
+    is_write: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -126,6 +137,11 @@ fn page(location: &LocationJson) -> String {
     if let Some(version) = &location.version {
         let _ = writeln!(page, "version: {}", one_line(version));
     }
+    if let Some(IntentJson { primary, lock, started_at_ms, is_write }) = &location.intent {
+        let (kind, at) = (if *is_write { "write" } else { "read" }, time(&(*started_at_ms).into()));
+        let (primary, lock) = (one_line(primary.as_deref().unwrap_or("hidden")), one_line(lock));
+        let _ = writeln!(page, "intent: {kind}, started {at}, primary {primary}, lock {lock}");
+    }
     let version = |version: &Option<String>| version.clone().unwrap_or_else(|| "-".to_owned());
     let replicas = location
         .replicas
@@ -163,6 +179,7 @@ mod tests {
     fn location_page_shows_home_replicas_and_holders() {
         let document = serde_json::json!({
             "home": { "group": "group-a", "epoch": "018bcfe5687b0000-0000000000000007" }, "version": "v1",
+            "intent": { "primary": "gold:1", "lock": "v2", "startedAtMs": 0, "write": true },
             "replicas": [{ "nodeId": "n1", "state": "alive", "version": null }],
             "holders": [
                 { "nodeId": "n2", "answers": true, "entries": [{ "group": "group-a" }],
@@ -173,6 +190,7 @@ mod tests {
         let page = page(&serde_json::from_value(document).unwrap());
         for text in [
             "home: group-a, since 2023-11-14T22:13:20.123Z\n",
+            "intent: write, started 1970-01-01T00:00:00.000Z, primary gold:1, lock v2\n",
             "n1",
             "object v1 of group-a",
             "silent",

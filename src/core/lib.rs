@@ -24,6 +24,7 @@ pub mod revocation;
 mod sim;
 pub mod spatial;
 pub mod state_machine;
+pub mod transaction;
 pub mod watch;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod world;

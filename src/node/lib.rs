@@ -24,6 +24,8 @@ mod revocations_file;
 mod security;
 mod sockets;
 mod state_file;
+#[deny(missing_docs, reason = "part of the library API")]
+mod transaction;
 mod tree;
 #[deny(missing_docs, reason = "part of the library API")]
 mod watch;
@@ -36,7 +38,11 @@ use tracing::{info, warn};
 
 use self::{boot::Boot, data_dir::DataDir, resources::Resources, tree::Tree};
 pub use self::{
-    client_api::WriteReceipt, data_dir::DataDirError, security::CredentialsError, watch::Watch,
+    client_api::WriteReceipt,
+    data_dir::DataDirError,
+    security::CredentialsError,
+    transaction::{OperationReceipt, Transaction, TransactionReceipt},
+    watch::Watch,
 };
 use nomad_actors::membership::MembershipMsg;
 pub use nomad_api::status::NodeStatus;

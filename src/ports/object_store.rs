@@ -273,6 +273,8 @@ pub struct StoreStats {
     pub outbox_entries: u64,
     /// Total size of the outbox entries.
     pub outbox_bytes: u64,
+    /// Registers that a transaction has locked.
+    pub intents: u64,
 }
 
 /// Failure of a store operation. None is the caller's fault.
@@ -386,6 +388,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Returns the objects of the group tier that were corrupt when last read and have not been
     /// rewritten since.
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError>;
+
+    /// Returns the objects that a transaction has locked, with their lock numbers, sorted by id. Reads
+    /// only memory.
+    ///
+    /// To miss no committed transaction, a reader must call this before it reads the objects.
+    fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)>;
 
     /// Returns a shard's state; `None` if it has none yet.
     ///

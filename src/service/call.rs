@@ -345,34 +345,13 @@ impl ServiceCall {
     ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
         let service = &self.service;
         service.await_group(cx).await?;
-        let mode = {
-            let view = service.view.load();
-            if let Some(spot) = change.spot() {
-                spot.check()?;
-                view.world.position(spot.at.x, spot.at.y)?;
-            }
-            match tier {
-                _ if matches!(change, Change::Edit(_)) => StorageMode::Safe,
-                Tier::Group => mode.unwrap_or(view.settings.storage_mode),
-                Tier::Overlay => StorageMode::Fast,
-            }
+        self.validate(&mut change)?;
+        let mode = match tier {
+            _ if matches!(change, Change::Edit(_)) => StorageMode::Safe,
+            Tier::Group => mode.unwrap_or_else(|| service.view.load().settings.storage_mode),
+            Tier::Overlay => StorageMode::Fast,
         };
         let system = &service.system;
-        let max_bytes = service.limits.object_bytes_max;
-        match &mut change {
-            Change::Write { content, .. } => content.check(system.clock.wall(), max_bytes)?,
-            Change::Edit(edit) => {
-                edit.max_bytes = max_bytes;
-                edit.check()?;
-                ContentError::check_expiry(edit.expiry.flatten(), system.clock.wall())?;
-            }
-            Change::Delete { .. } | Change::Move { .. } => {}
-        }
-        if change.expires_at().is_some()
-            && let Some(fault) = system.clock.fault()
-        {
-            return Err(ServiceError::Clock(fault));
-        }
         if let Err(refusal) = self.register_idempotency_key(cx) {
             return Ok(((Err(refusal), None), DurabilityScope::Local));
         }
@@ -385,6 +364,30 @@ impl ServiceCall {
         service.latencies.on_write(mode, system.clock.monotonic().since(start));
         let is_quorum = mode == StorageMode::Safe;
         Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
+    }
+
+    /// Validates a change, independently of the stored object, and gives an edit its size limit.
+    pub(super) fn validate(&self, change: &mut Change) -> Result<(), ServiceError> {
+        let NodeService { system, view, limits, .. } = &*self.service;
+        if let Some(spot) = change.spot() {
+            spot.check()?;
+            view.load().world.position(spot.at.x, spot.at.y)?;
+        }
+        match change {
+            Change::Write { content, .. } => {
+                content.check(system.clock.wall(), limits.object_bytes_max)?
+            }
+            Change::Edit(edit) => {
+                edit.max_bytes = limits.object_bytes_max;
+                edit.check()?;
+                ContentError::check_expiry(edit.expiry.flatten(), system.clock.wall())?;
+            }
+            Change::Delete { .. } | Change::Move { .. } => {}
+        }
+        match change.expires_at().and_then(|_| system.clock.fault()) {
+            Some(fault) => Err(ServiceError::Clock(fault)),
+            None => Ok(()),
+        }
     }
 
     /// Registers a write's idempotency key, if it has one. Refuses a key that another request has

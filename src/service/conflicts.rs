@@ -1,8 +1,8 @@
 //! The lost-and-found: retains the values that lose a conflict.
 //!
 //! A conflict arises when two groups have both changed an object before they merge, when an object
-//! has two homes, when a group that was declared lost returns, or when a write is too old to be
-//! ordered. The loser is first stored for a week, and only then is the winner written. Losers are
+//! has two homes, when a group that was declared lost returns or had a transaction's primary, or when
+//! a write is too old to be ordered. The loser is first stored for a week, and only then is the winner written. Losers are
 //! hidden objects of the group, so they are replicated, expire by themselves, and are salvaged into
 //! the next group.
 
@@ -45,6 +45,7 @@ use nomad_core::{
     register::{
         GroupVersionVector, RegisterOutcome, SHARDS, SalvagedValue, Tombstone, Value, shard_of,
     },
+    transaction::LockedObject,
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
@@ -303,6 +304,20 @@ impl ConflictResolver {
             Ok(Fetched::Nothing) => Err("the lost-and-found is full".into()),
             found => found.map(drop).map_err(|error| error.to_string()),
         }
+    }
+
+    /// Retains the value of a transaction that is rolled back because its primary's group is lost.
+    /// Returns whether that is done.
+    pub(super) async fn record_rolled_back(&self, id: &ObjectId, locked: &LockedObject) -> bool {
+        let LockedObject { value, intent } = locked;
+        let next = intent.applied_to(value);
+        let sides = ((intent.transaction.group.clone(), &next), (self.group(), value));
+        let recorded = self
+            .record_conflict(RequestContext::default(), id, sides, ConflictCause::RolledBack)
+            .await;
+        recorded
+            .inspect_err(|reason| tracing::debug!(%id, reason, "cannot record a rollback"))
+            .is_ok()
     }
 
     /// Returns the callback that retains the losing value of a fork (home rule 18).

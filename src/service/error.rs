@@ -14,13 +14,14 @@ use nomad_core::{
     model::{
         change::{ContentError, WriteRefusal},
         edit::EditError,
-        object::ObjectIdError,
+        object::{ObjectId, ObjectIdError, Version},
         position::SpotError,
     },
     network::status::NetworkError,
     outbox::OutboxRefusal,
     register::error::ReplicationError,
     revocation::RevocationError,
+    transaction::TransactionError,
     watch::WatchError,
     world::PositionError,
 };
@@ -114,6 +115,21 @@ pub enum ServiceError {
     /// The edit is invalid, regardless of the stored object.
     #[error(transparent)]
     Edit(#[from] EditError),
+    /// A transaction failed as a whole.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+    /// One operation has made its transaction fail. Nothing was changed.
+    #[error("operation {index} on {:?} failed, and nothing was changed: {cause}", .id.as_str())]
+    Operation {
+        /// The operation's index, from 0.
+        index: usize,
+        /// Its object.
+        id: ObjectId,
+        /// The version of that object, if it exists and the operation was refused.
+        current: Option<Version>,
+        /// The reason, which also decides the kind of this error.
+        cause: Box<ServiceError>,
+    },
     /// A revocation failed.
     #[error(transparent)]
     Revocation(#[from] RevocationError),
@@ -191,6 +207,7 @@ impl ServiceError {
                 | ReplicationError::TooFewMembers { .. }
                 | ReplicationError::NotHome { .. }
                 | ReplicationError::NotReady
+                | ReplicationError::Locked
                 | ReplicationError::Running => Kind::Unavailable,
                 ReplicationError::Unknown => Kind::OutcomeUnknown,
                 ReplicationError::Unrecoverable => Kind::Defect,
@@ -255,6 +272,14 @@ impl ServiceError {
             | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
             Self::LiveFull { .. } => Kind::Busy,
+            Self::Operation { cause, .. } => cause.kind(),
+            Self::Transaction(error) => match error {
+                TransactionError::Count { .. } | TransactionError::Move => Kind::Invalid,
+                TransactionError::TooLarge { .. } => Kind::TooLarge,
+                TransactionError::Busy => Kind::Busy,
+                TransactionError::Contended => Kind::Unavailable,
+                _ => Kind::OutcomeUnknown,
+            },
             Self::Revocation(error) => match error {
                 RevocationError::Invalid(_) => Kind::Invalid,
                 RevocationError::Full => Kind::Unmet,
@@ -298,6 +323,8 @@ impl ServiceError {
     pub fn field(&self) -> Option<&'static str> {
         match self {
             Self::Id(_) => Some("id"),
+            Self::Operation { cause, .. } => cause.field(),
+            Self::Transaction(TransactionError::Count { .. }) => Some("operations"),
             Self::Edit(error) => Some(error.field),
             Self::Watch(WatchError::Invalid { field, .. }) => Some(field),
             Self::Content(ContentError::TooLarge { .. }) => Some("value"),

@@ -34,6 +34,7 @@ mod revocations;
 mod spatial;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod wiring;
 mod writes;
 

@@ -42,7 +42,8 @@ fn homes(member: &TestMember) -> HomePath {
         Vec::new(),
         Arc::clone(&member.system.clock),
     );
-    HomePath::new(router, Arc::clone(&member.view), Arc::default())
+    let transactions = nomad_runtime::Address::new(&member.system, "transactions", "storage");
+    HomePath::new(router, Arc::clone(&member.view), Arc::default(), transactions)
 }
 
 fn reads(member: &TestMember) -> ReadPath {

@@ -1,4 +1,4 @@
-//! Creates and connects the storage actors (replication, expiry, ledger and repair) and the read
+//! Creates and connects the storage actors (replication, transactions, expiry, ledger and repair) and the read
 //! and write paths. Nothing runs until a supervisor starts the children.
 
 use std::{
@@ -12,6 +12,7 @@ use super::{
     HomePath, ReadPath, RemoteGroups, WritePath,
     conflicts::{ConflictCounts, ConflictResolver},
     idempotency::IdempotencyCache,
+    transactions::HomeAccess,
 };
 use nomad_actors::{
     expiry::{ExpiryActor, ExpiryArgs},
@@ -33,6 +34,7 @@ use nomad_actors::{
     rpc::member_filter::MemberFilter,
     shared::group_view::GroupView,
     starts::SharedBootRegistry,
+    transactions::{TransactionsActor, TransactionsArgs},
 };
 use nomad_core::{
     feed::FeedOptions,
@@ -48,12 +50,13 @@ use nomad_core::{
     },
     outbox::OutboxLimits,
     register::{RegisterOp, RegisterOutcome, SHARDS},
+    transaction::TransactionStats,
 };
 use nomad_ports::{
     Clock, ObjectStore, PeerHandler, PeerTransport, RegisterClient, peer_transport::Service,
 };
 use nomad_runtime::{
-    ActorSystem, Address, RequestContext, supervisor::ChildSpec, worker, worker_at,
+    ActorSystem, Address, RequestContext, StatusCell, supervisor::ChildSpec, worker, worker_at,
 };
 
 /// The time allowed for the outbox to persist its watermark.
@@ -121,6 +124,7 @@ pub struct StorageStats {
     pub ledger: Arc<LedgerStatusCell>,
     pub repair: Arc<RepairStatusCell>,
     pub conflicts: Arc<ConflictCounts>,
+    pub transactions: Arc<StatusCell<TransactionStats>>,
 }
 
 impl Storage {
@@ -132,6 +136,7 @@ impl Storage {
             ledger: Arc::default(),
             repair: Arc::default(),
             conflicts: Arc::default(),
+            transactions: Arc::default(),
         };
         let (rescans, former_groups) =
             (Arc::<RescanProgress>::default(), Arc::<FormerGroups>::default());
@@ -192,7 +197,9 @@ impl Storage {
         };
         let feed_spec = worker_at::<FeedActor>(system, feed.address(), feed_args);
         let remote = Arc::<OnceLock<RemoteGroups>>::default();
-        let homes = HomePath::new(router.clone(), Arc::clone(view), Arc::clone(&remote));
+        let transactions = Address::new(system, "transactions", supervisor);
+        let homes =
+            HomePath::new(router.clone(), Arc::clone(view), Arc::clone(&remote), transactions);
         let resolver = ConflictResolver::new(
             system.clone(),
             Arc::clone(store),
@@ -201,6 +208,20 @@ impl Storage {
             (Arc::clone(&outbox_set_later), Arc::clone(&stats.conflicts)),
         );
         let save_fork_loser = resolver.fork_loser_sink();
+        let from = Arc::clone(homes.transactions.name());
+        let transactions_args = TransactionsArgs {
+            objects: Arc::new(HomeAccess {
+                homes: homes.clone(),
+                conflicts: resolver.clone(),
+                from,
+            }),
+            store: Arc::clone(store),
+            router: router.clone(),
+            unapplied: Arc::clone(&homes.unapplied),
+            status_cell: Arc::clone(&stats.transactions),
+        };
+        let transactions_spec =
+            worker_at::<TransactionsActor>(system, &homes.transactions, transactions_args);
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
             merge_sink: Arc::new(resolver.clone()),
@@ -254,7 +275,7 @@ impl Storage {
         ];
         let mut children = vec![writer_spec, expiry_spec, feed_spec];
         children.extend(shard_specs);
-        children.extend([outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
+        children.extend([transactions_spec, outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
         let replicas = (Arc::clone(store), Arc::clone(&stats.repair));
         let reads = ReadPath::new(system.clone(), reader, replicas, of_group);

@@ -65,20 +65,16 @@ impl WritePath {
         change: Change,
         mode: StorageMode,
     ) -> Result<WriteOutcome, ServiceError> {
-        let health = self.store.health();
-        let refusal =
-            if change.is_delete() { health.refusal_of_deletions() } else { health.refusal() };
-        if let Some(reason) = refusal {
-            return Err(StoreError::ReadOnly { reason: reason.to_owned() }.into());
-        }
+        self.check_store(&change)?;
         // A standalone single node is its own quorum, so both modes cost one fsync.
         let is_standalone = {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
         };
-        if mode == StorageMode::Safe || is_standalone {
+        // A fast write would be evaluated against the value from before this node's transaction.
+        if mode == StorageMode::Safe || is_standalone || self.homes.unapplied.contains(id) {
             if change.reads_value() && !change.is_move() && self.has_fast_write(id) {
-                Box::pin(self.await_fast_write(id)).await;
+                Box::pin(self.await_fast_writes([id].into_iter())).await;
             }
             let outcome = self.write_safe(from, cx, id, change).await?;
             // A single node's reads already show a salvaged object, which its register lacks until
@@ -95,16 +91,29 @@ impl WritePath {
         Box::pin(self.write_fast(from, cx, id, change)).await
     }
 
+    /// Fails if this node's store would refuse a change.
+    pub(crate) fn check_store(&self, change: &Change) -> Result<(), ServiceError> {
+        let health = self.store.health();
+        let refusal =
+            if change.is_delete() { health.refusal_of_deletions() } else { health.refusal() };
+        if let Some(reason) = refusal {
+            return Err(StoreError::ReadOnly { reason: reason.to_owned() }.into());
+        }
+        Ok(())
+    }
+
     fn has_fast_write(&self, id: &ObjectId) -> bool {
         matches!(self.store.outbox_entry(id), Ok(Some(_)))
     }
 
-    /// Waits until this node's fast write of an object is replicated, so that a client's condition or
-    /// edit which follows it finds it in the register. Without a quorum, the round fails anyway.
-    async fn await_fast_write(&self, id: &ObjectId) {
+    /// Waits until this node's fast writes of objects are replicated, so that a client's condition or
+    /// edit which follows one finds it in the register. Without a quorum, the round fails anyway.
+    pub(crate) async fn await_fast_writes(&self, ids: impl Iterator<Item = &ObjectId>) {
         let replicated = async {
-            while self.has_fast_write(id) {
-                sleep(OWN_WRITE_INTERVAL).await;
+            for id in ids {
+                while self.has_fast_write(id) {
+                    sleep(OWN_WRITE_INTERVAL).await;
+                }
             }
         };
         let _ = timeout(OWN_WRITE_TIMEOUT, replicated).await;

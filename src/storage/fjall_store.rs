@@ -23,6 +23,7 @@ use super::{
     corruption::CorruptionTracker,
     dir_check::DirIdentity,
     engine::Engine,
+    intents::IntentIndex,
     location_records,
     reader::{self, StoreMetadata},
     recovery,
@@ -96,6 +97,7 @@ pub(super) struct StoreShared {
     corruption: CorruptionTracker,
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
+    pub intents: IntentIndex,
     pub queue_depth: QueueDepth,
     /// Source of boot records to persist; set when the registry is attached.
     pub boots: OnceLock<Arc<dyn BootChangeSource>>,
@@ -132,6 +134,7 @@ impl FjallStore {
             counts: Mutex::default(),
             corruption: CorruptionTracker::default(),
             spatial_index: SpatialIndex::default(),
+            intents: found.intents,
             queue_depth: QueueDepth::default(),
             boots: OnceLock::new(),
         });
@@ -278,6 +281,10 @@ impl ObjectStore for FjallStore {
         })
     }
 
+    fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
+        self.shared.intents.list(query)
+    }
+
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
         self.shared.with_engine(|engine| reader::shard_state(engine, shard))
     }
@@ -370,6 +377,7 @@ impl ObjectStore for FjallStore {
             live_bytes,
             outbox_entries,
             outbox_bytes,
+            intents: self.shared.intents.count(),
             damaged: damaged + u64::from(is_corrupt),
             damaged_left: damaged_left + u64::from(is_corrupt),
             ..counts

@@ -11,6 +11,7 @@
 //! 08 expires_at(be) id       -> a version: expiry index of objects with a register
 //! 09 node                    -> another node's boot record (see `boots`)
 //! 0a id                      -> a location record (see `location_records`)
+//! 0b id                      -> a lock number: index of the registers with an intent
 //! ```
 //!
 //! Older directory formats are still read:
@@ -20,7 +21,7 @@
 //! - Up to format 3 objects expire at whole seconds.
 //! - Up to format 4 objects have no position.
 //! - Up to format 5 there is no network table, so shard states have no table floor and no register
-//!   is a directory entry. Published copies are signed one by one.
+//!   is a directory entry. Published copies are signed one by one, and there are no intents.
 //!
 //! Indexes and registers store the expiry rounded up to a whole second.
 

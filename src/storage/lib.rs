@@ -24,6 +24,7 @@ mod embedded;
 mod engine;
 mod fjall_store;
 mod format;
+mod intents;
 mod journal_check;
 mod location_records;
 mod memory;

@@ -8,6 +8,7 @@ use super::{
     batch::{BatchBuilder, QueuedJob, StagedBatch},
     corruption::CorruptionTracker,
     format::object_key,
+    intents::IntentIndex,
     location_records,
     reader::{self, StoreMetadata},
     spatial_index::SpatialIndex,
@@ -50,6 +51,7 @@ struct State {
     versions: HybridClock,
     metadata: StoreMetadata,
     spatial_index: Arc<SpatialIndex>,
+    intents: IntentIndex,
     sweep_from: Vec<u8>,
     counts: StoreStats,
     health: StoreHealth,
@@ -64,6 +66,7 @@ impl MemoryStore {
             versions: HybridClock::new(1, None),
             metadata: StoreMetadata::default(),
             spatial_index: Arc::default(),
+            intents: IntentIndex::default(),
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
             health: StoreHealth::Up,
@@ -141,6 +144,7 @@ impl State {
         }
         self.metadata = staged.metadata;
         self.spatial_index.apply(std::mem::take(&mut staged.position_changes));
+        self.intents.apply(std::mem::take(&mut staged.intent_changes));
         self.counts.writes += staged.writes;
         self.counts.register_writes += staged.register_writes;
         self.counts.swept += staged.swept;
@@ -200,6 +204,10 @@ impl ObjectStore for MemoryStore {
     ) -> Result<Vec<RegisterHead>, StoreError> {
         let state = self.state();
         reader::registers(&state.records, shard, after, limit, state.metadata.is_loose)
+    }
+
+    fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
+        self.state().intents.list(query)
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
@@ -271,7 +279,7 @@ impl ObjectStore for MemoryStore {
         let state = self.state();
         let StoreMetadata { outbox_entries, outbox_bytes, live_bytes, .. } = state.metadata;
         let (damaged, damaged_left) = self.corrupt.counts();
-        let counts = state.counts;
+        let counts = StoreStats { intents: state.intents.count(), ..state.counts };
         StoreStats { live_bytes, outbox_entries, outbox_bytes, damaged, damaged_left, ..counts }
     }
 }

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A ballot is epoch, counter, node; all numbers are big-endian. The history and the version vector
-//! are postcard. 128 is added to the kind if there is a history, and 64 if it has cross-group data:
-//! a version vector or an ownership (see [`History`]). A register's object is a separate record, so
+//! are postcard. 128 is added to the kind if there is a history, and 64 if it has a version vector,
+//! an ownership or an intent (see [`History`]). A register's object is a separate record, so
 //! that a promise does not rewrite it. The register stores the object's version and checksum (0 if
 //! none), which reveals a mismatch when one of the two is corrupt. The check is the XXH3 of all
 //! preceding bytes.
@@ -222,7 +222,7 @@ impl RegisterRecord {
             RecordedValue::Unrecoverable { .. } => KIND_UNRECOVERABLE,
             RecordedValue::Damaged { .. } => KIND_DAMAGED,
         };
-        let is_of_one_group = self.history.is_single_group();
+        let is_of_one_group = !self.history.is_extended();
         let flags = match (self.history.is_empty(), is_of_one_group) {
             (true, _) => 0,
             (false, true) => HAS_HISTORY,

@@ -21,6 +21,7 @@ use super::{
     FaultPoint, Sequence, StoreOpenError, StoreOptions,
     engine::Engine,
     format::{self, FORMAT, FORMAT_MIN, KEY_CLOCK, KEY_FORMAT, KEY_LOOSE, tier_tag},
+    intents::IntentIndex,
     journal_check,
     reader::StoreMetadata,
     records::register_key,
@@ -86,13 +87,14 @@ fn engine_options(options: &StoreOptions) -> EngineOptions {
 }
 
 /// State loaded from an opened database.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct RecoveredState {
     /// The greatest version assigned or seen.
     pub clock: Option<Version>,
     /// The latest wall time seen.
     pub latest: UnixMs,
     pub metadata: StoreMetadata,
+    pub intents: IntentIndex,
 }
 
 /// Opens the store's database and loads its state.
@@ -109,7 +111,12 @@ fn load_state(engine: &Engine) -> Result<RecoveredState, StoreError> {
     let mut metadata = StoreMetadata::load(engine)?;
     metadata.is_loose = metadata.is_loose && has_loose(engine)?;
     let latest = clock.map_or(UnixMs(0), |(_, latest)| latest);
-    Ok(RecoveredState { clock: clock.map(|(version, _)| version), latest, metadata })
+    Ok(RecoveredState {
+        clock: clock.map(|(version, _)| version),
+        latest,
+        metadata,
+        intents: IntentIndex::load(engine)?,
+    })
 }
 
 /// Whether the group tier may have an object without a register. Assumes so if the scan limit is

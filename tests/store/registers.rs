@@ -15,6 +15,7 @@ use nomad_core::{
         time::{Expiry, UnixMs, UnixSecs},
     },
     register::{Ballot, Register, SHARDS, ShardState, Value, shard_of},
+    transaction::{Intent, Priority, TransactionId},
 };
 use nomad_ports::{
     Clock as _, SystemClock,
@@ -49,6 +50,51 @@ fn register_round_trips_across_restart() {
             assert_eq!(test_store.store.register(&id("d")).unwrap(), None);
             test_store.restart();
         }
+    }
+}
+
+#[test]
+fn intents_are_indexed_until_removed_or_wiped() {
+    for mut test_store in TestStore::both() {
+        let ids = shard_ids(2, "k", 4);
+        let lock = Version { time: 9, node: 1 };
+        let locked = |id: &ObjectId| {
+            let transaction = TransactionId { primary: id.clone(), lock, group: "g".into() };
+            let priority = Priority { started_at: UnixMs(1), tiebreak: 0 };
+            let next = Some(live(id, 9, None).value);
+            let mut register = live(id, 1, None);
+            register.history.set_intent(Some(Intent {
+                transaction,
+                lock,
+                priority,
+                next,
+                committed: None,
+            }));
+            register
+        };
+        let listed = |test_store: &TestStore, after: Option<&ObjectId>| {
+            let after = after.map(ObjectId::to_string);
+            let intents =
+                test_store.store.intents(&ListingQuery { prefix: "k".into(), after, limit: 9 });
+            intents.into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>()
+        };
+        test_store.persist_all(ids.iter().map(|id| (id.clone(), Some(locked(id)))).collect());
+        test_store.persist_one(&ids[0], Some(live(&ids[0], 9, None))).unwrap();
+        test_store.persist_one(&ids[1], None).unwrap();
+        for _ in 0..2 {
+            let left: BTreeSet<_> = ids[2..].iter().cloned().collect();
+            assert_eq!(listed(&test_store, None), left, "{}", test_store.name);
+            assert_eq!(
+                listed(&test_store, left.first()),
+                left.last().cloned().into_iter().collect()
+            );
+            assert_eq!(test_store.store.register(&ids[2]).unwrap(), Some(locked(&ids[2])));
+            assert_eq!(test_store.get(&ids[2]).as_ref(), locked(&ids[2]).value.object());
+            test_store.restart();
+        }
+        test_store.persist(Registers { shard: 2, wipe: true, ..Registers::default() }).unwrap();
+        test_store.restart();
+        assert_eq!(test_store.store.stats().intents, 0, "{}", test_store.name);
     }
 }
 

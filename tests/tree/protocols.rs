@@ -14,7 +14,7 @@ struct Protocol {
     fault_flags: (&'static str, &'static str),
 }
 
-const PROTOCOLS: [Protocol; 4] = [
+const PROTOCOLS: [Protocol; 5] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
@@ -34,6 +34,11 @@ const PROTOCOLS: [Protocol; 4] = [
         file: "watch/watches.md",
         rule: "Watch rule",
         fault_flags: ("WatchFaults", "watch/event.rs"),
+    },
+    Protocol {
+        file: "transaction/transactions.md",
+        rule: "Transaction rule",
+        fault_flags: ("TransactionFaults", "transaction/event.rs"),
     },
 ];
 
@@ -71,6 +76,7 @@ fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
             "home" | "Home" => "Home rule",
             "network" | "Network" => "Network rule",
             "watch" | "Watch" => "Watch rule",
+            "transaction" | "Transaction" => "Transaction rule",
             _ => "Rule",
         };
         let is_wanted = mem::replace(&mut cited, next) == rule;

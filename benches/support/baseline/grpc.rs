@@ -10,7 +10,8 @@ use nomad::proto::{
         HealthCheckResponse, IncrementRequest, IncrementResponse, ListObjectsRequest,
         ListObjectsResponse, PatchRequest, PatchResponse, PutObjectRequest, PutObjectResponse,
         RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse,
-        UpdateObjectRequest, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
+        TransactionRequest, TransactionResponse, UpdateObjectRequest, UpdateObjectResponse,
+        UpsertObjectRequest, UpsertObjectResponse,
         group_storage_service_server::GroupStorageService,
     },
     models::GameObjectGrpc,
@@ -115,6 +116,10 @@ impl<T: Objects> GroupStorageService for Service<T> {
     }
 
     async fn patch(&self, _: Request<PatchRequest>) -> RpcResult<PatchResponse> {
+        Err(Status::unimplemented("not implemented by the baseline"))
+    }
+
+    async fn transaction(&self, _: Request<TransactionRequest>) -> RpcResult<TransactionResponse> {
         Err(Status::unimplemented("not implemented by the baseline"))
     }
 

@@ -41,6 +41,9 @@ const LISTINGS_WAITING_MAX: usize = 256;
 /// Delay before a read is retried while the store is reopening.
 const REOPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// The fast writes, the replicas and the locked objects in a page of a listing.
+pub type LocalPage = (QueuedWrites, ListingPage, Vec<ObjectId>);
+
 #[derive(Debug, IntoStaticStr)]
 pub enum ReplicaReaderMsg {
     /// Ask: reads one object.
@@ -51,7 +54,7 @@ pub enum ReplicaReaderMsg {
         listing_query: ListingQuery,
         /// Whether to include the fast writes in the outbox.
         with_queued: bool,
-        reply: Reply<Result<(QueuedWrites, ListingPage), StoreError>>,
+        reply: Reply<Result<LocalPage, StoreError>>,
     },
     /// Ask: the local state of the given objects of the group.
     Lookup {
@@ -63,7 +66,8 @@ pub enum ReplicaReaderMsg {
     Spatial {
         query: SpatialQuery,
         positions: Positions,
-        reply: Reply<Result<SpatialResponse, StoreError>>,
+        /// With the locked objects that may match.
+        reply: Reply<Result<(SpatialResponse, Vec<ObjectId>), StoreError>>,
     },
     /// Ask: counts the local replicas by area.
     Density { world: World, reply: Reply<Result<Density, StoreError>> },
@@ -219,14 +223,19 @@ impl Worker for ReplicaReader {
                         true => local_read::queued(store, &listing_query, now)?,
                         false => QueuedWrites::default(),
                     };
-                    Ok((queued, store.list(tier, &listing_query, now)?))
+                    let (page, locked) = match tier {
+                        Tier::Group => local_read::list(store, &listing_query, now)?,
+                        Tier::Overlay => (store.list(tier, &listing_query, now)?, Vec::new()),
+                    };
+                    Ok((queued, page, locked))
                 }))
             }
             ReplicaReaderMsg::Lookup { ids, reply } => {
                 Ok(self.read(reply, move |store| local_read::lookup(store, &ids, now)))
             }
             ReplicaReaderMsg::Spatial { query, positions, reply } => {
-                Ok(self.read(reply, move |store| Ok(store.spatial_query(&query, now, positions))))
+                Ok(self
+                    .read(reply, move |store| Ok(local_read::query(store, &query, now, positions))))
             }
             ReplicaReaderMsg::Density { world, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.density(world))))

@@ -82,7 +82,9 @@ impl PeerHandler for ListingRpcHandler {
                     let make =
                         |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued, reply };
                     let listed = actor.ask(&name, cx, make).await;
-                    listed.map(|listed| listed.map(|(_, page)| ListingResponse::Page(page)))
+                    listed.map(|listed| {
+                        listed.map(|(_, page, locked)| ListingResponse::Page(page, locked))
+                    })
                 }
                 ListingRequest::Lookup { ids, .. } => {
                     let make = |reply| ReplicaReaderMsg::Lookup { ids, reply };
@@ -93,7 +95,9 @@ impl PeerHandler for ListingRpcHandler {
                     let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
                     let make = |reply| ReplicaReaderMsg::Spatial { query, positions, reply };
                     let found = actor.ask(&name, cx, make).await;
-                    found.map(|found| found.map(ListingResponse::Spatial))
+                    found.map(|found| {
+                        found.map(|(page, locked)| ListingResponse::Spatial(page, locked))
+                    })
                 }
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };

@@ -81,7 +81,7 @@ async fn listing_handler_validates_peer_requests() {
         assert!(handler.handle_request(node(2), trace, body).await.is_err());
     }
     let response = ask(node(2), &page("group-x")).await.unwrap();
-    let Ok(ListingResponse::Page(page)) = codec::decode(codec::WIRE_VERSION, &response) else {
+    let Ok(ListingResponse::Page(page, _)) = codec::decode(codec::WIRE_VERSION, &response) else {
         panic!("{response:?}")
     };
     assert_eq!(page.items.len(), 1);

@@ -191,6 +191,7 @@ impl Traceable for ReplicaWriterMsg {
                 RegisterOp::PurgeTombstone(_) => "PurgeTombstone",
                 RegisterOp::Repair => "Repair",
                 RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
+                RegisterOp::Transaction(step) => (&**step).into(),
                 RegisterOp::Create { .. } => "Create",
                 RegisterOp::Granted { .. } => "Granted",
             },

@@ -11,7 +11,8 @@ use nomad_core::{
     group::table::{Configuration, GroupTable},
     home::{Ownership, OwnershipPhase},
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-    register::{Ballot, GroupVersionVector, Value, shard_of},
+    register::{Ballot, GroupVersionVector, Register, Value, shard_of},
+    transaction::Intent,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{Address, RequestContext};
@@ -165,6 +166,27 @@ enum Cursor {
 
 type SalvagePage = Vec<(ObjectId, Value, GroupVersionVector)>;
 
+/// Returns the new values of the transaction that has locked a register, if this node's replica of
+/// its primary has the commit. The values of other shards are included, since the shard of the primary
+/// may be cleared before theirs are salvaged.
+fn committed_values(store: &dyn ObjectStore, locked: &Register) -> Result<SalvagePage, StoreError> {
+    let Some(Intent { transaction, .. }) = locked.history.intent() else { return Ok(Vec::new()) };
+    let primary = store.register(&transaction.primary)?.unwrap_or_default();
+    let intent = primary.history.intent().filter(|intent| intent.transaction == *transaction);
+    let Some(mut locks) = intent.and_then(|intent| intent.committed.clone()) else {
+        return Ok(Vec::new());
+    };
+    locks.push((transaction.primary.clone(), transaction.lock));
+    let mut values = Vec::new();
+    for (id, lock) in locks {
+        let Register { value, history, .. } = store.register(&id)?.unwrap_or_default();
+        if let Some(intent) = history.intent().filter(|it| it.lock == lock && it.next.is_some()) {
+            values.push((id, intent.applied_to(&value), history.version_vector().clone()));
+        }
+    }
+    Ok(values)
+}
+
 /// Reads the page at `cursor`, and returns it with the next cursor.
 async fn read_page(
     store: &Arc<dyn ObjectStore>,
@@ -189,6 +211,7 @@ async fn read_page(
                 };
                 let is_salvageable = register.history.ownership().is_none_or(is_mine)
                     && matches!(register.value, Value::Live(_) | Value::Tombstone(_));
+                page.extend(committed_values(&*store, &register)?);
                 if register.accepted != Ballot::NONE && is_salvageable {
                     page.push((head.id, register.value, register.history.version_vector().clone()));
                 }
@@ -215,10 +238,13 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::test_group::persist_transaction;
     use nomad_core::group::{
         table::{MemberEntry, OldConfiguration},
         view::Founder,
     };
+    use nomad_doubles::ManualClock;
+    use nomad_storage::MemoryStore;
 
     #[test]
     fn forced_configurations_are_found_in_table() {
@@ -249,6 +275,20 @@ mod tests {
         assert_eq!(found(this.node, 3), [3]);
         assert!(found(this.node, 4).is_empty(), "belongs to a former membership");
         assert!(found(other.node, 1).is_empty(), "this member was not lost");
+    }
+
+    #[tokio::test]
+    async fn either_shard_salvages_the_whole_of_a_committed_transaction() {
+        for (is_committed, from) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
+            let store = MemoryStore::new(Arc::new(ManualClock::default()));
+            let ids = persist_transaction(&store, is_committed);
+            let store: Arc<dyn ObjectStore> = Arc::new(store);
+            let (page, _) =
+                read_page(&store, shard_of(&ids[from]), Cursor::Register(None)).await.unwrap();
+            let live = page.into_iter().filter(|(_, value, _)| value.object().is_some());
+            let expected = BTreeSet::from_iter(ids.into_iter().filter(|_| is_committed));
+            assert_eq!(live.map(|(id, ..)| id).collect::<BTreeSet<_>>(), expected);
+        }
     }
 
     #[test]

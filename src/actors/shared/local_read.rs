@@ -11,10 +11,14 @@ use nomad_core::{
         position::ObjectPosition,
         time::UnixMs,
     },
-    read::listing::{LISTED_MAX, ListingEntry, ListingQuery, QueuedWrites},
+    read::listing::{LISTED_MAX, ListingEntry, ListingPage, ListingQuery, QueuedWrites},
     register::{Tombstone, Value},
+    spatial::{PlacedObject, Positions, SpatialQuery, SpatialResponse},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
+
+/// Maximum number of intents that a spatial query examines.
+const INTENTS_MAX: usize = 10_000;
 
 /// One node's state of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +154,50 @@ pub fn lookup(
     ids.iter().map(known).collect()
 }
 
+/// Returns a page of the group's local replicas, and the locked objects that belong in it.
+pub fn list(
+    store: &dyn ObjectStore,
+    query: &ListingQuery,
+    now: UnixMs,
+) -> Result<(ListingPage, Vec<ObjectId>), StoreError> {
+    let locked: Vec<_> = store.intents(query).into_iter().map(|(id, _)| id).collect();
+    let mut page = store.list(Tier::Group, query, now)?;
+    if let Some(last) = locked.last().filter(|_| locked.len() == query.limit) {
+        page.items.retain(|item| item.id <= *last);
+        page.next = page.next.into_iter().chain([last.clone()]).min();
+    }
+    Ok((page, locked))
+}
+
+/// Runs a spatial query over the local replicas. For persisted positions, it also returns the objects
+/// whose intents may change the result. There is no page if they are too many to read.
+pub fn query(
+    store: &dyn ObjectStore,
+    query: &SpatialQuery,
+    now: UnixMs,
+    positions: Positions,
+) -> (SpatialResponse, Vec<ObjectId>) {
+    let limit = if positions == Positions::Persisted { INTENTS_MAX } else { 0 };
+    let intents = store.intents(&ListingQuery { prefix: query.prefix.clone(), after: None, limit });
+    let is_complete = intents.len() < INTENTS_MAX;
+    let is_match = |value: &Value| {
+        value.object().and_then(PlacedObject::of).is_some_and(|it| query.wants(&it, now))
+    };
+    let matters = |(id, lock): &(ObjectId, Version)| {
+        let Ok(Some(register)) = store.register(id) else { return true };
+        // An intent that has just gone may not show in the spatial index yet.
+        register.history.intent().filter(|intent| intent.lock == *lock).is_none_or(|intent| {
+            intent.next.is_some()
+                && (is_match(&register.value) || is_match(&intent.applied_to(&register.value)))
+        })
+    };
+    let locked: Vec<_> = intents.into_iter().filter(matters).map(|(id, _)| id).collect();
+    match is_complete && locked.len() <= LISTED_MAX {
+        true => (store.spatial_query(query, now, positions), locked),
+        false => (None, Vec::new()),
+    }
+}
+
 /// Returns the fast writes in the outbox that fall within a listing page.
 pub fn queued(
     store: &dyn ObjectStore,
@@ -194,4 +242,35 @@ fn longest_id(text: &str) -> Option<ObjectId> {
     let text = text.split(char::is_control).next().unwrap_or_default();
     let end = text.floor_char_boundary(ObjectId::BYTES_MAX);
     ObjectId::parse(text.get(..end)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::test_group::persist_transaction;
+    use nomad_core::world::Position;
+    use nomad_doubles::ManualClock;
+    use nomad_storage::MemoryStore;
+
+    #[test]
+    fn pages_name_the_locked_objects_that_they_may_lack() {
+        let store = MemoryStore::new(Arc::new(ManualClock::default()));
+        let ([a, b], now) = (persist_transaction(&store, true), UnixMs(0));
+        let first = ListingQuery { prefix: String::new(), after: None, limit: 1 };
+        let (page, locked) = list(&store, &first, now).unwrap();
+        assert_eq!((page.items.len(), page.next, locked), (0, Some(a.clone()), vec![a.clone()]));
+
+        let locked = |prefix: &str, positions| {
+            let nearby = SpatialQuery {
+                prefix: prefix.into(),
+                ..SpatialQuery::near(Position::default(), 9)
+            };
+            query(&store, &nearby, now, positions).1
+        };
+        assert_eq!(locked("", Positions::Persisted), [a, b.clone()]);
+        assert_eq!(locked("b", Positions::Persisted), [b]);
+        assert_eq!(locked("", Positions::Live), []);
+    }
 }

@@ -122,7 +122,12 @@ pub static TABLE: &[(Need, &[&str])] = &[
     ),
     (
         Need::Objects(&[Verb::Read, Verb::Write, Verb::Delete]),
-        &["POST /nomad/v1/batch", "/grpc.groupstorage.GroupStorageService/batch"],
+        &[
+            "POST /nomad/v1/batch",
+            "/grpc.groupstorage.GroupStorageService/batch",
+            "POST /nomad/v1/transaction",
+            "/grpc.groupstorage.GroupStorageService/transaction",
+        ],
     ),
     (
         Need::Objects(&[Verb::Read, Verb::Move]),

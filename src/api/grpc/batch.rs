@@ -28,12 +28,22 @@ pub(super) async fn run(
         items.push(decode_operation(operation));
     }
     let results = batch::run(&mut ctx.call, items, mode).await?;
-    let values = results.iter().filter_map(|result| result.object.as_ref());
-    ctx.set_value_bytes(values.map(|object| object.value.len()).sum());
-    Ok(results.into_iter().map(to_proto).collect())
+    Ok(encode_results(ctx, results))
 }
 
-fn decode_operation(operation: batch_operation::Operation) -> Result<BatchItem, ApiError> {
+/// Encodes results, and charges their values to the call.
+pub(super) fn encode_results(
+    ctx: &mut GrpcCall,
+    results: Vec<OperationResult>,
+) -> Vec<BatchResult> {
+    let values = results.iter().filter_map(|result| result.object.as_ref());
+    ctx.set_value_bytes(values.map(|object| object.value.len()).sum());
+    results.into_iter().map(to_proto).collect()
+}
+
+pub(super) fn decode_operation(
+    operation: batch_operation::Operation,
+) -> Result<BatchItem, ApiError> {
     match operation {
         batch_operation::Operation::Put(BatchPut { object, create }) => {
             let object::GrpcObject { id, content, version } = object::decode(object)?;

@@ -33,6 +33,7 @@ mod status;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod watch;
 
 use std::{convert::Infallible, future::Future, net::TcpListener, sync::Arc, time::Duration};

@@ -53,13 +53,14 @@ pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
 }
 
 /// The routes of the storage listener, most frequent first.
-pub static STORAGE: [Route; 28] = [
+pub static STORAGE: [Route; 29] = [
     route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/update", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/delete", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/upsert", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/batch", Server::GroupStorage),
+    route("/grpc.groupstorage.GroupStorageService/transaction", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/increment", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/patch", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/touch", Server::GroupStorage),

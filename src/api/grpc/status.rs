@@ -6,7 +6,7 @@ use http::{HeaderValue, Response};
 use tonic::{Code, Status, body::Body};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::error::{ApiError, ErrorCode};
+use crate::error::{ApiError, ErrorCode, FailedOperation};
 use nomad_core::model::trace::TraceId;
 
 /// Maximum length of an error text. It is sent once percent-encoded and twice in base64, and common
@@ -33,7 +33,8 @@ pub(super) fn response(error: &ApiError, id: TraceId) -> Response<Body> {
 pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
     let text = truncate_middle(&error.detail);
     let mut details = ErrorDetails::new();
-    details.set_error_info(error.code.as_str(), "nomad", HashMap::new());
+    let metadata = error.operation.as_deref().map(operation_metadata).unwrap_or_default();
+    details.set_error_info(error.code.as_str(), "nomad", metadata);
     details.set_request_info(id.to_string(), "");
     if let Some(field) = error.field {
         details.add_bad_request_violation(field, text.as_ref());
@@ -42,6 +43,15 @@ pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
         details.set_retry_info(error.retry_after);
     }
     Status::with_error_details(error.code.grpc(), text, details)
+}
+
+fn operation_metadata(operation: &FailedOperation) -> HashMap<String, String> {
+    let entries = [
+        ("operationIndex", Some(operation.index.to_string())),
+        ("objectId", operation.id.as_ref().map(|id| id.as_str().to_owned())),
+        ("currentVersion", operation.current.map(|version| version.to_string())),
+    ];
+    entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
 
 /// Classifies tonic's failure to decode a request.
@@ -122,7 +132,9 @@ mod tests {
     #[test]
     fn long_detail_is_truncated_in_the_middle() {
         let detail = format!("first {} last", "ü".repeat(9_000));
-        let error = ApiError::invalid("id", detail);
+        let (id, current) = ("x".repeat(1_024).parse().ok(), Some(Default::default()));
+        let operation = Some(Box::new(FailedOperation { index: 63, id, current }));
+        let error = ApiError { operation, ..ApiError::invalid("id", detail) };
         let response = response(&error, ID);
         let bytes: usize =
             response.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();

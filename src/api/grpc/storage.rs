@@ -6,7 +6,7 @@ use tonic::Request;
 use super::{
     Services, batch,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    control, edits, list, object,
+    control, edits, list, object, transaction,
 };
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{
@@ -43,6 +43,8 @@ unary_service! {
             edits::change_existing(ctx, edits::decode_touch(&request));
         batch(request: group::BatchRequest) -> group::BatchResponse { results } =
             batch::run(ctx, request.operations);
+        transaction(request: group::TransactionRequest) -> group::TransactionResponse =
+            transaction::run(ctx, request.operations);
         add_to_group_ledger(request: AddToGroupLedgerRequest) -> AddToGroupLedgerResponse { result } =
             control::add_reference(&mut ctx.call, &request.object_id, &request.peer_id, request.ttl);
         remove_peer_group_ledger(request: RemovePeerGroupLedgerRequest) -> RemovePeerGroupLedgerResponse { result } =

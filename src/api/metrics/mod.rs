@@ -7,6 +7,7 @@ pub mod network;
 pub mod overlay;
 pub mod security;
 pub mod storage;
+mod transactions;
 pub mod watch;
 
 use std::{
@@ -194,6 +195,7 @@ impl Collector for NodeCollector {
             ("store_disk_bytes", "Bytes on disk", counts.disk_bytes),
             ("store_live_bytes", "Bytes of live object data", counts.live_bytes),
             ("store_read_only", "1 while the store refuses writes", read_only),
+            ("intents", "Objects on this node that a transaction has locked", counts.intents),
             ("requests_in_hand", "Requests in flight", self.admission.in_flight()),
             ("resident_bytes", "Resident memory of the process", resident_bytes()),
         ];

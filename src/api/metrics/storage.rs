@@ -31,7 +31,7 @@ impl fmt::Debug for StorageCollector {
 
 impl Collector for StorageCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let StorageStats { outbox, rounds, ledger, repair, conflicts } = &self.stats;
+        let StorageStats { outbox, rounds, ledger, repair, conflicts, transactions } = &self.stats;
         let (outbox, rounds) = (outbox.read(), rounds.read());
         let (ledger, repair) = (ledger.read(), repair.read());
         let now = self.system.clock.wall().0;
@@ -149,7 +149,7 @@ impl Collector for StorageCollector {
             ("repair_failed", "Repair rounds abandoned", repair.failed),
         ];
         put_counters(&mut encoder, counters)?;
-        Ok(())
+        super::transactions::encode(&mut encoder, &transactions.read())
     }
 }
 

@@ -1,6 +1,6 @@
 //! `POST /nomad/v1/batch`: many operations in one request, as a JSON document or as NDJSON.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -40,7 +40,7 @@ pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKin
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document<'a> {
-    #[serde(borrow, deserialize_with = "operations")]
+    #[serde(borrow, deserialize_with = "operations::<_, _, BATCH_MAX>")]
     operations: Vec<RawOperation<'a>>,
 }
 
@@ -63,7 +63,7 @@ enum RawOperation<'a> {
 }
 
 /// The members of a put: those of an object that was read, and `create`.
-const PUT_MEMBERS: [&str; 11] = [
+pub const PUT_MEMBERS: [&str; 11] = [
     "id",
     "value",
     "creationTime",
@@ -95,33 +95,43 @@ impl RawOperation<'_> {
     }
 
     fn read(&self) -> Result<BatchItem, ApiError> {
-        let id = |members: &Members<'_>| -> Result<ObjectId, ApiError> {
-            Ok(ObjectId::parse(members.text("id")?.unwrap_or_default())?)
-        };
         match self {
-            Self::Put(members) => {
-                let RestObject { id, content, version } = RestObject::of(members)?;
-                batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
-            }
-            Self::Get(members) => Ok((id(members)?, BatchOperation::Get)),
+            Self::Put(members) => read_put(members),
+            Self::Get(members) => Ok((read_id(members)?, BatchOperation::Get)),
             Self::Delete(members) => {
-                let version = members.text("version")?.filter(|text| !text.is_empty());
-                let version = version.map(str::parse::<Version>).transpose()?;
-                Ok(batch::delete(id(members)?, version))
+                let version = read_version(members)?;
+                Ok(batch::delete(read_id(members)?, version))
             }
-            Self::Increment(members) => batch_edits::increment(members),
-            Self::Patch(operation) => batch_edits::patch(operation),
-            Self::Touch(members) => batch_edits::touch(members),
+            Self::Increment(members) => batch_edits::increment(members, &[]),
+            Self::Patch(operation) => batch_edits::patch(operation, &[]),
+            Self::Touch(members) => batch_edits::touch(members, &[]),
         }
     }
 }
 
-/// Deserializes the operations, failing as soon as there are more than [`BATCH_MAX`].
-fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de>>, D::Error> {
-    struct OperationsVisitor;
+pub fn read_put(members: &Members<'_>) -> Result<BatchItem, ApiError> {
+    let RestObject { id, content, version } = RestObject::of(members)?;
+    batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
+}
 
-    impl<'de> Visitor<'de> for OperationsVisitor {
-        type Value = Vec<RawOperation<'de>>;
+pub fn read_id(members: &Members<'_>) -> Result<ObjectId, ApiError> {
+    Ok(ObjectId::parse(members.text("id")?.unwrap_or_default())?)
+}
+
+/// Parses the member `version`; empty means none.
+pub fn read_version(members: &Members<'_>) -> Result<Option<Version>, ApiError> {
+    let version = members.text("version")?.filter(|text| !text.is_empty());
+    Ok(version.map(str::parse).transpose()?)
+}
+
+/// Deserializes the operations, failing as soon as there are more than `MAX`.
+pub fn operations<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    struct OperationsVisitor<T, const MAX: usize>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for OperationsVisitor<T, MAX> {
+        type Value = Vec<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an array of operations")
@@ -130,8 +140,8 @@ fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de
         fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
             let mut found = Vec::new();
             while let Some(one) = items.next_element()? {
-                if found.len() == BATCH_MAX {
-                    let text = format_args!("there are more than {BATCH_MAX} operations");
+                if found.len() == MAX {
+                    let text = format_args!("there are more than {MAX} operations");
                     return Err(A::Error::custom(text));
                 }
                 found.push(one);
@@ -140,7 +150,7 @@ fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de
         }
     }
 
-    from.deserialize_seq(OperationsVisitor)
+    from.deserialize_seq(OperationsVisitor::<T, MAX>(PhantomData))
 }
 
 fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError> {
@@ -212,7 +222,7 @@ pub struct ShownResult<'a> {
 }
 
 impl<'a> ShownResult<'a> {
-    fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
+    pub fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
         let OperationResult { status, version, object, number, error, durability } = result;
         Self {
             status: status.as_u16(),

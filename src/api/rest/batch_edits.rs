@@ -1,5 +1,6 @@
-//! The operations `increment`, `patch` and `touch` of a batch. They refuse unknown members, since
-//! a misspelt bound or condition must not be ignored.
+//! The operations `increment`, `patch` and `touch` of a batch or a transaction. They refuse unknown
+//! members, since a misspelt bound or condition must not be ignored. `more` names the members that
+//! the caller parses itself.
 
 use std::collections::BTreeMap;
 
@@ -7,32 +8,28 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{edits::read_increment, json::Members};
+use super::{
+    batch::{read_id, read_version},
+    edits::read_increment,
+    json::Members,
+};
 use crate::{
     batch::{self, BatchItem},
     edit::EditRequest,
     error::ApiError,
 };
-use nomad_core::model::{edit::ValueEdit, object::ObjectId};
+use nomad_core::model::edit::ValueEdit;
 
-pub fn increment(members: &Members<'_>) -> Result<BatchItem, ApiError> {
-    members.refuse_unknown(&[
-        "id",
-        "by",
-        "pointer",
-        "min",
-        "max",
-        "mustExist",
-        "version",
-        "ttl",
-    ])?;
+pub fn increment(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
+    let known = ["id", "by", "pointer", "min", "max", "mustExist", "version", "ttl"];
+    members.refuse_unknown(&[&known, more].concat())?;
     item(members, read_increment(members)?)
 }
 
 /// Takes the operation's text, so that the patch retains its exact numbers.
-pub fn patch(operation: &RawValue) -> Result<BatchItem, ApiError> {
+pub fn patch(operation: &RawValue, more: &[&'static str]) -> Result<BatchItem, ApiError> {
     let members = Members::read(operation.get().as_bytes())?;
-    members.refuse_unknown(&["id", "patch", "version", "ttl"])?;
+    members.refuse_unknown(&[&["id", "patch", "version", "ttl"], more].concat())?;
     let texts: BTreeMap<String, &RawValue> =
         serde_json::from_str(operation.get()).unwrap_or_default();
     let patch = texts.get("patch").ok_or_else(|| {
@@ -41,18 +38,17 @@ pub fn patch(operation: &RawValue) -> Result<BatchItem, ApiError> {
     item(&members, ValueEdit::Patch(Bytes::copy_from_slice(patch.get().as_bytes())))
 }
 
-pub fn touch(members: &Members<'_>) -> Result<BatchItem, ApiError> {
-    members.refuse_unknown(&["id", "version", "ttl"])?;
+pub fn touch(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
+    members.refuse_unknown(&[&["id", "version", "ttl"], more].concat())?;
     item(members, ValueEdit::Keep)
 }
 
 fn item(members: &Members<'_>, value: ValueEdit) -> Result<BatchItem, ApiError> {
-    let version = members.text("version")?.filter(|text| !text.is_empty());
     batch::edit(EditRequest {
-        id: ObjectId::parse(members.text("id")?.unwrap_or_default())?,
+        id: read_id(members)?,
         value,
         ttl: members.integer("ttl")?.map(|_| members.unsigned("ttl")).transpose()?,
-        version: version.map(str::parse).transpose()?,
+        version: read_version(members)?,
         must_exist: members.flag("mustExist")?.unwrap_or_default(),
     })
 }

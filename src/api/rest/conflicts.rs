@@ -68,8 +68,9 @@ pub struct ConflictItem {
     /// The winner.
     stayed: SideItem,
     /// `merged` (two groups that merged had both changed the object), `returned` (a group declared
-    /// lost came back after the object had changed elsewhere) or `outdated` (a fast write arrived
-    /// too late to tell whether the object was deleted after it).
+    /// lost came back after the object had changed elsewhere), `outdated` (a fast write arrived
+    /// too late to tell whether the object was deleted after it) or `rolled-back` (a transaction's
+    /// value, when the group that decides on its commit was lost).
     cause: &'static str,
 }
 

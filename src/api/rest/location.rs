@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
+    access::Access,
     group::advert::is_group_name,
     home::{
         HomeEpoch,
@@ -24,6 +25,7 @@ use nomad_core::{
         remote_groups::ReplicaLocation,
     },
     model::{node_id::NodeId, object::Version},
+    transaction::IntentSummary,
 };
 use nomad_service::{HolderStatus, Location};
 
@@ -48,6 +50,24 @@ pub struct ObjectLocation {
     replicas: Vec<ReplicaItem>,
     /// The DHT holders, which store its published copy; empty in a standalone group.
     holders: Vec<HolderItem>,
+    /// The lock that a transaction holds on the object, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intent: Option<IntentItem>,
+}
+
+/// A transaction's lock on an object.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct IntentItem {
+    /// The id of the object that decides on the commit; null if the caller may not read it.
+    primary: Option<String>,
+    /// The lock number; with `primary`, it names the transaction.
+    #[schema(value_type = String)]
+    lock: AsText<Version>,
+    /// The start of the transaction, in Unix milliseconds.
+    started_at_ms: u64,
+    /// Whether the transaction changes the object, rather than only reading it.
+    write: bool,
 }
 
 /// A group that is or may become the home of an object.
@@ -158,10 +178,21 @@ impl From<ReplicaLocation> for ReplicaItem {
     }
 }
 
-impl From<Location> for ObjectLocation {
-    fn from(location: Location) -> Self {
-        let Location { home, in_transfer, version, expires_at, replicas, holders } = location;
+impl IntentItem {
+    fn of(intent: IntentSummary, access: Option<&Access>) -> Self {
+        let IntentSummary { primary, lock, started_at, is_write } = intent;
+        let is_readable = access.is_none_or(|access| access.may_read(&primary));
+        let primary = is_readable.then(|| primary.as_str().to_owned());
+        Self { primary, lock: AsText(lock), started_at_ms: started_at.0, write: is_write }
+    }
+}
+
+impl ObjectLocation {
+    fn of(location: Location, access: Option<&Access>) -> Self {
+        let Location { home, in_transfer, version, expires_at, replicas, holders, intent } =
+            location;
         Self {
+            intent: intent.map(|intent| IntentItem::of(intent, access)),
             home: home.map(HomeItem::from),
             on_its_way: in_transfer.map(|(from, to)| WayItem { from, to }),
             version: version.map(AsText),
@@ -188,7 +219,7 @@ pub async fn location(request: RestRequest) -> Response {
                 async { Ok(call.locate(&request.id()?).await?) }.await;
             let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
             let may_be_object = location.as_ref().is_ok_and(is_absent);
-            (location.map(|it| response::ok(&ObjectLocation::from(it))), may_be_object)
+            (location.map(|it| response::ok(&ObjectLocation::of(it, call.access()))), may_be_object)
         })
         .await
 }
@@ -222,4 +253,22 @@ async fn transfer_home(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     call.move_home(&id, group.into()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nomad_core::model::time::UnixMs;
+
+    #[test]
+    fn intent_names_its_primary_only_to_a_reader() {
+        let shown = |grant: &str| {
+            let access = Access::new("ada", [&grant.parse().unwrap()]).unwrap();
+            let (primary, lock) = ("gold:bob".parse().unwrap(), Version::default());
+            let intent = IntentSummary { primary, lock, started_at: UnixMs(1), is_write: true };
+            IntentItem::of(intent, Some(&access)).primary
+        };
+        assert_eq!(shown("read:gold:*").as_deref(), Some("gold:bob"));
+        assert_eq!(shown("read:gold:ada"), None);
+    }
 }

@@ -48,6 +48,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod transaction;
 mod watch;
 mod world;
 
@@ -273,6 +274,7 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &edits::TOUCH, edits::touch),
         route(shared, &listing::OBJECTS, listing::objects),
         route(shared, &batch::BATCH, batch::batch),
+        route(shared, &transaction::TRANSACTION, transaction::transaction),
         route(shared, &location::LOCATION, location::location),
         route(shared, &location::HOME, location::move_home),
         route(shared, &positions::POSITION, positions::position),

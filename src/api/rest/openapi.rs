@@ -30,7 +30,7 @@ use super::{
     request::{RestRequest, RestResult},
     response::{self, Problem},
     route::RestRoute,
-    security, settings, status, trace, watch, world,
+    security, settings, status, trace, transaction, watch, world,
 };
 use crate::{
     access::table::{self, Need},
@@ -56,7 +56,7 @@ pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"
     ),
     paths(
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
-        edits::increment, edits::patch, edits::touch,
+        edits::increment, edits::patch, edits::touch, transaction::transaction,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
         nearby::nearby, nearby::within_box, nearby::within, watch::watch,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,

@@ -51,7 +51,7 @@ pub struct WriteHeaders {
     request_id: Option<String>,
 }
 
-/// The idempotency key of an increment, a patch or a touch, which is always safe.
+/// The idempotency key of an increment, a patch, a touch or a transaction, which is always safe.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]

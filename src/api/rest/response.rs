@@ -7,7 +7,7 @@ use warp::reply::Response;
 
 use crate::{
     backend::durability_header,
-    error::{ApiError, ErrorCode},
+    error::{ApiError, ErrorCode, FailedOperation},
     request_id::REQUEST_ID,
 };
 use nomad_core::model::trace::TraceId;
@@ -41,10 +41,34 @@ pub struct Problem {
     /// The offending part of the request, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
+    /// The operation for which a transaction has failed, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<ProblemOperation>,
+}
+
+/// The operation for which a transaction has failed.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProblemOperation {
+    /// Its position in the request, from 0.
+    index: usize,
+    /// Its object's id; absent if the operation is malformed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    /// The stored version, if the operation was refused and the object exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current_version: Option<String>,
+}
+
+impl ProblemOperation {
+    fn of(FailedOperation { index, id, current }: &FailedOperation) -> Self {
+        let id = id.as_ref().map(|id| id.as_str().to_owned());
+        Self { index: *index, id, current_version: current.map(|version| version.to_string()) }
+    }
 }
 
 pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
-    let ApiError { code, detail, field, retry_after, allow } = error;
+    let ApiError { code, detail, field, retry_after, allow, operation } = error;
     let document = Problem {
         kind: format!("urn:nomad:error:{}", code.as_str().to_ascii_lowercase().replace('_', "-")),
         title: code.title(),
@@ -53,6 +77,7 @@ pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
         code: code.as_str(),
         request_id: request_id.to_string(),
         field: *field,
+        operation: operation.as_deref().map(ProblemOperation::of),
     };
     let mut response = json(code.http(), &document);
     let headers = response.headers_mut();

@@ -22,6 +22,7 @@ use crate::{
         IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue,
         Value,
     },
+    transaction::TransactionStep,
     world::Position,
 };
 
@@ -39,6 +40,8 @@ pub enum ObjectOp {
     Salvage(Box<SalvagedValue>),
     /// Make another group the object's home.
     Transfer { to: GroupName },
+    /// A step of a transaction.
+    Transaction(Box<TransactionStep>),
 }
 
 /// A request from one group to another.
@@ -182,11 +185,14 @@ pub enum HomeError {
 
 impl ObjectOp {
     /// Returns the outcome if the object does not exist; `None` if the operation creates it.
-    pub(super) fn outcome_if_absent(&self) -> Option<RegisterOutcome> {
+    pub(super) fn outcome_if_absent(&self, id: &ObjectId) -> Option<RegisterOutcome> {
         match self {
             Self::Read => Some(RegisterOutcome::Read(None)),
             Self::Change(change) => change.check(None).err().map(RegisterOutcome::Refused),
             Self::Merge(_) | Self::Salvage(_) => None,
+            Self::Transaction(step) => {
+                step.outcome_if_absent(id).map(|it| RegisterOutcome::Step(Box::new(it)))
+            }
             Self::Transfer { .. } => Some(RegisterOutcome::Refused(WriteRefusal::Missing)),
         }
     }
@@ -209,6 +215,7 @@ impl ObjectOp {
     pub(super) fn position(&self) -> Option<Position> {
         let spot = match self {
             Self::Change(change) => change.spot(),
+            Self::Transaction(step) => step.changes().filter_map(Change::spot).last(),
             Self::Merge(value) => value.object()?.position.as_ref()?.spot.as_ref(),
             Self::Read | Self::Salvage(_) | Self::Transfer { .. } => None,
         };
@@ -217,7 +224,11 @@ impl ObjectOp {
 
     /// Returns whether executing the operation twice is harmless.
     pub(super) fn is_repeatable(&self) -> bool {
-        !matches!(self, Self::Change(change) if !change.is_repeatable())
+        match self {
+            Self::Change(change) => change.is_repeatable(),
+            Self::Transaction(step) => step.is_repeatable(),
+            _ => true,
+        }
     }
 
     /// Returns the equivalent operation on the home's register; `None` if it takes several steps.
@@ -227,6 +238,7 @@ impl ObjectOp {
             Self::Read => Some(RegisterOp::Read),
             Self::Merge(value) => Some(RegisterOp::Merge(value.clone())),
             Self::Salvage(salvaged) => Some(RegisterOp::Salvage(salvaged.clone())),
+            Self::Transaction(step) => Some(RegisterOp::Transaction(step.clone())),
             Self::Transfer { .. } => None,
         }
     }

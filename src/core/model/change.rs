@@ -182,6 +182,20 @@ pub enum ContentError {
     },
 }
 
+impl Condition {
+    /// Checks the condition against the `current` object.
+    pub(crate) fn check(self, current: Option<&Object>) -> Result<(), WriteRefusal> {
+        match (self, current) {
+            (Self::Absent, Some(object)) => Err(WriteRefusal::Exists { version: object.version }),
+            (Self::Present | Self::Version(_), None) => Err(WriteRefusal::Missing),
+            (Self::Version(wanted), Some(object)) if object.version != wanted => {
+                Err(WriteRefusal::VersionMismatch { current: object.version, wanted })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Content {
     /// Validates the content, independently of the stored object.
     ///
@@ -280,20 +294,10 @@ impl Change {
     /// # Errors
     /// Fails if the precondition does not hold, or if a delete finds no object.
     pub fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
-        match (self.condition(), current) {
-            (Condition::Absent, Some(object)) => {
-                Err(WriteRefusal::Exists { version: object.version })
-            }
-            (Condition::Present | Condition::Version(_), None) => Err(WriteRefusal::Missing),
-            (Condition::Version(wanted), Some(object)) if object.version != wanted => {
-                Err(WriteRefusal::VersionMismatch { current: object.version, wanted })
-            }
-            (_, None) if matches!(self, Self::Delete { .. }) => Err(WriteRefusal::Missing),
-            (_, None) if matches!(self, Self::Edit(edit) if !edit.may_create()) => {
-                Err(WriteRefusal::Missing)
-            }
-            _ => Ok(()),
-        }
+        self.condition().check(current)?;
+        let needs_object =
+            self.is_delete() || matches!(self, Self::Edit(edit) if !edit.may_create());
+        if needs_object && current.is_none() { Err(WriteRefusal::Missing) } else { Ok(()) }
     }
 
     /// Turns an edit into the write that it amounts to, with the result of an increment. Any other

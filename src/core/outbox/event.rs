@@ -98,7 +98,7 @@ impl From<RegisterOutcome> for MergeOutcome {
             RegisterOutcome::Done | RegisterOutcome::Written { .. } => Self::Done,
             RegisterOutcome::Refused(WriteRefusal::Missing) => Self::Missing,
             RegisterOutcome::NotReady => Self::NotReady,
-            RegisterOutcome::Busy => Self::Busy,
+            RegisterOutcome::Busy | RegisterOutcome::Blocked => Self::Busy,
             RegisterOutcome::FutureVersion { here } => Self::FutureVersion(here),
             _ => Self::NoQuorum,
         }

@@ -44,6 +44,8 @@ pub enum ConflictCause {
     Outdated,
     /// The object had two homes, and this value's home yielded.
     Forked,
+    /// The value is that of a transaction whose deciding group was lost.
+    RolledBack,
 }
 
 impl ConflictCause {
@@ -54,6 +56,7 @@ impl ConflictCause {
             Self::Returned => "returned",
             Self::Outdated => "outdated",
             Self::Forked => "forked",
+            Self::RolledBack => "rolled-back",
         }
     }
 
@@ -70,6 +73,10 @@ impl ConflictCause {
             Self::Outdated => {
                 "a write is more than a day old, or from before its node's removal, and its object \
                  does not exist: it may have been deleted since"
+            }
+            Self::RolledBack => {
+                "a transaction was rolled back, because the group that knew whether it had \
+                 committed is lost"
             }
             Self::Forked => {
                 "two groups that did not know of each other both had an object: the other \

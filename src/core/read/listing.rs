@@ -132,14 +132,15 @@ impl ListingRequest {
 /// The response to a [`ListingRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ListingResponse {
-    /// The requested page.
-    Page(ListingPage),
+    /// The requested page, and the member's locked objects that belong in it.
+    Page(ListingPage, Vec<ObjectId>),
     /// The state of each object, in the order of the request.
     Entries(Vec<ListingEntry>),
     /// Object counts per grid square.
     Density(Density),
-    /// The result of the spatial query.
-    Spatial(SpatialResponse),
+    /// The result of the spatial query and, for persisted positions, the member's locked objects that
+    /// may match it.
+    Spatial(SpatialResponse, Vec<ObjectId>),
 }
 
 impl ListingQuery {
@@ -183,6 +184,8 @@ pub struct ListingMerge {
     found: BTreeMap<ObjectId, Candidates>,
     responded: BTreeSet<NodeId>,
     rows: BTreeMap<ObjectId, ListingEntry>,
+    /// The objects that a transaction has locked at some member.
+    locked: BTreeSet<ObjectId>,
 }
 
 /// All copies found of one object.
@@ -211,8 +214,8 @@ impl ListingMerge {
         for (id, known) in queued.entries {
             found.insert(id, Candidates { queued: Some(known), copies: Vec::new() });
         }
-        let (responded, rows) = Default::default();
-        Self { wanted, until: queued.next, found, responded, rows }
+        let (responded, rows, locked) = Default::default();
+        Self { wanted, until: queued.next, found, responded, rows, locked }
     }
 
     /// Adds a member's page. Returns `false` and ignores the page if it does not match the query.
@@ -227,6 +230,27 @@ impl ListingMerge {
         let ends = [self.until.take(), page.next];
         self.until = ends.into_iter().flatten().min();
         true
+    }
+
+    /// Adds the objects that a member has reported as locked.
+    pub fn add_locked(&mut self, ids: Vec<ObjectId>) {
+        for id in ids.into_iter().filter(|id| self.wanted.covers(id)).take(LISTED_MAX) {
+            self.found.entry(id.clone()).or_default();
+            self.locked.insert(id);
+        }
+    }
+
+    /// Returns the page's locked objects, after [`find_disputed`](Self::find_disputed). Only a safe
+    /// read shows their state (transaction rule 8).
+    pub fn locked(&self) -> Vec<ObjectId> {
+        self.locked.iter().filter(|id| self.rows.contains_key(*id)).cloned().collect()
+    }
+
+    /// Applies the safe read of a locked object.
+    pub fn resolve_locked(&mut self, id: &ObjectId, read: Option<ObjectMeta>) {
+        if let Some(row) = self.rows.get_mut(id) {
+            *row = read.map_or(ListingEntry::Nothing, ListingEntry::Live);
+        }
     }
 
     /// Returns the members whose pages were accepted.
@@ -254,7 +278,10 @@ impl ListingMerge {
             found.copies.retain(|(node, _)| set.index_of(*node).is_some());
             let shown: Vec<_> =
                 found.copies.iter().map(|(node, meta)| (*node, meta.version)).collect();
-            let Some(meta) = found.newest() else { continue };
+            let Some(meta) = found.newest() else {
+                self.rows.extend(self.locked.contains(&id).then_some((id, ListingEntry::Nothing)));
+                continue;
+            };
             for (_, node) in set.nodes().filter(|(_, node)| self.responded.contains(node)) {
                 if !shown.contains(&(node, meta.version)) {
                     asks.entry(node).or_default().push(id.clone());
@@ -358,6 +385,23 @@ mod tests {
 
     fn names(page: &ListingPage) -> Vec<&str> {
         page.items.iter().map(|item| item.id.as_str()).collect()
+    }
+
+    #[test]
+    fn locked_objects_are_listed_as_their_reads_say() {
+        let (configuration, query) = (group(3), wanted(3));
+        let stored = replicated(&configuration, &["a", "c", "d"].map(String::from));
+        let mut merge = ListingMerge::new(query.clone(), QueuedWrites::default());
+        for (node, objects) in &stored {
+            assert!(merge.add_page(*node, page(objects, &query)));
+        }
+        merge.add_locked(vec![id("a"), id("b"), id("e")]);
+        assert!(merge.find_disputed(&configuration).is_empty());
+        assert_eq!(merge.locked(), [id("a"), id("b")], "e is after the page");
+        merge.resolve_locked(&id("a"), None);
+        merge.resolve_locked(&id("b"), Some(meta("b", 2)));
+        let page = merge.page(UnixMs(0));
+        assert_eq!((names(&page), page.next.clone()), (vec!["b", "c"], Some(id("c"))));
     }
 
     #[test]

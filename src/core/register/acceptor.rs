@@ -260,6 +260,7 @@ impl Registers {
         let accepted = register.accepted;
         let body = match self.read_response(&id, (&register.value, &register.history)) {
             ReadResponse::Here(value) => PaxosMessage::Reading { id, query, accepted, value },
+            ReadResponse::Locked(locked) => PaxosMessage::Locked { id, query, accepted, locked },
             ReadResponse::NotHome(ownership) => {
                 PaxosMessage::NotHome { id, query, accepted, ownership }
             }

@@ -14,6 +14,7 @@ use crate::{
         time::UnixMs,
         trace::IdempotencyKey,
     },
+    transaction::Intent,
 };
 
 /// The clocks used to evaluate a task.
@@ -46,11 +47,13 @@ pub(super) struct Evaluation {
     pub version_vector: GroupVersionVector,
     /// The new ownership, if it changes.
     pub ownership: Option<Ownership>,
+    /// The new intent, if it changes.
+    pub intent: Option<Option<Intent>>,
 }
 
 impl Evaluation {
     /// Returns an evaluation that only completes `op`.
-    fn no_change(op: OpId, ended: RegisterOutcome) -> Self {
+    pub fn no_change(op: OpId, ended: RegisterOutcome) -> Self {
         Self { results: vec![(op, ended)], ..Self::default() }
     }
 
@@ -59,6 +62,9 @@ impl Evaluation {
         history.add_idempotency_records(self.idempotency_records);
         history.merge_version_vector(&self.version_vector);
         history.record_change(value, self.ownership);
+        if let Some(intent) = self.intent {
+            history.set_intent(intent);
+        }
     }
 
     /// Returns the outcome of a change whose idempotency key was seen before: the original outcome,
@@ -94,7 +100,7 @@ impl Registers {
         task: &RoundTask,
         (found, history): (&Value, &History),
     ) -> Evaluation {
-        if let RoundTask::Merge(op, _) | RoundTask::Salvage(op, _) = task
+        if let RoundTask::Merge(op, _) | RoundTask::Salvage(op, _) | RoundTask::Step(op, _) = task
             && let Some(ownership) =
                 self.ownership_if_not_home(id, (found, history), self.create_epoch(*op))
         {
@@ -103,6 +109,14 @@ impl Registers {
         match task {
             RoundTask::Changes(changes) => {
                 self.evaluate_changes(time, id, changes, (found, history))
+            }
+            RoundTask::Step(op, step) => {
+                self.evaluate_step(time, (*op, id), step, (found, history))
+            }
+            RoundTask::Merge(op, _) | RoundTask::Salvage(op, _)
+                if self.blocking_intent(history).is_some() =>
+            {
+                Evaluation::no_change(*op, RegisterOutcome::Blocked)
             }
             RoundTask::Merge(op, value) => {
                 // The unrecoverable value itself may still be in an outbox.
@@ -155,6 +169,11 @@ impl Registers {
                 key.and_then(|key| evaluation.replayed_outcome(key, change, history))
             {
                 evaluation.results.push((*op, ended));
+                continue;
+            }
+            let intent = self.blocking_intent(history);
+            if intent.is_some_and(|intent| !change.is_move() || !intent.allows_moves(found)) {
+                evaluation.results.push((*op, RegisterOutcome::Blocked));
                 continue;
             }
             let value = evaluation.value.as_ref().unwrap_or(found);
@@ -265,7 +284,7 @@ impl Registers {
 
     /// Returns the tombstone for an object that has expired by `clock`. It has the object's own
     /// version, so a newer fast write in flight (rule 12) wins over it, but the object itself does
-    /// not.
+    /// not. A locked object does not expire: see [`may_expire`](Self::may_expire).
     pub(super) fn expiry_tombstone(
         &mut self,
         step: StepContext<'_>,
@@ -281,6 +300,12 @@ impl Registers {
         Some(Value::Tombstone(Tombstone { version }))
     }
 
+    /// Returns whether this group may let a register's object expire.
+    pub(super) fn may_expire(&self, id: &ObjectId, (value, history): (&Value, &History)) -> bool {
+        (history.intent().is_none() || self.options.faults().transactions.locked_object_expires)
+            && self.ownership_if_not_home(id, (value, history), None).is_none()
+    }
+
     /// Returns whether a purge task must be skipped: it found another value, or a register that has
     /// to stay.
     pub(super) fn is_purge_skipped(
@@ -294,6 +319,6 @@ impl Registers {
             Value::Absent => *version == Version::default(),
             Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
         };
-        !is_it || !self.may_purge(history)
+        !is_it || !self.may_purge(history) || history.intent().is_some()
     }
 }

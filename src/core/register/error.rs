@@ -92,6 +92,12 @@ pub enum ReplicationError {
          to get its outcome"
     )]
     Running,
+    /// A transaction has had the object locked until the deadline. Nothing changed.
+    #[error(
+        "transactions have had the object locked throughout the request. Nothing has changed; try \
+         again in a moment, and see `nomad locate` if this lasts"
+    )]
+    Locked,
 }
 
 /// Conversions into the result that each kind of caller expects.
@@ -127,7 +133,7 @@ impl RegisterOutcome {
         }
     }
 
-    fn into_error(self) -> ReplicationError {
+    pub(crate) fn into_error(self) -> ReplicationError {
         match self {
             Self::NoQuorum { responded, needed } if responded >= needed => {
                 ReplicationError::NoAgreement
@@ -139,6 +145,7 @@ impl RegisterOutcome {
             Self::Unrecoverable => ReplicationError::Unrecoverable,
             Self::NotReady => ReplicationError::NotReady,
             Self::Busy => ReplicationError::Busy,
+            Self::Blocked | Self::Locked(_) => ReplicationError::Locked,
             Self::NotHome(ownership) => {
                 ReplicationError::NotHome { home: ownership.destination().cloned() }
             }
@@ -150,6 +157,7 @@ impl RegisterOutcome {
             | Self::Read(_)
             | Self::Done
             | Self::Ownership(_)
+            | Self::Step(_)
             | Self::FutureVersion { .. }
             | Self::Concurrent(_) => ReplicationError::Unknown,
         }

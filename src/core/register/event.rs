@@ -18,6 +18,7 @@ use crate::{
     },
     network::TableVersion,
     state_machine::Ticket,
+    transaction::{LockedObject, StepOutcome, TransactionStep},
 };
 
 /// Identifies a local operation within one shard.
@@ -113,6 +114,8 @@ pub enum RegisterOp {
     /// A step of a cross-group operation. Ends with [`RegisterOutcome::Ownership`], whether or not
     /// it was applied.
     ChangeOwnership(OwnershipChange),
+    /// A step of a transaction. Ends with [`RegisterOutcome::Step`].
+    Transaction(Box<TransactionStep>),
     /// A change or merge that may create the object here. Unless this group is already the home, it
     /// becomes the home under a home epoch granted by the directory (home rule 5).
     Create { epoch: HomeEpoch, operation: Box<RegisterOp> },
@@ -169,6 +172,12 @@ pub enum RegisterOutcome {
     Busy,
     /// An increment took effect, and gave this number.
     Incremented { version: Version, created: bool, number: i64 },
+    /// The result of a transaction's step.
+    Step(Box<StepOutcome>),
+    /// Not applied: a transaction has locked the object.
+    Blocked,
+    /// The result of a read, if a transaction has locked the object (transaction rule 8).
+    Locked(Box<LockedObject>),
 }
 
 /// Effects, to be executed in order.
@@ -239,6 +248,12 @@ pub trait RegisterEnv {
 }
 
 impl RegisterOp {
+    /// Returns whether executing the operation twice could do harm.
+    pub(crate) fn is_at_most_once(&self) -> bool {
+        matches!(self, Self::Change(_))
+            || matches!(self, Self::Transaction(step) if !step.is_repeatable())
+    }
+
     /// Returns whether the operation can change what readers see.
     pub fn may_change(&self) -> bool {
         match self {
@@ -246,6 +261,7 @@ impl RegisterOp {
             Self::Change(change) => !change.is_move(),
             Self::Merge(_) | Self::Salvage(_) | Self::Expire | Self::Create { .. } => true,
             Self::ChangeOwnership(step) => step.makes_home(),
+            Self::Transaction(_) => true,
             Self::Granted { operation, .. } => operation.may_change(),
             Self::Read | Self::PurgeTombstone(_) | Self::Repair => false,
         }
@@ -262,6 +278,6 @@ impl RegisterOutcome {
                 | Self::Done
                 | Self::Unknown
                 | Self::Ownership(_)
-        )
+        ) || matches!(self, Self::Step(step) if matches!(**step, StepOutcome::Executed(_) | StepOutcome::Removed))
     }
 }

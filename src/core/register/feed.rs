@@ -24,6 +24,7 @@ impl RoundTask {
         let may_write = match self {
             Self::Changes(changes) => changes.iter().any(|(_, change)| !change.is_move()),
             Self::Merge(..) | Self::Salvage(..) | Self::Expire => true,
+            Self::Step(_, step) => step.may_write(),
             Self::ChangeOwnership(_, change) => change.makes_home(),
             Self::Identity | Self::PurgeTombstone(_) | Self::Repair | Self::Rescan => false,
         };
@@ -52,7 +53,9 @@ impl RoundTask {
     ) -> Box<RegisterChange> {
         // An expiry or a change of ownership leaves the version as it is.
         let committed = match (self, value) {
-            (Self::Changes(_) | Self::Merge(..), Value::Live(object)) => Some(object.version),
+            (Self::Changes(_) | Self::Merge(..) | Self::Step(..), Value::Live(object)) => {
+                Some(object.version)
+            }
             (Self::Merge(_, merged), _) if merged == value => merged.version(),
             _ => None,
         };

@@ -7,8 +7,8 @@
 //! all, it is that proposer's last. `since` bounds the record: nothing can be concluded about older
 //! rounds.
 //!
-//! The history also holds the register's cross-group state, which therefore travels with every
-//! promise and accept.
+//! The history also holds the register's cross-group state and its intent, which therefore travel
+//! with every promise and accept.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,7 @@ use super::{Ballot, GroupVersionVector, RegisterOutcome, Value};
 use crate::{
     home::Ownership,
     model::{object::Version, trace::IdempotencyKey},
+    transaction::Intent,
 };
 
 /// Maximum number of proposers whose last effect is recorded.
@@ -24,7 +25,10 @@ const LAST_MAX: usize = 8;
 /// writers, and a repeated increment does more harm than a repeated put.
 const INCREMENT_RECORDS_MAX: usize = 128;
 const OTHER_RECORDS_MAX: usize = 8;
-pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX;
+/// The same for transactions, which have a record per operation.
+const TRANSACTION_RECORDS_MAX: usize = 256;
+pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize =
+    INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX + TRANSACTION_RECORDS_MAX;
 
 /// A bounded summary of a value's lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,13 +39,13 @@ pub struct History {
     last: Vec<Ballot>,
     /// The most recent requests with an idempotency key, oldest first.
     idempotency_records: Vec<IdempotencyRecord>,
-    cross_group: CrossGroupHistory,
+    extension: Extension,
 }
 
-/// A register's cross-group state. Do not reorder: the first two variants must encode like an
+/// The parts that most registers lack. Do not reorder: the first two variants must encode like an
 /// `Option` of a version vector.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-enum CrossGroupHistory {
+enum Extension {
     /// The common case.
     #[default]
     Nothing,
@@ -49,6 +53,8 @@ enum CrossGroupHistory {
     FormerGroups(Box<GroupVersionVector>),
     /// The version vector and the ownership.
     Ownership(Box<(GroupVersionVector, Ownership)>),
+    /// Both of these, and an intent.
+    Locked(Box<(GroupVersionVector, Option<Ownership>, Intent)>),
 }
 
 /// The effect of a request with an idempotency key.
@@ -68,7 +74,16 @@ pub struct IdempotencyRecord {
 pub enum RecordedEffect {
     Changed,
     Created,
-    Incremented { created: bool, number: i64 },
+    Incremented {
+        created: bool,
+        number: i64,
+    },
+    /// One operation of a transaction.
+    Transaction {
+        is_change: bool,
+        created: bool,
+        number: Option<i64>,
+    },
 }
 
 impl RecordedEffect {
@@ -90,8 +105,13 @@ impl RecordedEffect {
         }
     }
 
-    fn is_increment(self) -> bool {
-        matches!(self, Self::Incremented { .. })
+    /// Returns how many records of this kind are retained. Each kind has another limit.
+    fn limit(self) -> usize {
+        match self {
+            Self::Changed | Self::Created => OTHER_RECORDS_MAX,
+            Self::Incremented { .. } => INCREMENT_RECORDS_MAX,
+            Self::Transaction { .. } => TRANSACTION_RECORDS_MAX,
+        }
     }
 }
 
@@ -131,9 +151,8 @@ impl History {
         idempotency_records: impl IntoIterator<Item = IdempotencyRecord>,
     ) {
         self.idempotency_records.extend(idempotency_records);
-        for (is_increment, max) in [(true, INCREMENT_RECORDS_MAX), (false, OTHER_RECORDS_MAX)] {
-            let is_of_kind =
-                |record: &IdempotencyRecord| record.effect.is_increment() == is_increment;
+        for max in [OTHER_RECORDS_MAX, INCREMENT_RECORDS_MAX, TRANSACTION_RECORDS_MAX] {
+            let is_of_kind = |record: &IdempotencyRecord| record.effect.limit() == max;
             let mut count = self.idempotency_records.iter().filter(|it| is_of_kind(it)).count();
             self.idempotency_records.retain(|record| {
                 let is_evicted = count > max && is_of_kind(record);
@@ -148,7 +167,7 @@ impl History {
     }
 
     /// Returns the record with this key's id, if any. It may be for a different request.
-    pub(super) fn find(&self, key: IdempotencyKey) -> Option<IdempotencyRecord> {
+    pub(crate) fn find(&self, key: IdempotencyKey) -> Option<IdempotencyRecord> {
         self.idempotency_records
             .iter()
             .find(|record| record.key.id_hash() == key.id_hash())
@@ -157,10 +176,11 @@ impl History {
 
     /// Returns the versions merged from former groups.
     pub fn version_vector(&self) -> &GroupVersionVector {
-        match &self.cross_group {
-            CrossGroupHistory::Nothing => GroupVersionVector::NONE,
-            CrossGroupHistory::FormerGroups(version_vector) => version_vector,
-            CrossGroupHistory::Ownership(both) => &both.0,
+        match &self.extension {
+            Extension::Nothing => GroupVersionVector::NONE,
+            Extension::FormerGroups(version_vector) => version_vector,
+            Extension::Ownership(both) => &both.0,
+            Extension::Locked(all) => &all.0,
         }
     }
 
@@ -169,34 +189,67 @@ impl History {
         if version_vector.is_empty() {
             return;
         }
-        match &mut self.cross_group {
-            CrossGroupHistory::Nothing => {
-                self.cross_group = CrossGroupHistory::FormerGroups(Box::new(version_vector.clone()))
+        match &mut self.extension {
+            Extension::Nothing => {
+                self.extension = Extension::FormerGroups(Box::new(version_vector.clone()))
             }
-            CrossGroupHistory::FormerGroups(known) => known.merge(version_vector),
-            CrossGroupHistory::Ownership(both) => both.0.merge(version_vector),
+            Extension::FormerGroups(known) => known.merge(version_vector),
+            Extension::Ownership(both) => both.0.merge(version_vector),
+            Extension::Locked(all) => all.0.merge(version_vector),
         }
     }
 
     /// Returns the explicit ownership; `None` = [`Ownership::implicit`] of the value applies.
     pub fn ownership(&self) -> Option<&Ownership> {
-        match &self.cross_group {
-            CrossGroupHistory::Ownership(both) => Some(&both.1),
-            CrossGroupHistory::Nothing | CrossGroupHistory::FormerGroups(_) => None,
+        match &self.extension {
+            Extension::Ownership(both) => Some(&both.1),
+            Extension::Locked(all) => all.1.as_ref(),
+            Extension::Nothing | Extension::FormerGroups(_) => None,
         }
+    }
+
+    /// Returns the intent of the transaction that has locked the object, if any.
+    pub fn intent(&self) -> Option<&Intent> {
+        match &self.extension {
+            Extension::Locked(all) => Some(&all.2),
+            _ => None,
+        }
+    }
+
+    /// Returns the size of the intent's value.
+    pub fn intent_bytes(&self) -> usize {
+        self.intent().map_or(0, Intent::len_bytes)
+    }
+
+    /// Sets or removes the intent.
+    pub fn set_intent(&mut self, intent: Option<Intent>) {
+        let (version_vector, ownership) =
+            (self.version_vector().clone(), self.ownership().cloned());
+        self.extension = match (ownership, intent) {
+            (ownership, Some(intent)) => {
+                Extension::Locked(Box::new((version_vector, ownership, intent)))
+            }
+            (Some(ownership), None) => Extension::Ownership(Box::new((version_vector, ownership))),
+            (None, None) if version_vector.is_empty() => Extension::Nothing,
+            (None, None) => Extension::FormerGroups(Box::new(version_vector)),
+        };
     }
 
     /// Records a change of the value, and the new ownership if there is one.
     pub fn record_change(&mut self, value: &Value, ownership: Option<Ownership>) {
-        match (ownership, &mut self.cross_group) {
-            (Some(ownership), CrossGroupHistory::Ownership(both)) => both.1 = ownership,
+        if let Some(intent) = self.intent().cloned() {
+            self.set_intent(None);
+            self.record_change(value, ownership);
+            return self.set_intent(Some(intent));
+        }
+        match (ownership, &mut self.extension) {
+            (Some(ownership), Extension::Ownership(both)) => both.1 = ownership,
             (Some(ownership), _) if ownership == Ownership::implicit(value) => {}
             (Some(ownership), _) => {
                 let version_vector = self.version_vector().clone();
-                self.cross_group =
-                    CrossGroupHistory::Ownership(Box::new((version_vector, ownership)));
+                self.extension = Extension::Ownership(Box::new((version_vector, ownership)));
             }
-            (None, CrossGroupHistory::Ownership(both)) => both.1.adopted = None,
+            (None, Extension::Ownership(both)) => both.1.adopted = None,
             (None, _) => {}
         }
         if *value == Value::Absent {
@@ -214,10 +267,12 @@ impl History {
             && self.last.is_sorted()
             && self.version_vector().is_valid()
             && self.ownership().is_none_or(Ownership::is_valid)
+            && self.intent().is_none_or(Intent::is_valid)
     }
 
-    pub fn is_single_group(&self) -> bool {
-        self.cross_group == CrossGroupHistory::Nothing
+    /// Returns whether the history has a version vector, an ownership or an intent.
+    pub fn is_extended(&self) -> bool {
+        self.extension != Extension::Nothing
     }
 
     pub fn is_empty(&self) -> bool {
@@ -273,7 +328,7 @@ mod tests {
         assert_eq!(postcard::to_allocvec(&history).unwrap(), [3, 0, 0, 0, 0, 0]);
         let value = Value::Unrecoverable(Version::default());
         history.record_change(&value, Some(Ownership::implicit(&value)));
-        assert!(history.is_single_group());
+        assert!(!history.is_extended());
         let mut version_vector = GroupVersionVector::default();
         version_vector.observe("g", Version { time: 5, node: 6 });
         history.merge_version_vector(&version_vector);

@@ -8,6 +8,7 @@ use super::{Ballot, History, PositionDelta, Value};
 use crate::{
     home::Ownership,
     model::{object::ObjectId, time::UnixMs},
+    transaction::LockedObject,
 };
 
 /// Exclusive upper bound of counters. No round comes near it.
@@ -110,6 +111,14 @@ pub enum PaxosMessage {
         /// As in [`Promise`](Self::Promise).
         now: UnixMs,
     },
+    /// The response to a query for an object that a transaction has locked.
+    Locked {
+        id: ObjectId,
+        query: u64,
+        /// The register's accepted ballot.
+        accepted: Ballot,
+        locked: Box<LockedObject>,
+    },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -138,6 +147,7 @@ impl PaxosMessage {
             | Self::Drop { id, .. }
             | Self::Declined { id, .. }
             | Self::NotHome { id, .. }
+            | Self::Locked { id, .. }
             | Self::Move { id, .. }
             | Self::MissingBase { id, .. }
             | Self::PromiseSameValue { id, .. } => id,
@@ -148,6 +158,7 @@ impl PaxosMessage {
         match self {
             Self::Promise { value, .. } | Self::Accept { value, .. } => Some(value),
             Self::Reading { value, .. } => Some(value),
+            Self::Locked { locked, .. } => Some(&locked.value),
             _ => None,
         }
     }
@@ -170,7 +181,7 @@ impl PaxosMessage {
             Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } | Self::Move { .. } => {
                 Some(0)
             }
-            Self::Accept { value, .. } => Some(value.len_bytes()),
+            Self::Accept { value, history, .. } => Some(value.len_bytes() + history.intent_bytes()),
             _ => None,
         }
     }

@@ -9,6 +9,7 @@
 //! | `acceptor` | serves the rounds of all members |
 //! | `proposer` | runs this node's rounds |
 //! | `change_function` | applies an operation to a value |
+//! | `transaction_step` | applies a step of a transaction |
 //! | `quorum_read` | linearizable reads |
 //! | `history` | tells a preempted write whether it was decided |
 //! | `version_vector` | detects concurrent changes in two groups |
@@ -56,6 +57,7 @@ mod store_refusal;
 #[cfg(test)]
 mod test_status;
 mod thrifty;
+mod transaction_step;
 pub mod version_vector;
 
 pub use ballot::Ballot;

@@ -1,6 +1,6 @@
 //! Options of a register shard: owner, limits, timing and fault flags.
 
-use crate::model::node_id::NodeId;
+use crate::{model::node_id::NodeId, transaction::TransactionFaults};
 
 /// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,6 +191,7 @@ pub struct RegisterFaults {
     pub forgets_homes: bool,
     /// Watch rule 1: a value is reported when it is proposed.
     pub reports_on_accept: bool,
+    pub transactions: TransactionFaults,
 }
 
 impl RegisterFaults {
@@ -242,5 +243,6 @@ impl RegisterFaults {
         no_home_floor: false,
         forgets_homes: false,
         reports_on_accept: false,
+        transactions: TransactionFaults::NONE,
     };
 }

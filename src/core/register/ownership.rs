@@ -12,6 +12,7 @@ use super::{
 use crate::{
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState},
     model::object::ObjectId,
+    transaction::LockedObject,
 };
 
 impl Registers {
@@ -96,9 +97,12 @@ impl Registers {
         id: &ObjectId,
         (value, history): (&Value, &History),
     ) -> ReadResponse {
-        match self.ownership_if_not_home(id, (value, history), None) {
-            None => ReadResponse::Here(value.clone()),
-            Some(ownership) => ReadResponse::NotHome(ownership),
+        match (self.ownership_if_not_home(id, (value, history), None), history.intent().cloned()) {
+            (Some(ownership), _) => ReadResponse::NotHome(ownership),
+            (None, Some(intent)) => {
+                ReadResponse::Locked(Box::new(LockedObject { value: value.clone(), intent }))
+            }
+            (None, None) => ReadResponse::Here(value.clone()),
         }
     }
 
@@ -131,7 +135,14 @@ impl Registers {
         let before = Ownership { top, ..state.ownership.clone() };
         let is_unrecorded = state.ownership.top > Self::stored_ownership(found, history).top;
         let unrecorded = is_unrecorded.then(|| (found.clone(), state.ownership.clone()));
-        let applied = before.apply(found, step).filter(|_| !self.has_void_grant(op));
+        // An object leaves only without an intent (transaction rule 12).
+        let is_leaving =
+            matches!(step, OwnershipChange::Seal { .. } | OwnershipChange::Yield { .. });
+        if is_leaving && faults.transactions.transfer_ignores_intent {
+            taken.intent = Some(None);
+        }
+        let is_locked = is_leaving && history.intent().is_some() && taken.intent.is_none();
+        let applied = before.apply(found, step).filter(|_| !self.has_void_grant(op) && !is_locked);
         if let Some((value, ownership)) = applied.or(unrecorded) {
             if let OwnershipChange::Arrive { idempotency_records, .. } = step {
                 taken.idempotency_records.clone_from(idempotency_records);

@@ -45,7 +45,7 @@ impl PreparedCache {
     ) {
         let hash = id_hash(id);
         self.remove(hash);
-        let len_bytes = value.len_bytes();
+        let len_bytes = value.len_bytes() + history.intent_bytes();
         if len_bytes > options.prepared_bytes_max {
             return;
         }
@@ -71,7 +71,7 @@ impl PreparedCache {
     fn remove(&mut self, hash: u64) -> Option<Box<PreparedEntry>> {
         let entry = self.entries.remove(&hash)?;
         self.ages.remove(&entry.age);
-        self.bytes -= entry.value.len_bytes();
+        self.bytes -= entry.value.len_bytes() + entry.history.intent_bytes();
         Some(entry)
     }
 

@@ -196,7 +196,7 @@ impl Registers {
         };
         let is_over = value.object().is_some_and(|object| object.is_expired(step.now.wall))
             || matches!(task, RoundTask::Changes(changes) if changes.iter().any(is_late));
-        let has_version = matches!(task, RoundTask::Merge(..) | RoundTask::Changes(_));
+        let has_version = matches!(task, RoundTask::Merge(..)) || task.needs_history();
         let is_unsure = has_version && !step.now.clock.is_confirmed();
         is_over && !faults.local_clock_expires
             || is_unsure && !faults.versions_of_any_time
@@ -505,9 +505,8 @@ impl Registers {
             round.task,
             RoundTask::Rescan | RoundTask::Repair | RoundTask::PurgeTombstone(_)
         );
-        let is_here = self.ownership_if_not_home(id, (&value, &history), None).is_none();
-        let tombstone =
-            self.expiry_tombstone(step, &value, earliest).filter(|_| may_end && is_here);
+        let may_expire = may_end && self.may_expire(id, (&value, &history));
+        let tombstone = self.expiry_tombstone(step, &value, earliest).filter(|_| may_expire);
         // Cap the clock: replicas would reject a version that is far ahead of all their clocks.
         let elsewhere = found.latest_remote.map(|latest| step.now.skew.after(latest, 1));
         let now = elsewhere.map_or(own, |most| own.min(most));
@@ -521,7 +520,15 @@ impl Registers {
             // An already stored value needs no space, so objects can leave a group whose disks are
             // full.
             let is_stored = value.object().is_some() && changed.version() == value.version();
-            let unwritable = found.unwritable(if is_stored { &Value::Absent } else { &changed });
+            // A lock needs the space that its value will take.
+            let intent = evaluation.intent.as_ref().and_then(Option::as_ref);
+            let staged =
+                intent.filter(|_| history.intent().is_none()).and_then(|it| it.next.as_ref());
+            let unwritable = found.unwritable(staged.unwrap_or(if is_stored {
+                &Value::Absent
+            } else {
+                &changed
+            }));
             if !round.set.is_write_quorum(round.set.all().without(unwritable)) {
                 // Do not propose what no quorum would accept, so that the outcome stays known.
                 return if round.proposals.is_empty() {
@@ -589,7 +596,7 @@ impl Registers {
         self.record_proposal(id, &round, (&value, &results), is_effect);
         if is_effect {
             self.mark_proposed(&round);
-            if matches!(round.task, RoundTask::Changes(_)) {
+            if round.task.needs_history() {
                 round.proposals.push(Proposal { ballot: round.ballot, results: results.clone() });
             }
         }
@@ -924,6 +931,7 @@ impl Registers {
             }
             if !readers.is_empty() {
                 let tombstone = self.expiry_tombstone(step, &value, step.now.wall);
+                let tombstone = tombstone.filter(|_| self.may_expire(id, (&value, &history)));
                 let shown =
                     self.read_response(id, (tombstone.as_ref().unwrap_or(&value), &history));
                 self.complete_reads_after(self.pending_writes.pending(id), readers, &shown);
@@ -947,8 +955,8 @@ impl Registers {
             return self
                 .end_each(ops, &RegisterOutcome::FutureVersion { here: found.latest_version() });
         }
-        let is_here = self.ownership_if_not_home(id, (&found, &history), None).is_none();
-        let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| is_here);
+        let may_expire = self.may_expire(id, (&found, &history));
+        let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| may_expire);
         let time = TaskTime::local(step);
         let mut evaluation =
             self.evaluate(time, id, &task, (tombstone.as_ref().unwrap_or(&found), &history));
@@ -985,6 +993,7 @@ impl Registers {
                 waiter.is_proposed = !matches!(
                     ended,
                     RegisterOutcome::Refused(_)
+                        | RegisterOutcome::Blocked
                         | RegisterOutcome::Concurrent(_)
                         | RegisterOutcome::NotHome(_)
                 );

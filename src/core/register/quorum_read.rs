@@ -90,6 +90,9 @@ impl Registers {
             PaxosMessage::NotHome { id, query, accepted, ownership } => {
                 (id, query, accepted, ReadResponse::NotHome(ownership))
             }
+            PaxosMessage::Locked { id, query, accepted, locked } => {
+                (id, query, accepted, ReadResponse::Locked(locked))
+            }
             _ => return,
         };
         let epoch = self.epoch().unwrap_or(0);
@@ -175,6 +178,7 @@ impl Registers {
         let found = match found {
             ReadResponse::Here(Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
             ReadResponse::Here(value) => RegisterOutcome::Read(value.object().cloned()),
+            ReadResponse::Locked(locked) => RegisterOutcome::Locked(locked.clone()),
             ReadResponse::NotHome(ownership) => {
                 RegisterOutcome::NotHome(Box::new(ownership.clone()))
             }
@@ -187,12 +191,17 @@ impl Registers {
 
 impl ReadResponse {
     fn is_damaged(&self) -> bool {
-        matches!(self, Self::Here(value) if value.is_damaged())
+        match self {
+            Self::Here(value) => value.is_damaged(),
+            Self::Locked(locked) => locked.value.is_damaged(),
+            Self::NotHome(_) => false,
+        }
     }
 
     fn is_valid_for(&self, id: &ObjectId) -> bool {
         match self {
             Self::Here(value) => value.is_valid_for(id),
+            Self::Locked(locked) => locked.value.is_valid_for(id) && locked.intent.is_valid(),
             Self::NotHome(ownership) => ownership.is_valid(),
         }
     }

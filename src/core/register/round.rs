@@ -17,6 +17,7 @@ use crate::{
         trace::{IdempotencyKey, TraceContext},
     },
     network::TableVersion,
+    transaction::{LockedObject, TransactionStep},
 };
 
 /// A local operation in flight.
@@ -46,6 +47,8 @@ pub(super) enum RoundTask {
     Salvage(OpId, Box<SalvagedValue>),
     /// A step of a cross-group operation.
     ChangeOwnership(OpId, Box<OwnershipChange>),
+    /// A step of a transaction.
+    Step(OpId, Box<TransactionStep>),
     /// Replaces an expired object with a tombstone.
     Expire,
     /// An identity round at all replicas, after which the tombstone is dropped.
@@ -57,6 +60,11 @@ pub(super) enum RoundTask {
 }
 
 impl RoundTask {
+    /// Returns whether the task must take effect at most once (rule 6).
+    pub fn needs_history(&self) -> bool {
+        matches!(self, Self::Changes(_) | Self::Step(..))
+    }
+
     /// Returns the outcome for this task's operations, given the round's final value.
     pub fn outcome(&self, value: &Value) -> RegisterOutcome {
         match (self, value) {
@@ -185,6 +193,8 @@ pub(super) enum ReadResponse {
     Here(Value),
     /// The ownership of an object whose home is not this group.
     NotHome(Ownership),
+    /// The accepted value, with a transaction's intent.
+    Locked(Box<LockedObject>),
 }
 
 /// A quorum read in flight (rule 8).
@@ -335,7 +345,7 @@ impl Round {
 
     /// Records this round's ballot in its value's history.
     pub fn record_effect(&self, history: &mut History) {
-        if matches!(self.task, RoundTask::Changes(_)) {
+        if self.task.needs_history() {
             history.add(self.ballot);
         }
     }

@@ -176,6 +176,7 @@ impl Registers {
             RegisterOp::Change(change) => RoundTask::Changes(vec![(op, change)]),
             RegisterOp::Merge(value) => RoundTask::Merge(op, value),
             RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),
+            RegisterOp::Transaction(step) => RoundTask::Step(op, step),
             RegisterOp::Expire => RoundTask::Expire,
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair,
@@ -190,7 +191,7 @@ impl Registers {
     fn count(&mut self, operation: &RegisterOp) {
         let counts = &mut self.counts;
         *match operation {
-            RegisterOp::Change(_) => &mut counts.changes,
+            RegisterOp::Change(_) | RegisterOp::Transaction(_) => &mut counts.changes,
             RegisterOp::Read => &mut counts.reads,
             RegisterOp::Merge(_) | RegisterOp::Salvage(_) => &mut counts.merges,
             RegisterOp::Expire => &mut counts.expiries,
@@ -219,11 +220,12 @@ impl Registers {
             let reason = "another group's request is invalid for this object".to_owned();
             return Some(RegisterOutcome::Declined { reason });
         }
-        if let RegisterOp::Change(change) = operation
-            && change.expires_at().is_some()
-            && !now.clock.is_confirmed()
-            && !self.options.faults().any_deadline
-        {
+        let has_ttl = match operation {
+            RegisterOp::Change(change) => change.expires_at().is_some(),
+            RegisterOp::Transaction(step) => step.changes().any(|it| it.expires_at().is_some()),
+            _ => false,
+        };
+        if has_ttl && !now.clock.is_confirmed() && !self.options.faults().any_deadline {
             let reason = "the write has a ttl, and this node's clock is not confirmed".to_owned();
             return Some(RegisterOutcome::Declined { reason });
         }
@@ -310,9 +312,9 @@ impl Registers {
                 self.on_conflict(step, from, &id, (ballot, promised));
             }
             PaxosMessage::MissingBase { id, ballot } => self.on_missing_base(from, &id, ballot),
-            PaxosMessage::Reading { .. } | PaxosMessage::NotHome { .. } => {
-                self.on_reading(step, from, body)
-            }
+            PaxosMessage::Reading { .. }
+            | PaxosMessage::NotHome { .. }
+            | PaxosMessage::Locked { .. } => self.on_reading(step, from, body),
             PaxosMessage::Declined { id, ballot, what, reason } => {
                 self.on_declined(step, from, &id, (ballot, what), reason);
             }
@@ -457,6 +459,7 @@ fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
     let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
     match operation {
         RegisterOp::Merge(value) => is_its_own(value),
+        RegisterOp::Transaction(step) => !id.is_hidden() && step.is_valid(),
         // An object that was published only as a pointer is adopted without its value.
         RegisterOp::ChangeOwnership(OwnershipChange::Adopt { value, .. }) => {
             !id.is_hidden() && value.is_valid_for(id) && !value.is_damaged()

@@ -112,6 +112,12 @@ impl SpatialMerge {
         disputed
     }
 
+    /// Takes a locked object out of the merge, and returns a member's copy of it, if there is one.
+    /// The caller must read it (transaction rule 8).
+    pub fn take(&mut self, id: &ObjectId) -> Option<PlacedObject> {
+        self.found.remove(id)?.into_iter().map(|(_, copy)| copy).max_by_key(|copy| copy.version)
+    }
+
     /// Adds the current position of a disputed object; `None` if it does not exist or has no
     /// position.
     pub fn resolve(&mut self, item: Option<PlacedObject>) {

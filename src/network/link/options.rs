@@ -46,7 +46,8 @@ impl LinkOptions {
     /// Default limits for a network whose objects have at most `object_bytes_max` bytes.
     pub fn new(network: impl Into<String>, object_bytes_max: u64) -> Self {
         // One object plus its envelope.
-        let body_bytes_max = (object_bytes_max as usize + (1 << 20)).max(8 << 20);
+        // Besides its object, a register may have an intent of 1 MiB.
+        let body_bytes_max = (object_bytes_max as usize + (2 << 20)).max(8 << 20);
         Self {
             network: network.into(),
             name: String::new(),

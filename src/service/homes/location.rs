@@ -7,6 +7,7 @@ use futures::future::join_all;
 use super::{HomePath, RemoteGroups};
 use crate::{ServiceCall, ServiceError};
 use nomad_core::{
+    access::Verb,
     group::Settings,
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
@@ -25,6 +26,7 @@ use nomad_core::{
         RegisterOp, RegisterOutcome, Value,
         error::{self, ReplicationError},
     },
+    transaction::IntentSummary,
 };
 use nomad_runtime::RequestContext;
 
@@ -43,6 +45,8 @@ pub struct Location {
     /// The newest known version.
     pub version: Option<Version>,
     pub expires_at: Option<Expiry>,
+    /// Set while a transaction has the object locked.
+    pub intent: Option<IntentSummary>,
     /// The object's replicas, as its home reports them.
     pub replicas: Vec<ReplicaLocation>,
     /// The object's DHT holders; empty in a standalone group.
@@ -77,6 +81,7 @@ impl ServiceCall {
         let (from, cx) = (Arc::clone(self.from), self.cx);
         let now = self.service.system.clock.wall();
         let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
+        location.intent.take_if(|intent| self.check(Verb::Read, &intent.primary).is_err());
         let Some(home) = location.home.as_ref().map(|home| &home.group) else {
             return Ok(location);
         };
@@ -160,6 +165,11 @@ impl HomePath {
             location.holders = holders(remote, id, now).await;
         }
         if state.ownership.is_home(&state.value) {
+            if let (RegisterOutcome::Locked(locked), _) =
+                self.run_once(from, cx, id, &ObjectOp::Read).await?
+            {
+                location.intent = Some(locked.intent.summary());
+            }
             if matches!(state.value, Value::Live(_)) {
                 location.home = Some(HomeClaim { epoch: state.ownership.epoch, group: own });
             }
@@ -171,7 +181,11 @@ impl HomePath {
             location.in_transfer = Some((own, to));
             return Ok(location);
         }
-        let (ended, provenance) = self.run(from, cx, id, ObjectOp::Read).await?;
+        let (mut ended, provenance) = self.run_once(from, cx, id, &ObjectOp::Read).await?;
+        if let RegisterOutcome::Locked(locked) = &ended {
+            location.intent = Some(locked.intent.summary());
+            ended = RegisterOutcome::Read(locked.value.object().cloned());
+        }
         let Some(object) = ended.read()? else { return Ok(location) };
         (location.version, location.expires_at) = (Some(object.version), object.expires_at);
         let mut group = provenance.and_then(|known| known.home).ok_or(HomeError::TimedOut)?;

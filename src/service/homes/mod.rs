@@ -24,8 +24,13 @@ use self::location_cache::LocationCache;
 pub(crate) use self::overlay_read::{Fallback, RemoteRead};
 use super::{Provenance, ServiceError, Source};
 use nomad_actors::{
-    homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
-    rpc::group_client::GroupClient, settler::TransferFn, shared::group_view::GroupView,
+    homes::HomesMsg,
+    network_table::NetworkHandle,
+    replica_writer::ShardRouter,
+    rpc::group_client::GroupClient,
+    settler::TransferFn,
+    shared::group_view::GroupView,
+    transactions::{TransactionsMsg, UnappliedObjects},
 };
 use nomad_core::{
     home::{
@@ -39,9 +44,13 @@ use nomad_core::{
     },
     outbox::{self, MergeOutcome},
     register::{RegisterOutcome, Value, error::ReplicationError},
+    transaction::{Priority, WaitOutcome},
 };
 use nomad_ports::Holders;
 use nomad_runtime::{Address, RequestContext};
+
+/// The longest wait for intents of an operation without a deadline.
+const INTENT_WAIT_US: u64 = 5_000_000;
 
 /// Handles to everything outside the node's own group.
 pub struct RemoteGroups {
@@ -71,6 +80,9 @@ pub struct HomePath {
     /// Set once, when the network actors are wired.
     remote: Arc<OnceLock<RemoteGroups>>,
     pub(super) location_cache: LocationCache,
+    /// The actor that deals with intents.
+    pub(super) transactions: Address<TransactionsMsg>,
+    pub(super) unapplied: Arc<UnappliedObjects>,
 }
 
 /// The outcome of an operation, and its provenance.
@@ -78,9 +90,14 @@ pub type HomeOutcome = (RegisterOutcome, Option<Provenance>);
 
 impl HomePath {
     /// Creates the path. `remote` may be set later.
-    pub fn new(router: ShardRouter, view: GroupView, remote: Arc<OnceLock<RemoteGroups>>) -> Self {
+    pub fn new(
+        router: ShardRouter,
+        view: GroupView,
+        remote: Arc<OnceLock<RemoteGroups>>,
+        transactions: Address<TransactionsMsg>,
+    ) -> Self {
         let location_cache = LocationCache::new(router.clock());
-        Self { router, view, remote, location_cache }
+        Self { router, view, remote, location_cache, transactions, unapplied: Arc::default() }
     }
 
     /// Returns the handles to other groups, once the network actors are wired.
@@ -116,7 +133,8 @@ impl HomePath {
         (!id.is_hidden()).then(|| table.name.as_str().into())
     }
 
-    /// Executes an operation at the object's home. After an error, the outcome may be unknown.
+    /// Executes an operation at the object's home, and waits for a transaction that has locked it.
+    /// After an error, the outcome may be unknown.
     pub async fn run(
         &self,
         from: &Arc<str>,
@@ -124,29 +142,69 @@ impl HomePath {
         id: &ObjectId,
         operation: ObjectOp,
     ) -> Result<HomeOutcome, ServiceError> {
-        let federated = self.federated_group(id).map(|group| (group, operation.clone()));
+        match self.run_once(from, cx, id, &operation).await? {
+            locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
+                Box::pin(self.run_locked(from, cx, (id, &operation), locked)).await
+            }
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Continues an operation that has met an intent.
+    async fn run_locked(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        (id, operation): (&ObjectId, &ObjectOp),
+        mut outcome: HomeOutcome,
+    ) -> Result<HomeOutcome, ServiceError> {
+        let clock = self.router.clock();
+        let (since, priority) =
+            (clock.monotonic(), Priority { started_at: clock.wall(), tiebreak: 0 });
+        let cx =
+            RequestContext { deadline: cx.deadline.or(Some(since.plus_us(INTENT_WAIT_US))), ..cx };
+        loop {
+            let (read, provenance) = match outcome {
+                (RegisterOutcome::Blocked, provenance) => (None, provenance),
+                (RegisterOutcome::Locked(locked), provenance) => (Some(locked), provenance),
+                outcome => return Ok(outcome),
+            };
+            let make =
+                |reply| TransactionsMsg::Wait { id: id.clone(), read, priority, since, reply };
+            let waited = self.transactions.ask(from, cx, make).await;
+            outcome = match waited.map_err(|_| ReplicationError::Locked)? {
+                WaitOutcome::Retry => self.run_once(from, cx, id, operation).await?,
+                WaitOutcome::Read(object) => (RegisterOutcome::Read(object), provenance),
+                WaitOutcome::Failed(error) => return Err(error.into()),
+            };
+        }
+    }
+
+    /// Like [`run`](Self::run), but reports an intent instead of waiting for it.
+    pub(super) async fn run_once(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        operation: &ObjectOp,
+    ) -> Result<HomeOutcome, ServiceError> {
+        let federated = self.federated_group(id);
         // Without a majority, the local round fails with the more helpful error.
         let claims_first = operation.is_create_only() && self.view.load().has_majority;
         let skips_local = federated
             .as_ref()
-            .is_some_and(|(group, _)| claims_first || self.location_cache.is_remote(id, group));
+            .is_some_and(|group| claims_first || self.location_cache.is_remote(id, group));
         let Some(here) = operation.to_register_op().filter(|_| !skips_local) else {
-            return Box::pin(self.run_remote(from, cx, id, operation, None)).await;
+            return Box::pin(self.run_remote(from, cx, id, operation.clone(), None)).await;
         };
-        let ended = self.router.run(from, cx, id, here).await?;
-        match (ended, federated) {
-            (RegisterOutcome::NotHome(ownership), Some((_, operation))) => {
-                Box::pin(self.run_remote(from, cx, id, operation, Some(ownership))).await
+        match (self.router.run(from, cx, id, here).await?, federated) {
+            (RegisterOutcome::NotHome(ownership), Some(_)) => {
+                Box::pin(self.run_remote(from, cx, id, operation.clone(), Some(ownership))).await
             }
-            (RegisterOutcome::NoQuorum { .. }, Some((group, _)))
-                if !self.view.load().has_majority =>
-            {
+            (RegisterOutcome::NoQuorum { .. }, Some(group)) if !self.view.load().has_majority => {
                 Err(ReplicationError::NoMajority { group }.into())
             }
-            (ended, Some((group, _))) => {
-                let provenance = Provenance::new(Some(group), Source::Group);
-                Ok((ended, Some(provenance)))
-            }
+            (ended, Some(group)) => Ok((ended, Some(Provenance::new(Some(group), Source::Group)))),
             (ended, None) => Ok((ended, None)),
         }
     }
@@ -165,7 +223,10 @@ impl HomePath {
         let object_remains = match &operation {
             ObjectOp::Change(change) => !change.is_delete(),
             ObjectOp::Merge(value) => value.object().is_some(),
-            ObjectOp::Salvage(_) | ObjectOp::Read | ObjectOp::Transfer { .. } => true,
+            ObjectOp::Salvage(_)
+            | ObjectOp::Read
+            | ObjectOp::Transfer { .. }
+            | ObjectOp::Transaction(_) => true,
         };
         let make = |reply| HomesMsg::Begin { id: id.clone(), operation, ownership, reply };
         let end = remote.homes.ask(from, cx, make).await?;

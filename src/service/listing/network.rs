@@ -57,7 +57,7 @@ impl ServiceCall {
         check_directory(&table)?;
         let (tier, listing_query) = (Tier::Group, query.clone());
         let make = |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued: true, reply };
-        let (queued, _) = self.service.reads.actor.ask(self.from, self.cx, make).await??;
+        let (queued, ..) = self.service.reads.actor.ask(self.from, self.cx, make).await??;
         let mut merge = NetworkMerge::new(query.clone(), queued);
 
         let entries = |entry: &GroupEntry| {

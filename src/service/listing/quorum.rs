@@ -83,7 +83,8 @@ impl ReadPath {
             return Err(ReplicationError::TooFewMembers { responded, members }.into());
         }
         let disputed = merge.find_disputed(table.configuration());
-        let disputed: BTreeSet<_> = disputed.into_values().flatten().collect();
+        let disputed: BTreeSet<_> =
+            disputed.into_values().flatten().chain(merge.locked()).collect();
         let mut page = merge.page(self.system.clock.wall());
         page.items.retain(|meta| !disputed.contains(&meta.id));
         let unresolved = disputed.into_iter().collect();

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{
+    StreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 
 use super::ReadPath;
 use crate::ServiceError;
@@ -30,6 +33,8 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The extra rounds of requests allowed for one page, because listed objects may turn out to be
 /// deleted.
 const EXTRA_PARTS: usize = 3;
+/// The number of locked objects that are read concurrently.
+const LOCKED_READS_MAX: usize = 32;
 
 impl ReadPath {
     /// Returns a page of the group's objects, whichever members hold them.
@@ -99,6 +104,14 @@ impl ReadPath {
                 merge.resolve(&ids, known);
             }
         }
+        let read = async |id| (self.read_safe(from, cx, &id).await, id);
+        let mut reads = stream::iter(merge.locked()).map(read).buffer_unordered(LOCKED_READS_MAX);
+        while let Some((read, id)) = reads.next().await {
+            // Without a quorum, the listed entry stands, as for a fast read.
+            if let Ok((object, _)) = read {
+                merge.resolve_locked(&id, object.map(|object| object.meta()));
+            }
+        }
         Ok(merge.page(self.system.clock.wall()))
     }
 
@@ -117,16 +130,20 @@ impl ReadPath {
             with_queued,
             reply,
         };
-        let (queued, own) = self.actor.ask(from, cx, make).await??;
+        let (queued, own, locked) = self.actor.ask(from, cx, make).await??;
         let mut merge = ListingMerge::new(query.clone(), queued);
         merge.add_page(view.this.node, own);
+        merge.add_locked(locked);
         let request = ListingRequest::Page { group: table.name.clone(), wanted: query };
         let others = table.entries.keys().filter(|node| **node != view.this.node);
         let mut asks: FuturesUnordered<_> =
             others.map(|node| self.ask_member(cx, view, *node, &request)).collect();
         while let Some((node, response)) = asks.next().await {
             let is_taken = match response {
-                Some(ListingResponse::Page(page)) => merge.add_page(node, page),
+                Some(ListingResponse::Page(page, locked)) => {
+                    merge.add_locked(locked);
+                    merge.add_page(node, page)
+                }
                 _ => false,
             };
             if !is_taken {

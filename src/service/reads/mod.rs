@@ -36,6 +36,7 @@ use nomad_core::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
     },
+    read::listing::ListingQuery,
     register::Value,
 };
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
@@ -124,8 +125,15 @@ impl ReadPath {
             (view.is_single_member(), may_be_remote.then(name).flatten())
         };
         let is_local = tier == Tier::Overlay || (is_single_member && home.is_none());
-        if mode == RetrievalMode::Safe && !is_local {
+        if mode == RetrievalMode::Safe && (!is_local || (tier == Tier::Group && self.is_locked(id)))
+        {
             return Box::pin(self.read_safe(from, cx, id)).await;
+        }
+        if tier == Tier::Group
+            && self.homes.unapplied.contains(id)
+            && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
+        {
+            return Ok(found);
         }
         let read = LocalRead { tier, id, mode };
         let fetched = match read.read_inline(&self.system, &self.actor, &*self.store, (from, cx)) {
@@ -167,6 +175,12 @@ impl ReadPath {
             Fetched::Live(object) => Ok((Some(object), provenance)),
             Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
         }
+    }
+
+    /// Returns whether the local replica of an object has an intent.
+    fn is_locked(&self, id: &ObjectId) -> bool {
+        let query = ListingQuery { prefix: id.to_string(), after: None, limit: 1 };
+        self.store.intents(&query).iter().any(|(locked, _)| locked == id)
     }
 
     /// Returns the newest value visible without a quorum: the local one, or else another replica's.

@@ -1,16 +1,19 @@
 //! Spatial queries within the group: served locally if this node replicates every object and is up
 //! to date, and otherwise by merging the pages of all members.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream};
 
 use crate::{ServiceError, reads::ReadPath};
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::{replica_reader::ReplicaReaderMsg, shared::local_read};
 use nomad_core::{
     group::RetrievalMode,
-    model::{object::Tier, time::MonotonicUs},
-    read::listing::{ListingRequest, ListingResponse, covers},
+    model::{
+        object::{ObjectId, Tier},
+        time::MonotonicUs,
+    },
+    read::listing::{LISTED_MAX, ListingRequest, ListingResponse, covers},
     register::error::ReplicationError,
     spatial::{
         Density, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage,
@@ -107,12 +110,15 @@ impl ReadPath {
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let (now, this) = (self.system.clock.wall(), view.this.node);
         let positions = if is_safe { Positions::Persisted } else { Positions::Live };
-        let own = self.query_local_index(cx, query, positions).await?;
+        let (own, locked) = self.query_local_index(cx, query, positions).await?;
+        let mut locked = BTreeSet::from_iter(locked);
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
         // A replica that may have missed writes does not count by itself.
         let needs_quorum = is_safe || !self.repair.read().is_current;
-        if is_single_member || (!needs_quorum && covers(configuration, &[this].into())) {
+        let is_sufficient =
+            is_single_member || (!needs_quorum && covers(configuration, &[this].into()));
+        if is_sufficient && locked.is_empty() {
             return Ok(GroupSpatialResult { page: own, missing: None });
         }
         let mut merge = SpatialMerge::new(query.clone(), now).of_positions(positions);
@@ -124,7 +130,10 @@ impl ReadPath {
             others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
         while let Some((node, response)) = asks.next().await {
             let is_taken = match response {
-                Some(ListingResponse::Spatial(Some(page))) => merge.add_page(node, page),
+                Some(ListingResponse::Spatial(Some(page), ids)) => {
+                    locked.extend(ids.into_iter().take(LISTED_MAX));
+                    merge.add_page(node, page)
+                }
                 _ => false,
             };
             if !is_taken {
@@ -140,22 +149,19 @@ impl ReadPath {
         let (responded, members) = (merge.responded().len(), table.entries.len());
         let mut missing =
             (!is_complete).then(|| ReplicationError::TooFewMembers { responded, members }.into());
-        let disputed = merge.find_disputed(configuration);
-        let mut reads = stream::iter(disputed)
-            .map(async |newest| {
-                match self.read_safe(from, cx, &newest.id).await {
-                    Ok((object, _)) => {
-                        let read = object.as_ref().and_then(PlacedObject::of);
-                        (
-                            read.map(
-                                |read| if is_safe { read } else { read.with_live_position(newest) },
-                            ),
-                            None,
-                        )
+        let mut unresolved: Vec<_> = locked.into_iter().map(|id| (merge.take(&id), id)).collect();
+        let disputed = merge.find_disputed(configuration).into_iter();
+        unresolved.extend(disputed.map(|newest| (Some(newest.clone()), newest.id)));
+        let mut reads = stream::iter(unresolved)
+            .map(async |(newest, id)| match self.read_safe(from, cx, &id).await {
+                Ok((object, _)) => match (object.as_ref().and_then(PlacedObject::of), newest) {
+                    (Some(read), Some(newest)) if !is_safe => {
+                        (Some(read.with_live_position(newest)), None)
                     }
-                    // Fall back to the newest version that the members reported.
-                    Err(error) => (Some(newest), Some(error)),
-                }
+                    (read, _) => (read, None),
+                },
+                // Fall back to the newest version that the members reported.
+                Err(error) => (newest, Some(error)),
             })
             .buffer_unordered(READS_MAX);
         while let Some((hit, error)) = reads.next().await {
@@ -204,17 +210,18 @@ impl ReadPath {
         self.system.clock.monotonic().plus_us(us)
     }
 
-    /// Queries the local spatial index, waiting for it if the store has only just opened.
+    /// Queries the local spatial index, waiting for it if the store has only just opened. Also returns
+    /// the locked objects that may match.
     async fn query_local_index(
         &self,
         cx: RequestContext,
         query: &SpatialQuery,
         positions: Positions,
-    ) -> Result<SpatialPage, ServiceError> {
+    ) -> Result<(SpatialPage, Vec<ObjectId>), ServiceError> {
         loop {
-            if let Some(page) = self.store.spatial_query(query, self.system.clock.wall(), positions)
-            {
-                return Ok(page);
+            let wall = self.system.clock.wall();
+            if let (Some(page), locked) = local_read::query(&*self.store, query, wall, positions) {
+                return Ok((page, locked));
             }
             let now = self.system.clock.monotonic();
             let left = cx.deadline.map_or(0, |deadline| deadline.since(now));

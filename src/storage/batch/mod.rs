@@ -17,6 +17,7 @@ use tracing::warn;
 
 use super::{
     format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_METADATA, encode_object, expiry_key, object_key},
+    intents::IntentChanges,
     reader::StoreMetadata,
     records::register_key,
     spatial_index::PositionChanges,
@@ -70,6 +71,8 @@ pub struct StagedBatch {
     pub swept: u64,
     /// Updates of the spatial index, applied after the commit.
     pub position_changes: PositionChanges,
+    /// The same for the index of the intents.
+    pub intent_changes: IntentChanges,
     /// The store's metadata after the commit.
     pub metadata: StoreMetadata,
 }

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use super::BatchBuilder;
 use crate::{
     format::{encode_object, encode_version, expiry_key, object_key, tier_tag},
+    intents,
     records::{self, RecordedValue, RegisterRecord, expiring_key, register_key, register_keys},
     table::RecordTable,
 };
 use nomad_core::{
     model::{
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId, Tier, Version},
         time::{Expiry, UnixSecs},
     },
     register::{Register, Value, shard_of},
@@ -258,6 +259,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if record.position().is_some() || before.had_position() {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
+        self.index_intent(id, &before, register.history.intent().map(|intent| intent.lock));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
         self.observe(latest(&record));
         // Rewriting the same version does not count as a write of the object.
@@ -302,7 +304,25 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(())
     }
 
+    /// Updates the index of the intents.
+    fn index_intent(&mut self, id: &ObjectId, before: &Footprint, lock: Option<Version>) {
+        let is_same = match &before.record {
+            Some(record) => record.history.intent().map(|intent| intent.lock) == lock,
+            // A corrupt record may have had an intent.
+            None => !before.has_record && lock.is_none(),
+        };
+        if is_same {
+            return;
+        }
+        match lock {
+            Some(lock) => self.put(intents::key(id), encode_version(lock).to_vec()),
+            None => self.remove(intents::key(id)),
+        }
+        self.staged.intent_changes.insert(id.clone(), lock);
+    }
+
     fn remove_register(&mut self, id: &ObjectId, before: Footprint) {
+        self.index_intent(id, &before, None);
         if before.had_position() {
             self.staged.position_changes.insert(id.clone(), None);
         }

@@ -113,6 +113,29 @@ async fn call_on_another_id_is_denied_alike_whether_it_exists_or_not() {
 }
 
 #[tokio::test]
+async fn move_with_expiry_needs_write_grant() {
+    let (fixture, _) = start().await;
+    let (one, point) = ("PUT /nomad/v1/objects/item:1/position", r#"{"x":9,"y":9}"#);
+    let (mover, both) = (fixture.sender("1", "move:*"), fixture.sender("1", "move,write:*"));
+    let expiry = async || {
+        let found = fixture.get(&fixture.admin, "/nomad/v1/objects/item:1").await;
+        found.expect(200, "").headers.contains_key("nomad-expires")
+    };
+    fixture.send(&mover, one, point).await.expect(204, "");
+    for (name, value) in [("nomad-ttl", "60"), ("nomad-expires", "0")] {
+        fixture.send(&mover.with(name, value), one, point).await.expect(403, "write");
+    }
+    let moves = json!([{"id": "item:1", "x": 8, "y": 8}]);
+    let reply =
+        fixture.send(&mover.with("nomad-ttl", "60"), "POST /nomad/v1/positions", moves).await;
+    assert_eq!(reply.column("results", "status"), [403]);
+    assert!(!expiry().await);
+    fixture.send(&both.with("nomad-ttl", "60"), one, point).await.expect(204, "");
+    assert!(expiry().await);
+    fixture.node.stop().await;
+}
+
+#[tokio::test]
 async fn batch_is_checked_per_item() {
     let (fixture, player) = start().await;
     let ids = ["player:1", "player:10", "player:11"];

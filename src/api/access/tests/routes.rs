@@ -15,6 +15,7 @@ use nomad_config::SecurityMode;
 use nomad_proto::{
     groupstorage::{
         DeleteObjectRequest, IncrementRequest, PatchRequest, PutObjectRequest, TouchRequest,
+        TransactionOperation, TransactionRequest, transaction_operation::Operation,
     },
     models::GameObjectGrpc,
 };
@@ -77,6 +78,12 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
                 let request = TouchRequest { id: "old".into(), ttl: Some(0), ..Default::default() };
                 fixture.open(sender, call, &request).await
             }
+            "transaction" => {
+                let delete = DeleteObjectRequest { id: "old".into(), version: String::new() };
+                let operation = Some(Operation::Delete(delete));
+                let operations = vec![TransactionOperation { operation, ..Default::default() }];
+                fixture.open(sender, call, &TransactionRequest { operations }).await
+            }
             _ => fixture.open(sender, call, &()).await,
         };
         return match opened.err().map(|status| (status.code(), status)) {
@@ -87,7 +94,9 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
         };
     }
     let body = match call {
-        "POST /nomad/v1/batch" => json!({"operations": [{"delete": {"id": "old"}}]}),
+        "POST /nomad/v1/batch" | "POST /nomad/v1/transaction" => {
+            json!({"operations": [{"delete": {"id": "old"}}]})
+        }
         "POST /nomad/v1/positions" => json!([{"id": "old", "x": 2, "y": 2}]),
         _ if call.ends_with("increment") => json!({}),
         _ if call.ends_with("position") => json!({"x": 2, "y": 2}),
@@ -185,6 +194,12 @@ async fn every_call_admits_the_least_grant_that_it_needs() {
             let writer = fixture.sender("1", &least);
             assert_eq!(attempt(&fixture, &writer, call).await, Denied, "{call}");
             least.push_str(" read:*");
+        }
+        if call.ends_with("transaction") {
+            // It deletes, and a denied operation fails the whole call.
+            let reader = fixture.sender("1", &least);
+            assert_eq!(attempt(&fixture, &reader, call).await, Denied, "{call}");
+            least = "delete:*".into();
         }
         let sender = if is_for_nodes(call) { node.clone() } else { fixture.sender("1", &least) };
         assert_eq!(attempt(&fixture, &sender, call).await, Admitted, "{call}");

@@ -34,7 +34,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 54] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 55] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -49,6 +49,7 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 54] = [
     &compat::OVERLAY_GET,
     &listing::OBJECTS,
     &super::batch::BATCH,
+    &super::transaction::TRANSACTION,
     &super::edits::INCREMENT,
     &super::edits::TOUCH,
     &super::location::LOCATION,

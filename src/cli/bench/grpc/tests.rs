@@ -20,7 +20,8 @@ use nomad_proto::groupstorage::{
     DeleteObjectResponse, GetObjectResponse, HealthCheckResponse, IncrementRequest,
     IncrementResponse, ListObjectsRequest, ListObjectsResponse, PatchRequest, PatchResponse,
     PutObjectResponse, RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest,
-    TouchResponse, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
+    TouchResponse, TransactionRequest, TransactionResponse, UpdateObjectResponse,
+    UpsertObjectRequest, UpsertObjectResponse,
     group_storage_service_server::{GroupStorageService, GroupStorageServiceServer},
 };
 
@@ -89,6 +90,10 @@ impl GroupStorageService for MapService {
     }
 
     async fn patch(&self, _: Request<PatchRequest>) -> GrpcResult<PatchResponse> {
+        Err(Status::unimplemented("not under test"))
+    }
+
+    async fn transaction(&self, _: Request<TransactionRequest>) -> GrpcResult<TransactionResponse> {
         Err(Status::unimplemented("not under test"))
     }
 

@@ -13,6 +13,7 @@ use crate::{
     },
     network::directory::{EntryOp, Homes, LISTED_CLAIMS_MAX},
     register::{RegisterOp, RegisterOutcome},
+    transaction::TransactionStep,
 };
 
 /// Number of attempts to find a group that creates an object for this one.
@@ -202,8 +203,15 @@ impl HomeOp {
                 RegisterOp::ChangeOwnership(OwnershipChange::Adopt { epoch, value, adopted, of })
             }
             HomeOpKind::Object(operation) => {
-                let Some(operation) = operation.to_register_op() else { return self.restart(cx) };
-                self.may_have_applied = matches!(operation, RegisterOp::Change(_));
+                let Some(mut operation) = operation.to_register_op() else {
+                    return self.restart(cx);
+                };
+                if let RegisterOp::Transaction(step) = &mut operation
+                    && let TransactionStep::Lock(request) = &mut **step
+                {
+                    request.last_delete = self.lookup_state.deleted;
+                }
+                self.may_have_applied = operation.is_at_most_once();
                 RegisterOp::Create { epoch, operation: Box::new(operation) }
             }
             _ => {

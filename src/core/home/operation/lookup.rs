@@ -77,7 +77,7 @@ impl HomeOp {
         }
         match operation.to_register_op() {
             Some(operation) => {
-                self.may_have_applied = matches!(operation, RegisterOp::Change(_));
+                self.may_have_applied = operation.is_at_most_once();
                 self.execute_local(cx, state, operation)
             }
             None => self.begin_transfer(cx, operation),
@@ -282,7 +282,7 @@ impl HomeOp {
 
     /// Returns whether the operation creates the object if it is absent.
     fn is_create(&self) -> bool {
-        matches!(&self.kind, HomeOpKind::Object(operation) if operation.outcome_if_absent().is_none())
+        matches!(&self.kind, HomeOpKind::Object(operation) if operation.outcome_if_absent(&self.id).is_none())
     }
 
     pub(super) fn lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
@@ -385,7 +385,7 @@ impl HomeOp {
         if self.lookup_state.lost.is_some() {
             return self.claim(cx);
         }
-        if let Some(outcome) = operation.outcome_if_absent() {
+        if let Some(outcome) = operation.outcome_if_absent(&self.id) {
             return Some(self.end(None, Ok(outcome)));
         }
         if let Some(value) = operation.incoming_value() {

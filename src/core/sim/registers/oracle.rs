@@ -135,6 +135,9 @@ impl Oracle {
             | RegisterOutcome::Refused(WriteRefusal::Edit(_)) => {
                 panic!("{id}: no client sent an edit")
             }
+            RegisterOutcome::Step(_) | RegisterOutcome::Blocked | RegisterOutcome::Locked(_) => {
+                panic!("{id}: no client sent a transaction")
+            }
             RegisterOutcome::Read(object) => {
                 let token = object.as_ref().map(|object| token_of(&object.value));
                 if let (Some(object), Some(token)) = (object, token) {

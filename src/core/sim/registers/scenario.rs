@@ -53,7 +53,9 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         PaxosMessage::Accepted { .. } => Kind::Accepted,
         PaxosMessage::Conflict { .. } => Kind::Conflict,
         PaxosMessage::Query { .. } => Kind::Query,
-        PaxosMessage::Reading { .. } | PaxosMessage::NotHome { .. } => Kind::Reading,
+        PaxosMessage::Reading { .. }
+        | PaxosMessage::NotHome { .. }
+        | PaxosMessage::Locked { .. } => Kind::Reading,
         PaxosMessage::Drop { .. } => Kind::Drop,
         PaxosMessage::Declined { .. } => Kind::Declined,
         PaxosMessage::Move { .. } => Kind::Move,

@@ -1,0 +1,300 @@
+//! The `transactions` actor: drives [`TransactionCoordinator`], which runs this node's transactions
+//! and resolves the intents that its other operations meet. It also sweeps the intents in the local
+//! replicas.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use strum::IntoStaticStr;
+
+use super::replica_writer::ShardRouter;
+use nomad_core::{
+    home::group_message::ObjectOp,
+    model::{object::ObjectId, time::MonotonicUs},
+    read::listing::ListingQuery,
+    register::{OpId, RegisterOp, RegisterOutcome},
+    state_machine::NoResponse,
+    transaction::{
+        Committed, LockedObject, Operation, Priority, StepError, TransactionCoordinator,
+        TransactionEffect, TransactionEnv, TransactionEvent, TransactionFailure,
+        TransactionOptions, TransactionStats, WaitOutcome,
+    },
+};
+use nomad_ports::ObjectStore;
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
+    Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
+
+/// A request ends this long before its caller stops waiting, so that the caller learns why.
+const RESPONSE_MARGIN_US: u64 = 100_000;
+const SWEEP_INTERVAL_US: u64 = 2_000_000;
+/// Maximum number of intents per sweep.
+const SWEPT_MAX: usize = 4_096;
+
+#[derive(Debug, IntoStaticStr)]
+pub enum TransactionsMsg {
+    /// Ask: runs a transaction whose operations are valid.
+    Begin {
+        operations: Vec<(ObjectId, Operation)>,
+        reply: Reply<Result<Committed, TransactionFailure>>,
+    },
+    /// Ask: deals with the intent that a single operation has met.
+    Wait {
+        id: ObjectId,
+        /// What a read has found; `None` for a write.
+        read: Option<Box<LockedObject>>,
+        /// The operation's priority, and when it first met an intent.
+        priority: Priority,
+        since: MonotonicUs,
+        reply: Reply<WaitOutcome>,
+    },
+    /// Tell: a completion or tick.
+    Driver(DriverMessage<TransactionEvent>),
+}
+
+impl Traceable for TransactionsMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Driver(driver_message) => driver_message.kind(),
+            _ => self.into(),
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Wait { id, .. } => Some(id),
+            Self::Begin { .. } | Self::Driver(_) => None,
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::Begin { operations, .. } => format!("{} operations", operations.len()),
+            Self::Wait { .. } | Self::Driver(_) => self.kind().to_owned(),
+        }
+    }
+}
+
+impl ActorMessage for TransactionsMsg {
+    fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Begin { reply, .. } => reply.is_closed(),
+            Self::Wait { reply, .. } => reply.is_closed(),
+            Self::Driver(_) => false,
+        }
+    }
+}
+
+impl DrivenMessage for TransactionsMsg {
+    type Completion = TransactionEvent;
+
+    fn from_driver(driver_message: DriverMessage<TransactionEvent>) -> Self {
+        Self::Driver(driver_message)
+    }
+}
+
+/// The coordinator's access to objects, wherever they live.
+pub trait ObjectAccess: TransactionEnv + Send + Sync + 'static {
+    /// Runs an operation at the object's home, once, without waiting for intents.
+    fn execute(
+        &self,
+        cx: RequestContext,
+        id: ObjectId,
+        operation: ObjectOp,
+    ) -> BoxFuture<'static, Result<RegisterOutcome, StepError>>;
+
+    /// Stores an intent's value in the lost-and-found. Returns whether it is durable.
+    fn save_rolled_back(&self, id: ObjectId, locked: LockedObject) -> BoxFuture<'static, bool>;
+}
+
+/// The objects whose replicas may still lack a value that this node has reported as committed.
+#[derive(Debug, Default)]
+pub struct UnappliedObjects {
+    /// Spares most reads the lock.
+    has_any: AtomicBool,
+    /// The number of transactions per object.
+    counts: Mutex<HashMap<ObjectId, u32>>,
+}
+
+impl UnappliedObjects {
+    pub fn contains(&self, id: &ObjectId) -> bool {
+        self.has_any.load(SeqCst) && self.counts.lock().contains_key(id)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut HashMap<ObjectId, u32>)) {
+        let mut counts = self.counts.lock();
+        change(&mut counts);
+        self.has_any.store(!counts.is_empty(), SeqCst);
+    }
+
+    fn add(&self, ids: Vec<ObjectId>) {
+        self.update(|counts| ids.into_iter().for_each(|id| *counts.entry(id).or_default() += 1));
+    }
+
+    fn remove(&self, ids: Vec<ObjectId>) {
+        self.update(|counts| {
+            for id in ids {
+                match counts.entry(id) {
+                    Entry::Occupied(count) if *count.get() == 1 => drop(count.remove()),
+                    entry => drop(entry.and_modify(|count| *count -= 1)),
+                }
+            }
+        });
+    }
+}
+
+#[derive(Clone)]
+pub struct TransactionsArgs {
+    pub objects: Arc<dyn ObjectAccess>,
+    pub store: Arc<dyn ObjectStore>,
+    pub router: ShardRouter,
+    pub unapplied: Arc<UnappliedObjects>,
+    pub status_cell: Arc<StatusCell<TransactionStats>>,
+}
+
+pub struct TransactionsActor {
+    args: TransactionsArgs,
+    driver: Driver<TransactionCoordinator>,
+    transactions: HashMap<OpId, Reply<Result<Committed, TransactionFailure>>>,
+    waits: HashMap<OpId, Reply<WaitOutcome>>,
+    last_op: OpId,
+    sweep_at: MonotonicUs,
+    /// The number of sweeps. Two in a row cover the same page of the intents.
+    sweeps: u64,
+    sweep_after: Option<String>,
+}
+
+type TransactionsCx<'a> = ActorContext<'a, TransactionsMsg>;
+
+impl Worker for TransactionsActor {
+    type Msg = TransactionsMsg;
+    type Args = TransactionsArgs;
+
+    fn start(args: &TransactionsArgs, cx: &TransactionsCx<'_>) -> Result<Self, String> {
+        args.unapplied.update(HashMap::clear);
+        let options = TransactionOptions::default();
+        let mut driver =
+            Driver::new(cx, TransactionCoordinator::new(options, args.status_cell.read()));
+        driver.wake_after(cx, SWEEP_INTERVAL_US);
+        Ok(Self {
+            args: args.clone(),
+            driver,
+            transactions: HashMap::new(),
+            waits: HashMap::new(),
+            last_op: 0,
+            sweep_at: MonotonicUs(0),
+            sweeps: 0,
+            sweep_after: None,
+        })
+    }
+
+    fn handle(&mut self, cx: &TransactionsCx<'_>, message: TransactionsMsg) -> HandlerResult {
+        let (now, trace) = (cx.system.clock.monotonic(), cx.request.trace);
+        let left_us = cx.request.deadline.map_or(SWEEP_INTERVAL_US, |at| at.since(now));
+        let deadline = now.plus_us(left_us - RESPONSE_MARGIN_US.min(left_us / 10));
+        self.last_op += 1;
+        let op = self.last_op;
+        let event = match message {
+            TransactionsMsg::Begin { operations, reply } => {
+                self.transactions.insert(op, reply);
+                TransactionEvent::Begin {
+                    op,
+                    operations,
+                    key: trace.idempotency_key,
+                    deadline,
+                    trace,
+                }
+            }
+            TransactionsMsg::Wait { id, read, priority, since, reply } => {
+                self.waits.insert(op, reply);
+                TransactionEvent::Wait { op, id, read, priority, since, deadline, trace }
+            }
+            TransactionsMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message)
+            {
+                Err(outcome) => return Ok(outcome),
+                Ok(DriverEvent::Completed(event)) => event,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => self.on_due(cx, now),
+            },
+        };
+        for effect in self.driver.step(cx, event, &*self.args.objects) {
+            self.execute(cx, effect);
+        }
+        self.args.status_cell.set(self.driver.machine().stats());
+        Ok(Outcome::Done("stepped"))
+    }
+}
+
+impl TransactionsActor {
+    /// Returns the next sweep if it is due, and otherwise a tick.
+    fn on_due(&mut self, cx: &TransactionsCx<'_>, now: MonotonicUs) -> TransactionEvent {
+        if now < self.sweep_at {
+            self.driver.wake_after(cx, self.sweep_at.since(now));
+            return TransactionEvent::Tick;
+        }
+        self.sweep_at = now.plus_us(SWEEP_INTERVAL_US);
+        self.driver.wake_after(cx, SWEEP_INTERVAL_US);
+        let after = self.sweep_after.clone();
+        let intents = self.args.store.intents(&ListingQuery {
+            prefix: String::new(),
+            after,
+            limit: SWEPT_MAX,
+        });
+        self.sweeps += 1;
+        if self.sweeps.is_multiple_of(2) {
+            self.sweep_after = intents.get(SWEPT_MAX - 1).map(|(id, _)| id.to_string());
+        }
+        TransactionEvent::Sweep { intents }
+    }
+
+    fn execute(&mut self, cx: &TransactionsCx<'_>, effect: TransactionEffect) {
+        match effect {
+            TransactionEffect::Execute { ticket, id, operation, deadline, trace } => {
+                // The step belongs to its transaction's trace, whichever message has caused it.
+                let request = RequestContext { trace, deadline: Some(deadline) };
+                let executed = self.args.objects.execute(request, id, operation);
+                let event = move |result: Result<_, NoResponse>| TransactionEvent::Executed {
+                    ticket,
+                    result: result.unwrap_or(Err(StepError::UNKNOWN)),
+                };
+                self.driver.spawn(&cx.with_request(request), async { Ok(executed.await) }, event);
+            }
+            TransactionEffect::SaveRolledBack { ticket, id, locked } => {
+                let saved = self.args.objects.save_rolled_back(id, *locked);
+                let event = move |saved: Result<bool, NoResponse>| TransactionEvent::Saved {
+                    ticket,
+                    is_durable: saved.unwrap_or(false),
+                };
+                self.driver.spawn(cx, async { Ok(saved.await) }, event);
+            }
+            TransactionEffect::Repair { id } => {
+                let (router, from) = (self.args.router.clone(), Arc::clone(cx.me.name()));
+                cx.tasks.spawn(async move {
+                    router
+                        .run_to_outcome(&from, RequestContext::default(), &id, RegisterOp::Repair)
+                        .await;
+                });
+            }
+            TransactionEffect::Complete { op, result } => {
+                if let Some(reply) = self.transactions.remove(&op) {
+                    reply.send(result);
+                }
+            }
+            TransactionEffect::Resume { op, outcome } => {
+                if let Some(reply) = self.waits.remove(&op) {
+                    reply.send(outcome);
+                }
+            }
+            TransactionEffect::Applying(ids) => self.args.unapplied.add(ids),
+            TransactionEffect::Applied(ids) => self.args.unapplied.remove(ids),
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! `nomad txn`.
+
+use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::Args;
+use http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use rand::{TryRngCore as _, rngs::OsRng};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::{
+    args::{ConnectionArgs, Output},
+    client::{ApiClient, CliRequest, CliResponse},
+    error::CliError,
+    format::one_line,
+    objects::{self, pretty},
+    transaction_operation,
+};
+use nomad_core::model::{
+    byte_order_mark,
+    trace::{TraceContext, TraceId},
+};
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
+const ATTEMPTS_MAX: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// `nomad txn`.
+#[derive(Debug, Args)]
+pub(super) struct TransactionArgs {
+    /// The operations, one per argument; if there are none, JSON is read from standard input
+    #[arg(value_name = "OPERATION", value_parser = transaction_operation::parse)]
+    pub operations: Vec<String>,
+    /// Read the operations as JSON from this file; - is standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "operations")]
+    pub file: Option<PathBuf>,
+    /// The idempotency key, of 32 hex digits [default: a random one]
+    #[arg(long, value_name = "ID", value_parser = request_id)]
+    pub request_id: Option<TraceId>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// The verb and the id of each operation of a request.
+#[derive(Deserialize)]
+struct RequestJson {
+    operations: Vec<BTreeMap<String, TargetJson>>,
+}
+
+#[derive(Deserialize)]
+struct TargetJson {
+    id: String,
+}
+
+#[derive(Deserialize)]
+struct ResponseJson {
+    results: Vec<ResultJson>,
+    replayed: bool,
+}
+
+#[derive(Deserialize)]
+struct ResultJson {
+    status: u16,
+    version: Option<String>,
+    number: Option<i64>,
+    object: Option<ObjectJson>,
+}
+
+#[derive(Deserialize)]
+struct ObjectJson {
+    value: String,
+}
+
+fn request_id(text: &str) -> Result<TraceId, String> {
+    let context = TraceContext::parse_request_id(text);
+    context.map(|it| it.trace).ok_or("it must be 32 lower-case hex digits, not all 0".to_owned())
+}
+
+/// Returns the request body, before any node is looked up.
+pub(super) fn read_body(args: &TransactionArgs) -> Result<Vec<u8>, CliError> {
+    if !args.operations.is_empty() {
+        return Ok(format!(r#"{{"operations":[{}]}}"#, args.operations.join(",")).into_bytes());
+    }
+    objects::check(None, args.file.as_deref()).map_err(|_| CliError::NoOperations)?;
+    objects::value(None, args.file.as_deref())
+}
+
+pub(super) async fn run(
+    client: &ApiClient,
+    args: &TransactionArgs,
+    body: &[u8],
+) -> Result<Vec<u8>, CliError> {
+    let key = args.request_id.map_or_else(random_key, Ok)?;
+    let response = send(client, key, body).await?;
+    if args.output == Output::Json {
+        let mut document: Map<String, Value> = response.json()?;
+        document.insert("requestId".into(), key.to_string().into());
+        return Ok(pretty(&document.into()));
+    }
+    let ResponseJson { results, replayed } = response.json()?;
+    // The node has accepted the body, so it parses.
+    let request = serde_json::from_slice(byte_order_mark::strip(body).unwrap_or(body));
+    let operations = request.map(|it: RequestJson| it.operations).unwrap_or_default();
+    let mut page = String::new();
+    for ((verb, target), result) in operations.iter().flatten().zip(&results) {
+        let _ = writeln!(page, "{}", one_line(&describe(verb, &target.id, result)));
+    }
+    let when = if replayed { " by an earlier request" } else { "" };
+    let durability = one_line(response.header("nomad-durability").unwrap_or("unknown"));
+    let _ = writeln!(page, "committed{when}, durable: {durability}");
+    Ok(page.into_bytes())
+}
+
+fn random_key() -> Result<TraceId, CliError> {
+    let mut bytes = [0; 16];
+    OsRng.try_fill_bytes(&mut bytes).map_err(CliError::setup("make an idempotency key"))?;
+    Ok(TraceId(u128::from_be_bytes(bytes).max(1)))
+}
+
+/// Sends the transaction, and again with the same key while a retry may succeed.
+async fn send(client: &ApiClient, key: TraceId, body: &[u8]) -> Result<CliResponse, CliError> {
+    let digits = HeaderValue::from_bytes(&key.digits()).map_err(CliError::setup("send the key"))?;
+    let request = CliRequest::new(Method::POST, "/nomad/v1/transaction", "commit the transaction")
+        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
+        .header(REQUEST_ID, digits)
+        .body(body.to_vec());
+    let (mut attempts, mut may_have_committed) = (0, false);
+    loop {
+        let error = match client.send(request.clone()).await {
+            Err(error) if error.is_transient() || error.is_unreachable() => error,
+            response => return response,
+        };
+        // A later 503 says nothing about this attempt.
+        may_have_committed |= match &error {
+            CliError::Refused { refused, .. } => refused.status == StatusCode::GATEWAY_TIMEOUT,
+            _ => true,
+        };
+        attempts += 1;
+        match (attempts == ATTEMPTS_MAX, may_have_committed) {
+            (true, true) => return Err(CliError::OutcomeUnknown { key, cause: Box::new(error) }),
+            (true, false) => return Err(error),
+            (false, _) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+fn describe(verb: &str, id: &str, result: &ResultJson) -> String {
+    let what = match (verb, &result.version) {
+        ("delete", _) => "deleted",
+        (_, None) => "absent",
+        _ if result.status == StatusCode::CREATED => "created",
+        ("get", _) => "read",
+        ("check", _) => "checked",
+        ("increment", _) => "incremented",
+        ("patch", _) => "patched",
+        ("touch", _) => "touched",
+        _ => "replaced",
+    };
+    let mut line = format!("{what} {id}");
+    if let Some(version) = &result.version {
+        let _ = write!(line, ", version {version}");
+    }
+    if let Some(number) = result.number {
+        let _ = write!(line, ": {number}");
+    }
+    if let Some(value) = result.object.as_ref().and_then(|it| STANDARD.decode(&it.value).ok()) {
+        let _ = write!(line, ": {}", String::from_utf8_lossy(&value));
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use warp::Filter as _;
+
+    use super::*;
+    use crate::{Credentials, bench::RestBase};
+
+    const KEY: TraceId = TraceId(0xabc);
+
+    /// Sends a transaction to a server that responds with `statuses` in turn, and asserts that it
+    /// gets as many requests, all with the same key.
+    async fn send_to(statuses: &'static [u16]) -> Result<CliResponse, CliError> {
+        let keys = Arc::new(Mutex::new(Vec::new()));
+        let received = Arc::clone(&keys);
+        let respond = warp::header("nomad-request-id").map(move |key: String| {
+            let mut keys = received.lock().unwrap();
+            keys.push(key);
+            warp::reply::with_status("{}", StatusCode::from_u16(statuses[keys.len() - 1]).unwrap())
+        });
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let base: RestBase = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+        tokio::spawn(warp::serve(respond).incoming(listener).run());
+        let client = ApiClient::new(base, Credentials::default(), Duration::from_secs(30)).unwrap();
+        let result = send(&client, KEY, b"{}").await;
+        assert_eq!(*keys.lock().unwrap(), vec![KEY.to_string(); statuses.len()]);
+        result
+    }
+
+    #[tokio::test]
+    async fn retries_use_one_key_and_remember_an_unknown_outcome() {
+        let (committed, refused, unavailable, unknown) = tokio::join!(
+            send_to(&[504, 503, 200]),
+            send_to(&[412]),
+            send_to(&[503, 429, 503]),
+            send_to(&[504, 503, 503]),
+        );
+        assert!(committed.is_ok(), "{committed:?}");
+        assert!(matches!(refused, Err(CliError::Refused { .. })), "{refused:?}");
+        assert!(unavailable.unwrap_err().is_transient());
+        let unknown = unknown.unwrap_err().to_string();
+        assert!(unknown.contains(&format!("--request-id {KEY}")), "{unknown}");
+    }
+}

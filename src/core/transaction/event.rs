@@ -1,0 +1,259 @@
+//! Events, effects, options and counters of the transaction coordinator.
+
+use super::{Committed, LockedObject, Operation, Priority, RefusalCause, TransactionError};
+use crate::{
+    home::{
+        GroupName,
+        group_message::{HomeError, ObjectOp},
+    },
+    model::{
+        object::{Object, ObjectId, Version},
+        time::MonotonicUs,
+        trace::{IdempotencyKey, TraceContext, Traceable},
+    },
+    register::{OpId, RegisterOutcome, error::ReplicationError},
+    state_machine::Ticket,
+};
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum TransactionEvent {
+    /// Starts a transaction whose operations are valid. Ends with [`TransactionEffect::Complete`].
+    Begin {
+        op: OpId,
+        operations: Vec<(ObjectId, Operation)>,
+        key: Option<IdempotencyKey>,
+        deadline: MonotonicUs,
+        trace: TraceContext,
+    },
+    /// A single operation has met an intent. Ends with [`TransactionEffect::Resume`].
+    Wait {
+        op: OpId,
+        id: ObjectId,
+        /// What a read has found; `None` for a write.
+        read: Option<Box<LockedObject>>,
+        /// The same for each attempt of the operation, as is `since`.
+        priority: Priority,
+        since: MonotonicUs,
+        deadline: MonotonicUs,
+        trace: TraceContext,
+    },
+    /// The intents in this node's replicas, with their lock numbers. Those that the previous sweep
+    /// has reported too are resolved (transaction rule 13).
+    Sweep {
+        intents: Vec<(ObjectId, Version)>,
+    },
+    /// Completion of [`TransactionEffect::Execute`].
+    Executed {
+        ticket: Ticket,
+        result: Result<RegisterOutcome, StepError>,
+    },
+    /// Completion of [`TransactionEffect::SaveRolledBack`].
+    Saved {
+        ticket: Ticket,
+        is_durable: bool,
+    },
+    Tick,
+}
+
+impl Traceable for TransactionEvent {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Executed { .. } => "Executed",
+            Self::Saved { .. } => "Saved",
+            _ => "Other",
+        }
+    }
+}
+
+/// The failure of a round at an object's home.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StepError {
+    Replication(ReplicationError),
+    Home(HomeError),
+}
+
+impl StepError {
+    /// The round may have taken effect. After any other error it has not, and never will.
+    pub const UNKNOWN: Self = Self::Replication(ReplicationError::Unknown);
+}
+
+/// Each effect with a ticket gets exactly one completion, if only on timeout.
+#[derive(Debug, Clone, PartialEq)]
+pub enum TransactionEffect {
+    /// Run an operation at the object's home. One that is not repeatable must be delivered at most
+    /// once.
+    Execute {
+        ticket: Ticket,
+        id: ObjectId,
+        operation: ObjectOp,
+        deadline: MonotonicUs,
+        trace: TraceContext,
+    },
+    /// Put an intent's value into the lost-and-found, since its primary's group is lost.
+    SaveRolledBack { ticket: Ticket, id: ObjectId, locked: Box<LockedObject> },
+    /// Write an object's chosen value back to all its replicas in this group.
+    Repair { id: ObjectId },
+    /// Respond to a transaction's caller.
+    Complete { op: OpId, result: Result<Committed, TransactionFailure> },
+    /// Respond to a single operation's caller.
+    Resume { op: OpId, outcome: WaitOutcome },
+    /// A transaction is committed, and its values for these objects are being applied. Precedes its
+    /// `Complete`.
+    Applying(Vec<ObjectId>),
+    /// The attempt to apply them has ended.
+    Applied(Vec<ObjectId>),
+}
+
+/// The reason why a transaction has not committed, or is not known to have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TransactionFailure {
+    Whole(TransactionError),
+    /// The operation with this index is refused. Nothing changed.
+    Refused {
+        index: usize,
+        id: ObjectId,
+        current: Option<Version>,
+        cause: RefusalCause,
+    },
+    /// The object of the operation with this index is unavailable. Nothing changed.
+    Unavailable {
+        index: usize,
+        id: ObjectId,
+        error: StepError,
+    },
+}
+
+/// The end of a single operation's wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WaitOutcome {
+    /// The intent is gone: run the operation again.
+    Retry,
+    /// The result of the read.
+    Read(Option<Object>),
+    /// Nothing changed.
+    Failed(StepError),
+}
+
+/// State outside the coordinator that a step may read.
+pub trait TransactionEnv {
+    /// Returns whether a group was declared lost.
+    fn is_lost(&self, group: &GroupName) -> bool;
+}
+
+/// Counters since the node started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TransactionStats {
+    /// Transactions that this node is coordinating.
+    pub in_flight: u64,
+    /// Transactions that have committed.
+    pub commits: u64,
+    /// Transactions of which an operation was refused.
+    pub refusals: u64,
+    /// Attempts that were rolled back and started again.
+    pub aborts: u64,
+    /// Transactions that failed otherwise, or whose outcome is unknown.
+    pub failures: u64,
+    /// Times that an operation met an intent.
+    pub waits: u64,
+    /// Transactions that this node has aborted or finished in place of their coordinators.
+    pub recoveries: u64,
+}
+
+/// Limits and timing. Times are in microseconds.
+#[derive(Debug, Clone)]
+pub struct TransactionOptions {
+    /// Maximum number of transactions and waits in flight; more are refused as busy.
+    pub in_flight_max: usize,
+    /// How long an operation waits before it aborts a younger transaction or finishes a committed
+    /// one.
+    pub patience_us: u64,
+    /// How long an intent may stay before anybody aborts its transaction.
+    pub intent_timeout_us: u64,
+    /// Upper bound of the first delay between two attempts. It doubles with each.
+    pub backoff_us: u64,
+    pub backoff_max_us: u64,
+    /// Timeout of work that no caller waits for.
+    pub background_timeout_us: u64,
+    /// Planted bugs.
+    #[cfg(test)]
+    pub faults: TransactionFaults,
+}
+
+impl Default for TransactionOptions {
+    fn default() -> Self {
+        Self {
+            in_flight_max: 16_384,
+            patience_us: 20_000,
+            intent_timeout_us: 1_000_000,
+            backoff_us: 2_000,
+            backoff_max_us: 50_000,
+            background_timeout_us: 5_000_000,
+            #[cfg(test)]
+            faults: TransactionFaults::NONE,
+        }
+    }
+}
+
+impl TransactionOptions {
+    /// Returns the fault flags, which are all off outside tests.
+    pub(super) const fn faults(&self) -> TransactionFaults {
+        #[cfg(test)]
+        return self.faults;
+        #[cfg(not(test))]
+        return TransactionFaults::NONE;
+    }
+}
+
+/// Fault flags: planted bugs that the simulation must catch. The registers and the coordinator each
+/// take a copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TransactionFaults {
+    /// Transaction rule 1: single writes and merges change a locked object.
+    pub writer_ignores_intent: bool,
+    /// Transaction rule 1: a locked object expires.
+    pub locked_object_expires: bool,
+    /// Transaction rule 2: a transaction has the same name in each lock of its primary.
+    pub named_by_client: bool,
+    /// Transaction rule 4: a commit succeeds without the intent.
+    pub commit_without_intent: bool,
+    /// Transaction rule 5: any intent of the transaction is applied.
+    pub apply_any_lock: bool,
+    /// Transaction rule 6: the primary is applied along with the secondaries.
+    pub release_primary_early: bool,
+    /// Transaction rule 7: a secondary is rolled back after a timeout, without its primary.
+    pub roll_back_on_timeout: bool,
+    /// Transaction rule 8: a safe read returns the old value.
+    pub reader_ignores_intent: bool,
+    /// Transaction rule 8: a safe read returns the old value if the primary has no intent.
+    pub reader_trusts_missing_primary: bool,
+    /// Transaction rule 9: a commit without a response counts as not done.
+    pub unknown_reported_as_aborted: bool,
+    /// Transaction rule 11: the idempotency records are not consulted.
+    pub forgets_keys: bool,
+    /// Transaction rule 11: a refusal is reported without aborting the primary first.
+    pub refuses_without_abort: bool,
+    /// Transaction rule 12: the tombstone of a locked absent object has a new version.
+    pub placeholder_is_newest: bool,
+    /// Transaction rule 12: a locked object is transferred without its intent.
+    pub transfer_ignores_intent: bool,
+}
+
+impl TransactionFaults {
+    /// All flags off.
+    pub const NONE: Self = Self {
+        writer_ignores_intent: false,
+        locked_object_expires: false,
+        named_by_client: false,
+        commit_without_intent: false,
+        apply_any_lock: false,
+        release_primary_early: false,
+        roll_back_on_timeout: false,
+        reader_ignores_intent: false,
+        reader_trusts_missing_primary: false,
+        unknown_reported_as_aborted: false,
+        forgets_keys: false,
+        refuses_without_abort: false,
+        placeholder_is_newest: false,
+        transfer_ignores_intent: false,
+    };
+}

@@ -1,0 +1,176 @@
+//! Transactions: validates a request and passes it to the `transactions` actor, and gives that actor
+//! its access to the objects.
+
+use std::sync::Arc;
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use crate::{DurabilityScope, HomePath, ServiceCall, ServiceError, conflicts::ConflictResolver};
+use nomad_actors::transactions::{ObjectAccess, TransactionsMsg};
+use nomad_core::{
+    access::Verb,
+    group::StorageMode,
+    home::{GroupName, group_message::ObjectOp},
+    model::{
+        change::{Change, WriteRefusal},
+        object::ObjectId,
+    },
+    register::{RegisterOutcome, error::ReplicationError},
+    transaction::{
+        Committed, LockedObject, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause,
+        StepError, TRANSACTION_BYTES_MAX, TransactionEnv, TransactionError, TransactionFailure,
+    },
+};
+use nomad_runtime::RequestContext;
+
+impl ServiceCall {
+    /// Executes operations on several objects atomically.
+    ///
+    /// # Errors
+    /// Nothing has changed, unless the error's outcome is unknown. Then all of it may take effect.
+    pub async fn transaction(
+        &mut self,
+        mut operations: Vec<(ObjectId, Operation)>,
+    ) -> Result<Committed, ServiceError> {
+        (self.scope, self.provenance) = (DurabilityScope::Local, None);
+        if !(1..=OPERATIONS_MAX).contains(&operations.len()) {
+            return Err(TransactionError::Count { count: operations.len() }.into());
+        }
+        let service = Arc::clone(&self.service);
+        service.await_group(self.cx).await?;
+        let mut sent_bytes = 0;
+        for (index, (id, operation)) in operations.iter_mut().enumerate() {
+            self.check_operation(id, operation, &mut sent_bytes).map_err(|cause| {
+                ServiceError::Operation {
+                    index,
+                    id: id.clone(),
+                    current: None,
+                    cause: cause.into(),
+                }
+            })?;
+        }
+        let changes = operations.iter().filter_map(|(id, it)| Some((id, it.change()?)));
+        let mut replicas = None;
+        for (id, change) in changes {
+            service.writes.check_store(change)?;
+            if change.is_delete() {
+                service.writes.homes.location_cache.forget(id);
+            }
+            replicas = replicas.into_iter().chain([self.count_replicas(id, None)]).min();
+        }
+        if replicas.is_some() {
+            self.register_idempotency_key(self.cx)?;
+        }
+        service.writes.await_fast_writes(operations.iter().map(|(id, _)| id)).await;
+
+        let start = service.system.clock.monotonic();
+        let make = |reply| TransactionsMsg::Begin { operations, reply };
+        let asked = service.writes.homes.transactions.ask(self.from, self.cx, make).await;
+        service
+            .latencies
+            .on_write(StorageMode::Safe, service.system.clock.monotonic().since(start));
+        let result = asked.map_err(ServiceError::of_change)?;
+        if matches!(result, Ok(_) | Err(TransactionFailure::Refused { .. })) {
+            self.scope = DurabilityScope::Quorum;
+        }
+        let mut committed = result?;
+        self.replicas = replicas;
+        for output in &mut committed.outputs {
+            // The transaction has committed, so a bound that cannot be read hides the position.
+            if let OperationOutput::Read(object) = output
+                && self.hide_position(object).await.is_err()
+            {
+                object.iter_mut().for_each(|object| object.position = None);
+            }
+        }
+        Ok(committed)
+    }
+
+    /// Checks an operation's grants and content, and adds its value's size to `sent_bytes`.
+    fn check_operation(
+        &self,
+        id: &ObjectId,
+        operation: &mut Operation,
+        sent_bytes: &mut u64,
+    ) -> Result<(), ServiceError> {
+        let change = match operation {
+            Operation::Get(_) | Operation::Check(_) => return self.check(Verb::Read, id),
+            Operation::Change(Change::Move { .. }) => return Err(TransactionError::Move.into()),
+            Operation::Change(change) => change,
+        };
+        self.check_change(id, change)?;
+        self.validate(change)?;
+        *sent_bytes += change.value_bytes() as u64;
+        match *sent_bytes {
+            len_bytes if len_bytes > TRANSACTION_BYTES_MAX => {
+                Err(TransactionError::TooLarge { len_bytes }.into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl From<StepError> for ServiceError {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Replication(error) => error.into(),
+            StepError::Home(error) => error.into(),
+        }
+    }
+}
+
+impl From<TransactionFailure> for ServiceError {
+    fn from(failure: TransactionFailure) -> Self {
+        let (index, id, current, cause) = match failure {
+            TransactionFailure::Whole(error) => return error.into(),
+            TransactionFailure::Unavailable { index, id, error } => (index, id, None, error.into()),
+            TransactionFailure::Refused { index, id, current, cause } => match cause {
+                RefusalCause::Write(reused @ WriteRefusal::IdempotencyKeyReused { .. }) => {
+                    return reused.into();
+                }
+                RefusalCause::Write(refusal) => (index, id, current, refusal.into()),
+                RefusalCause::TooLarge { len_bytes } => {
+                    (index, id, None, TransactionError::TooLarge { len_bytes }.into())
+                }
+            },
+        };
+        Self::Operation { index, id, current, cause: Box::new(cause) }
+    }
+}
+
+/// Reaches objects through the home path.
+pub(crate) struct HomeAccess {
+    pub homes: HomePath,
+    pub conflicts: ConflictResolver,
+    pub from: Arc<str>,
+}
+
+impl TransactionEnv for HomeAccess {
+    fn is_lost(&self, group: &GroupName) -> bool {
+        self.homes.is_lost(group)
+    }
+}
+
+impl ObjectAccess for HomeAccess {
+    fn execute(
+        &self,
+        cx: RequestContext,
+        id: ObjectId,
+        operation: ObjectOp,
+    ) -> BoxFuture<'static, Result<RegisterOutcome, StepError>> {
+        let (homes, from) = (self.homes.clone(), Arc::clone(&self.from));
+        Box::pin(async move {
+            match homes.run_once(&from, cx, &id, &operation).await {
+                Ok((outcome, _)) => Ok(outcome),
+                Err(ServiceError::Home(error)) => Err(StepError::Home(error)),
+                Err(ServiceError::NotDone(error)) => Err(StepError::Replication(error)),
+                Err(_) => Err(StepError::Replication(ReplicationError::Unknown)),
+            }
+        })
+    }
+
+    fn save_rolled_back(&self, id: ObjectId, locked: LockedObject) -> BoxFuture<'static, bool> {
+        let conflicts = self.conflicts.clone();
+        async move { conflicts.record_rolled_back(&id, &locked).await }.boxed()
+    }
+}
