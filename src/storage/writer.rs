@@ -490,9 +490,9 @@ fn can_linger(job: &StoreJob) -> bool {
         }
         StoreJob::Registers(job) => {
             let is_fast = |register: &Option<Register>| {
-                let version =
-                    register.as_ref().and_then(|register| register.value.latest_version());
-                version.is_some_and(HybridClock::is_fast)
+                // A transaction waits for its intent, whatever the object's last write was.
+                let unlocked = register.as_ref().filter(|it| it.history.intent().is_none());
+                unlocked.and_then(|it| it.value.latest_version()).is_some_and(HybridClock::is_fast)
             };
             !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))
         }
