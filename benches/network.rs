@@ -203,7 +203,7 @@ async fn measure_network(
     load::fill(writers, VALUE_BYTES, flags.keys()).await.context("creating the objects")?;
     for mut client in connect(1, Mode::Safe).await? {
         for key in (0..flags.keys()).map(|index| load::key(VALUE_BYTES, index)) {
-            let request = Request { kind: Kind::Get, key, value: Bytes::new() };
+            let request = Request::new(Kind::Get, key, Bytes::new());
             client.call(request).await.context("looking up the objects")?;
         }
     }
@@ -219,7 +219,7 @@ async fn measure_network(
                 Kind::Create => {
                     (network.clients(row.clients, row.mode, true).await?, CREATE_DURATION_FACTOR)
                 }
-                Kind::Get | Kind::Update | Kind::Increment => {
+                Kind::Get | Kind::Update | Kind::Increment | Kind::Transaction => {
                     (connect(row.clients, row.mode).await?, 1)
                 }
             };
@@ -244,7 +244,9 @@ async fn measure(network: &Nodes, clients: Vec<NodeClient>, plan: &Plan) -> Resu
     let (run, _clients) = load::drive(clients, plan).await?;
     let scraped_bytes = match plan.kind {
         Kind::Get => 0,
-        Kind::Create | Kind::Update | Kind::Increment => wait_until_drained(network).await?,
+        Kind::Create | Kind::Update | Kind::Increment | Kind::Transaction => {
+            wait_until_drained(network).await?
+        }
     };
     let bytes = loopback_bytes()?.saturating_sub(bytes_before + scraped_bytes);
     let usage = meter.end(run.done as f64)?;

@@ -242,6 +242,17 @@ impl EtcdClient {
             read = current.context("a failed swap without the current value")?;
         }
     }
+
+    /// Puts a value under two keys in one `Txn` without conditions.
+    async fn put_both(&mut self, keys: [Bytes; 2], value: &Bytes) -> Result<()> {
+        let puts = keys.map(|key| PutRequest { key, value: value.clone() });
+        let success = puts.map(|put| RequestOp { range: None, put: Some(put) }).into();
+        let path = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
+        let response: TxnResponse =
+            self.unary(path, TxnRequest { success, ..TxnRequest::default() }).await?;
+        ensure!(response.succeeded && response.responses.len() == 2, "a transaction was refused");
+        Ok(())
+    }
 }
 
 impl Client for EtcdClient {
@@ -249,6 +260,9 @@ impl Client for EtcdClient {
         let key = Bytes::from(request.key);
         if request.kind == Kind::Increment {
             return self.increment(key).await;
+        }
+        if let Some(second_key) = request.second_key {
+            return self.put_both([key, second_key.into()], &request.value).await;
         }
         if request.kind == Kind::Get {
             let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");

@@ -30,6 +30,8 @@ pub enum Kind {
     Get,
     /// Adds 1 to the counter that all workers share.
     Increment,
+    /// Overwrites two existing keys atomically. No other worker uses them.
+    Transaction,
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +40,15 @@ pub struct Request {
     pub key: String,
     /// Empty for a read and an increment.
     pub value: Bytes,
+    /// The other key of a transaction, which gets the same value.
+    pub second_key: Option<String>,
+}
+
+impl Request {
+    /// A request for one key.
+    pub fn new(kind: Kind, key: String, value: Bytes) -> Self {
+        Self { kind, key, value, second_key: None }
+    }
 }
 
 /// One worker's client.
@@ -102,6 +113,12 @@ pub fn key(size_bytes: usize, index: u64) -> String {
     format!("bench:{size_bytes}:k{index:07}")
 }
 
+/// Returns the key that a worker uses in this turn. Each worker cycles through its own `share` of
+/// the prefilled keys.
+fn own_key(plan: &Plan, worker: u64, share: u64, turn: u64) -> String {
+    key(plan.size_bytes, worker * share + turn % share)
+}
+
 struct WorkerStats {
     histogram: Histogram<u64>,
     counted: u64,
@@ -116,6 +133,7 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
     let values = ValuePool::of(plan.size_bytes);
     let begin = now() + plan.warmup;
     let end = begin + plan.duration;
+    let share = plan.keys / clients.len().max(1) as u64;
     let mut workers = JoinSet::new();
     for (number, mut client) in clients.into_iter().enumerate() {
         let (plan, values) = (Arc::clone(&plan), values.clone());
@@ -130,16 +148,19 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                 let key = match plan.kind {
                     Kind::Create => format!("new:{}:{}:{number}:{next}", plan.size_bytes, plan.run),
                     Kind::Increment => "bench:counter".to_owned(),
+                    Kind::Transaction => own_key(&plan, number as u64, share, 2 * next),
                     Kind::Update | Kind::Get => {
                         key(plan.size_bytes, rng.random_range(0..plan.keys))
                     }
                 };
+                let second_key = (plan.kind == Kind::Transaction)
+                    .then(|| own_key(&plan, number as u64, share, 2 * next + 1));
                 let value = match plan.kind {
                     Kind::Get | Kind::Increment => Bytes::new(),
-                    Kind::Create | Kind::Update => values.sample(&mut rng),
+                    Kind::Create | Kind::Update | Kind::Transaction => values.sample(&mut rng),
                 };
                 let started = now();
-                let request = Request { kind: plan.kind, key, value };
+                let request = Request { kind: plan.kind, key, value, second_key };
                 let ended = match tokio::time::timeout(TIMEOUT, client.call(request)).await {
                     Ok(ended) => ended,
                     // Abort: a late response would be mistaken for that of the next request.
@@ -197,7 +218,7 @@ pub async fn fill<C: Client>(clients: Vec<C>, size_bytes: usize, keys: u64) -> R
             let mut rng = SmallRng::seed_from_u64(first);
             for index in (first..keys).step_by(count as usize) {
                 let (key, value) = (key(size_bytes, index), values.sample(&mut rng));
-                client.call(Request { kind: Kind::Create, key, value }).await?;
+                client.call(Request::new(Kind::Create, key, value)).await?;
             }
             anyhow::Ok(client)
         });

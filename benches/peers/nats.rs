@@ -63,9 +63,7 @@ impl Nats {
             if response.get("error").is_some_and(|error| !already_exists(error)) {
                 bail!("{response}");
             }
-            client
-                .call(Request { kind: Kind::Update, key: "ready".into(), value: "yes".into() })
-                .await
+            client.call(Request::new(Kind::Update, "ready".into(), "yes".into())).await
         })
         .await?;
         Ok(Some(Self { _servers: servers, ports }))

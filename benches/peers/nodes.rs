@@ -10,11 +10,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use bytes::Bytes;
 use nomad::cli::{Connector, Credentials, bench::RestBase};
 use nomad::proto::{
     groupstorage::{
-        GetObjectRequest, IncrementRequest, PutObjectRequest, UpdateObjectRequest,
-        group_storage_service_client::GroupStorageServiceClient,
+        BatchPut, GetObjectRequest, IncrementRequest, PutObjectRequest, TransactionOperation,
+        TransactionRequest, UpdateObjectRequest,
+        group_storage_service_client::GroupStorageServiceClient, transaction_operation::Operation,
     },
     models::GameObjectGrpc,
     peerservice::{RemovePeerRequest, peer_service_client::PeerServiceClient},
@@ -319,9 +321,16 @@ impl NodeClient {
     }
 }
 
+/// A put without a condition.
+fn put_operation(id: String, value: Bytes) -> TransactionOperation {
+    let object = Some(GameObjectGrpc { id, value, ..GameObjectGrpc::default() });
+    let operation = Some(Operation::Put(BatchPut { object, create: false }));
+    TransactionOperation { operation, ..TransactionOperation::default() }
+}
+
 impl Client for NodeClient {
     async fn call(&mut self, request: Request) -> Result<()> {
-        let Request { kind, key: id, value } = request;
+        let Request { kind, key: id, value, second_key } = request;
         let done = match kind {
             Kind::Get => {
                 let call = self.with_mode(GetObjectRequest { id });
@@ -340,6 +349,13 @@ impl Client for NodeClient {
             Kind::Increment => {
                 let call = self.with_mode(IncrementRequest { id, ..IncrementRequest::default() });
                 self.client.increment(call).await?.into_inner().number > 0
+            }
+            Kind::Transaction => {
+                let ids = std::iter::once(id).chain(second_key);
+                let operations = ids.map(|id| put_operation(id, value.clone())).collect();
+                let call = self.with_mode(TransactionRequest { operations });
+                let results = self.client.transaction(call).await?.into_inner().results;
+                results.iter().map(|result| result.status).eq([204, 204])
             }
         };
         if done { Ok(()) } else { bail!("{kind:?} was refused") }

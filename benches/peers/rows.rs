@@ -235,6 +235,17 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
         size_bytes: 0,
         concurrency: 64,
     });
+    rows.extend([1, 16].map(|concurrency| Row {
+        name: format!("safe-transaction-100B-{concurrency}"),
+        subject: Subject::Safe,
+        baseline: Subject::Etcd,
+        references: Vec::new(),
+        target: 0.5,
+        aim: None,
+        kind: Kind::Transaction,
+        size_bytes: 100,
+        concurrency,
+    }));
     for (kind, verb) in [(Kind::Create, "put"), (Kind::Get, "get")] {
         for concurrency in concurrencies.iter().copied() {
             rows.push(Row {
