@@ -40,7 +40,7 @@ use final_checks::check_final_state;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role},
-    eventually, instant_now,
+    eventually, fault_time, instant_now,
     netns::Lab,
     report, seed, soak,
 };
@@ -55,14 +55,6 @@ const FAILED_MAX: Duration = Duration::from_secs(2);
 
 /// These tests run one at a time: a small machine is too slow for two.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-/// How long faults are injected: `seconds` in the normal suite.
-fn run_time(seconds: u64) -> Duration {
-    let configured = std::env::var("NOMAD_FAULT_SECONDS").ok();
-    let configured =
-        configured.map(|text| text.parse().expect("NOMAD_FAULT_SECONDS is not a number"));
-    Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
-}
 
 /// A cluster that repairs, cleans up and removes dead members within seconds. Its request timeout
 /// is shorter than the clients'.
@@ -118,7 +110,7 @@ async fn promise_safe_operations_are_linearizable_under_faults() {
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
-    injector.inject_faults(&FAULTS, run_time(40)).await;
+    injector.inject_faults(&FAULTS, fault_time(40)).await;
     heal_and_check(injector, &workload, seed).await;
 }
 
@@ -148,7 +140,7 @@ async fn promise_safe_operations_are_linearizable_under_partitions() {
     cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT * 2).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
     let mut rng = SmallRng::seed_from_u64(seed ^ 7);
-    let end = workload.histories.now() + u64::try_from(run_time(20).as_nanos()).unwrap();
+    let end = workload.histories.now() + u64::try_from(fault_time(20).as_nanos()).unwrap();
     while workload.histories.now() < end {
         let (one, distance) = (rng.random_range(0..MEMBERS), rng.random_range(1..MEMBERS));
         let other = (one + distance) % MEMBERS;
@@ -187,7 +179,7 @@ async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
     injector.inject_one(&[Fault::RunClone]).await;
     injector.inject_one(&[Fault::Rollback]).await;
     let faults = [Fault::RunClone, Fault::Rollback, Fault::Kill, Fault::KillSuperPeer];
-    injector.inject_faults(&faults, run_time(1)).await;
+    injector.inject_faults(&faults, fault_time(1)).await;
     heal_and_check(injector, &workload, seed).await;
 }
 
@@ -234,7 +226,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
     assert_clock_moves(&cluster, &clocks).await;
     let (mut injector, workload) = start_under_load(cluster, seed, [6, 0, 4]).await;
     let mut rng = SmallRng::seed_from_u64(seed ^ 11);
-    let end = workload.histories.now() + u64::try_from(run_time(20).as_nanos()).unwrap();
+    let end = workload.histories.now() + u64::try_from(fault_time(20).as_nanos()).unwrap();
     let mut number = 0;
     while workload.histories.now() < end {
         // Skew one clock at a time: with a wrong majority, the wrong clocks cannot be identified.
@@ -394,7 +386,7 @@ async fn single_node_is_linearizable_under_faults() {
     cluster.add(Role::SuperPeer).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
     injector
-        .inject_faults(&[Fault::Kill, Fault::Pause, Fault::Stop, Fault::KillAll], run_time(10))
+        .inject_faults(&[Fault::Kill, Fault::Pause, Fault::Stop, Fault::KillAll], fault_time(10))
         .await;
     heal_and_check(injector, &workload, seed).await;
 }

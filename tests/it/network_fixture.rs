@@ -1,6 +1,6 @@
 //! A network whose groups have given sizes, and the checks that its tests share.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 
 use futures::{StreamExt as _, future::join_all, stream};
 use serde_json::Value;
@@ -10,7 +10,9 @@ use crate::{
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, free_port},
         eventually,
+        host::NetNamespace,
         http::{Http, HttpResponse, segment},
+        netns::Host,
         node::Node,
     },
 };
@@ -34,6 +36,8 @@ pub struct Network {
     pub cluster: Cluster,
     pub groups: Vec<Group>,
     replication_factor: usize,
+    /// The host of each node, by number. A node without one runs on this machine's loopback.
+    hosts: Vec<(NetNamespace, Ipv4Addr)>,
 }
 
 impl Network {
@@ -45,10 +49,21 @@ impl Network {
 
     /// Like [`start`](Self::start), with the settings of an empty `cluster`.
     pub async fn start_in(cluster: Cluster, sizes: &[usize], replication_factor: usize) -> Self {
+        Self::start_on(&[], cluster, sizes, replication_factor).await
+    }
+
+    /// Like [`start_in`](Self::start_in), with node `n` on host `n`.
+    pub async fn start_on(
+        hosts: &[Host],
+        cluster: Cluster,
+        sizes: &[usize],
+        replication_factor: usize,
+    ) -> Self {
+        let hosts = hosts.iter().map(|host| (host.netns.clone(), host.address)).collect();
         let cluster = cluster
             .env("NODE_MAXPEERS", sizes[0])
             .env("NODE_STORAGE_REPLICATIONFACTOR", replication_factor);
-        let mut network = Self { cluster, groups: Vec::new(), replication_factor };
+        let mut network = Self { cluster, groups: Vec::new(), replication_factor, hosts };
         for (group, size) in sizes.iter().enumerate() {
             network.add_group(*size, 0..group).await;
         }
@@ -69,6 +84,9 @@ impl Network {
                 .env("NODE_PORTS_OVERLAY", free_port())
                 .env("NODE_POSITION_X", x)
                 .env("NODE_POSITION_Y", 5);
+            if let Some((netns, address)) = self.hosts.get(self.cluster.len()) {
+                builder = builder.netns(netns).env("NODE_LISTEN", address);
+            }
             for peer in &peers {
                 builder = builder.arg("--bootstrap").arg(&self.cluster.node(*peer).overlay());
             }

@@ -114,6 +114,14 @@ pub fn soak() -> bool {
     std::env::var_os("NOMAD_SOAK").is_some()
 }
 
+/// How long a test injects faults: `NOMAD_FAULT_SECONDS`, ten minutes in a soak, or else `seconds`.
+pub fn fault_time(seconds: u64) -> Duration {
+    let configured = std::env::var("NOMAD_FAULT_SECONDS").ok();
+    let configured =
+        configured.map(|text| text.parse().expect("NOMAD_FAULT_SECONDS is not a number"));
+    Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
+}
+
 /// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or
 /// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`. In `tests/it` its name
 /// also begins with `long_`, by which `.ci/run` selects it.
