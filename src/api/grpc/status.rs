@@ -31,7 +31,10 @@ pub(super) fn response(error: &ApiError, id: TraceId) -> Response<Body> {
 }
 
 pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
-    let text = truncate_middle(&error.detail);
+    // An object id is sent once in base64, so each of its bytes costs a quarter of one of the text.
+    let object = error.operation.as_ref().and_then(|operation| operation.id.as_ref());
+    let id_bytes = object.map_or(0, |id| id.as_str().len());
+    let text = truncate_middle(&error.detail, TEXT_BYTES_MAX - id_bytes / 4);
     let mut details = ErrorDetails::new();
     let metadata = error.operation.as_deref().map(operation_metadata).unwrap_or_default();
     details.set_error_info(error.code.as_str(), "nomad", metadata);
@@ -84,11 +87,11 @@ pub(super) fn decode_error(status: &Status) -> ApiError {
 
 /// Cuts the middle out of a long text, because the start says what failed and the end how to fix
 /// it.
-fn truncate_middle(text: &str) -> Cow<'_, str> {
-    if text.len() <= TEXT_BYTES_MAX {
+fn truncate_middle(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    if text.len() <= max_bytes {
         return text.into();
     }
-    let half = TEXT_BYTES_MAX / 2;
+    let half = max_bytes / 2;
     let start = text.get(..text.floor_char_boundary(half)).unwrap_or_default();
     let end = text.get(text.ceil_char_boundary(text.len() - half)..).unwrap_or_default();
     format!("{start} [...] {end}").into()
@@ -133,15 +136,22 @@ mod tests {
     fn long_detail_is_truncated_in_the_middle() {
         let detail = format!("first {} last", "ü".repeat(9_000));
         let (id, current) = ("x".repeat(1_024).parse().ok(), Some(Default::default()));
-        let operation = Some(Box::new(FailedOperation { index: 63, id, current }));
-        let error = ApiError { operation, ..ApiError::invalid("id", detail) };
-        let response = response(&error, ID);
-        let bytes: usize =
-            response.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        assert!(bytes < 7 << 10, "{bytes}");
-        let status = Status::from_header_map(response.headers()).unwrap();
-        assert!(status.message().starts_with("first ü") && status.message().ends_with("ü last"));
+        for operation in [None, Some(Box::new(FailedOperation { index: 63, id, current }))] {
+            let error = ApiError { operation, ..ApiError::invalid("id", &detail) };
+            let response = response(&error, ID);
+            let bytes: usize = response
+                .headers()
+                .iter()
+                .map(|(name, value)| name.as_str().len() + value.len())
+                .sum();
+            assert!(bytes < 7 << 10, "{bytes}");
+            let status = Status::from_header_map(response.headers()).unwrap();
+            assert!(
+                status.message().starts_with("first ü") && status.message().ends_with("ü last")
+            );
+        }
     }
+
     #[test]
     fn decode_failure_maps_to_client_or_limit_error() {
         let limit = ApiError::new(ErrorCode::RequestTimeout, "too slow");
