@@ -36,7 +36,7 @@ fn long_walkers_example_runs() {
     run_example(walkers::main, 2 * RESPONSE_TIMEOUT);
 }
 
-async fn start(dir: &tempfile::TempDir) -> Node {
+pub async fn start(dir: &tempfile::TempDir) -> Node {
     let mut config = Config::default();
     config.network.name = format!("embedded-{}", std::process::id());
     config.node.data_dir = Some(dir.path().into());

@@ -77,6 +77,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     const HOLDERS: &str = "src/network/overlay/tests/holders.rs";
     const OUTBOX: &str = "src/actors/outbox/tests.rs";
     const STORE: &str = "tests/store/objects.rs";
+    const TRANSACTIONS: &str = "tests/it/transactions.rs";
     const ACTORS: &str = "src/runtime/supervisor.rs";
     const WATCHED: Expectation =
         TestedBy("tests/it/watch_edges.rs", "metrics_and_status_count_watches_and_live_moves");
@@ -325,6 +326,12 @@ fn rows() -> Vec<(&'static str, Expectation)> {
             ),
         ),
         ("conflicts_dropped", Exactly(0.0)),
+        ("transactions", TestedBy(TRANSACTIONS, "library_trade_is_atomic_traced_and_counted")),
+        ("transactions_in_flight", Exactly(0.0)),
+        ("transaction_aborts", Exactly(0.0)),
+        ("transaction_waits", Exactly(0.0)),
+        ("transaction_recoveries", Exactly(0.0)),
+        ("intents", TestedBy(TRANSACTIONS, "transaction_spans_groups_and_shows_its_intent")),
         ("watch_active", WATCHED),
         ("watch_connections", WATCHED),
         ("watch_objects", WATCHED),
