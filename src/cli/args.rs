@@ -13,6 +13,7 @@ use super::{
     bench::{BenchArgs, RestBase},
     credentials::CredentialArgs,
     edits::{IncrementArgs, PatchArgs, TouchArgs},
+    files::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
     help,
     security::{NetworkCommand, TokenCommand},
     transaction::TransactionArgs,
@@ -141,6 +142,12 @@ pub(super) enum Command {
     /// Restore objects from a snapshot on standard input
     #[command(after_help = help::RESTORE)]
     Restore(ConnectionArgs),
+    /// Create or replace objects from CSV, GeoJSON or NDJSON
+    #[command(after_help = IMPORT_HELP)]
+    Import(ImportArgs),
+    /// Write objects as CSV, GeoJSON or NDJSON
+    #[command(after_help = EXPORT_HELP)]
+    Export(ExportArgs),
     /// Create, rotate and use the key of a secure network
     #[command(after_help = help::NETWORK)]
     Network {
@@ -701,7 +708,7 @@ fn write_modes() -> [PossibleValue; 2] {
 }
 
 /// Parser for write modes, with help for each value.
-fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
+pub(super) fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
     PossibleValuesParser::new(write_modes()).try_map(|text| text.parse::<StorageMode>())
 }
 

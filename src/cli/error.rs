@@ -8,6 +8,7 @@ use super::{
     bench::{BenchError, RestBase},
     client::CliRefusal,
     credentials::CredentialError,
+    files::FileError,
     format::one_line,
     security::SecurityCommandError,
 };
@@ -57,6 +58,9 @@ pub(super) enum CliError {
     /// `nomad network` or `nomad token` failed.
     #[error(transparent)]
     Security(#[from] SecurityCommandError),
+    /// `nomad import` or `nomad export` failed.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// The request timed out; its outcome is unknown.
     #[error(
         "no response from the node at {url} within {}; the outcome is unknown; --timeout allows more time",

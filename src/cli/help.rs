@@ -45,7 +45,7 @@ const SECTIONS: [(&str, &[&str]); 5] = [
         ],
     ),
     ("Secure a network", &["network", "token"]),
-    ("More", &["snapshot", "restore", "bench", "completions"]),
+    ("More", &["import", "export", "snapshot", "restore", "bench", "completions"]),
 ];
 
 const EXAMPLES: &str = "\

@@ -14,6 +14,7 @@ mod credentials;
 mod dev;
 mod edits;
 mod error;
+mod files;
 mod format;
 mod groups;
 mod help;
@@ -216,6 +217,10 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         }
         Command::Restore(connection) => {
             run_and_print(&connection, async |client| snapshot::restore(&client).await)?;
+        }
+        Command::Import(args) => files::import(&args)?,
+        Command::Export(args) => {
+            with_client(&args.connection, async |client| files::export(&client, &args).await)?;
         }
         Command::Network { command } => security::network::run(command)?,
         Command::Token { command } => security::token::run(command)?,

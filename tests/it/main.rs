@@ -25,6 +25,7 @@ mod byte_order_mark;
 mod clocks;
 mod cluster_harness;
 mod command_line;
+mod command_line_files;
 mod command_line_keys;
 mod command_line_process;
 mod command_line_secure;

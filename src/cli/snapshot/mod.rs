@@ -32,10 +32,10 @@ use nomad_core::model::object::Version;
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;
 /// Number of objects that are read concurrently.
-const READS_MAX: usize = 16;
+pub(super) const READS_MAX: usize = 16;
 /// The time for which a request to a temporarily unavailable node is repeated, and the delay.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 
@@ -60,32 +60,32 @@ enum SnapshotLine {
 /// An object with all client-settable attributes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SavedObject {
-    id: String,
+pub(super) struct SavedObject {
+    pub id: String,
     /// Version in the source group. A restore assigns a new one.
     version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    content_type: Option<String>,
+    pub content_type: Option<String>,
     /// Unix seconds. Release d81b4b0 neither writes nor reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     creation_time: Option<u64>,
     /// Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    expires: Option<u64>,
+    pub expires: Option<u64>,
     /// `x,y` or `x,y,z`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    position: Option<String>,
+    pub position: Option<String>,
     /// The position's payload, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    position_detail: Option<String>,
+    pub position_detail: Option<String>,
     /// In base64.
-    value: String,
+    pub value: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct ListedObject {
-    id: String,
+pub(super) struct ListedObject {
+    pub id: String,
     version: String,
     content_type: Option<String>,
     creation_time: Option<u64>,
@@ -143,7 +143,10 @@ fn write(line: &SnapshotLine) -> Result<(), CliError> {
 ///
 /// Takes the newer result of both modes: a safe read misses a fast write that only this node has, and
 /// a fast read may return a stale value or position. The value is fetched twice only if they differ.
-async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedObject>, CliError> {
+pub(super) async fn read(
+    client: &ApiClient,
+    listed: &ListedObject,
+) -> Result<Option<SavedObject>, CliError> {
     let send = async |method: Method, mode: &'static str| {
         let request = || {
             let path = format!("/nomad/v1/objects/{}", encode(&listed.id));
@@ -200,7 +203,7 @@ impl SavedObject {
 }
 
 /// Retries transient errors, such as an election or overload, for a bounded time.
-async fn send_with_retry(
+pub(super) async fn send_with_retry(
     client: &ApiClient,
     make_request: impl Fn() -> CliRequest,
 ) -> Result<CliResponse, CliError> {

@@ -1,0 +1,82 @@
+//! Concurrent requests to `POST /nomad/v1/batch`.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, StatusCode, header};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    client::{ApiClient, CliRequest},
+    error::CliError,
+    objects::MODE,
+    snapshot::send_with_retry,
+};
+use nomad_core::group::StorageMode;
+
+/// The number of batches in flight.
+pub(super) const BATCHES_MAX: usize = 4;
+/// The most operations that a node accepts in a batch.
+pub(super) const OPERATIONS_MAX: usize = 1_000;
+/// The size of the objects in a batch of several, a quarter of a node's default limit.
+pub(super) const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Point {
+    pub x: f64,
+    pub y: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub z: Option<f64>,
+}
+
+#[derive(Deserialize)]
+struct Results<T> {
+    results: Vec<T>,
+}
+
+pub(super) struct Batches<'a> {
+    pub client: &'a ApiClient,
+    /// Completes "cannot ..".
+    action: &'static str,
+    completed: Cell<u64>,
+}
+
+impl<'a> Batches<'a> {
+    pub fn new(client: &'a ApiClient, action: &'static str) -> Self {
+        Self { client, action, completed: Cell::new(0) }
+    }
+
+    /// Sends operations in JSON, and returns one result for each. `None` if the batch is too large.
+    pub async fn send<T: DeserializeOwned>(
+        &self,
+        operations: &[&str],
+        mode: StorageMode,
+    ) -> Result<Option<Vec<T>>, CliError> {
+        let body = Bytes::from(format!(r#"{{"operations":[{}]}}"#, operations.join(",")));
+        let request = || {
+            CliRequest::new(Method::POST, "/nomad/v1/batch", self.action)
+                .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
+                .header(MODE, HeaderValue::from_static(mode.as_str()))
+                .body(body.clone())
+        };
+        let response = loop {
+            let completed = self.completed.get();
+            match send_with_retry(self.client, request).await {
+                // Under a rate limit, one batch can lose to the others for any length of time.
+                Err(error) if error.is_transient() && self.completed.get() > completed => {}
+                Err(CliError::Refused { refused, .. })
+                    if refused.status == StatusCode::PAYLOAD_TOO_LARGE =>
+                {
+                    return Ok(None);
+                }
+                response => break response?,
+            }
+        };
+        self.completed.set(self.completed.get() + 1);
+        let Results { results } = response.json()?;
+        match results.len() == operations.len() {
+            true => Ok(Some(results)),
+            false => Err(self.client.unexpected("a batch lacks the results of some operations")),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! `nomad export`: lists the network's objects, reads them in batches and writes them in the order
+//! of their ids.
+
+use std::{
+    fs::{self, Permissions},
+    io::{self, Write, stdout},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    pin::pin,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::Deserialize;
+
+use super::{
+    FileError, Format,
+    args::ExportArgs,
+    bar::Bar,
+    batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX, Point},
+    json_record::json_string,
+    record::Record,
+    writer::Writer,
+};
+use crate::{
+    client::ApiClient,
+    error::CliError,
+    format::{pluralize, print_status},
+    list::{ObjectsPage, Scope},
+    output::FileMark,
+    snapshot::{self, ListedObject, READS_MAX, SavedObject, send_with_retry},
+};
+use nomad_core::{group::StorageMode, model::position::Spot, world::Position};
+
+/// After a failure, an output file is as it was before.
+pub(crate) async fn export(client: &ApiClient, args: &ExportArgs) -> Result<(), CliError> {
+    let count = match args.file.as_deref().filter(|path| path.as_os_str() != "-") {
+        Some(path) => to_file(client, args, path).await.map_err(|error| match error {
+            CliError::Output(source) => {
+                FileError::Write { path: path.display().to_string(), source }.into()
+            }
+            error => error,
+        }),
+        None => {
+            let mark = FileMark::of(stdout());
+            let written = write_all(client, args, stdout()).await;
+            // What the output still buffers must not follow the roll-back.
+            let _ = stdout().flush();
+            if written.as_ref().is_err_and(|error| !error.is_broken_pipe())
+                && !matches!(mark.map(FileMark::roll_back), Some(Ok(())))
+            {
+                print_status("the output is incomplete");
+            }
+            written
+        }
+    }?;
+    print_status(&format!("{} exported", pluralize(count, "object")));
+    Ok(())
+}
+
+/// Writes a temporary file beside `path`, and renames it once it is complete.
+async fn to_file(client: &ApiClient, args: &ExportArgs, path: &Path) -> Result<u64, CliError> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let permissions = match fs::metadata(&path) {
+        Ok(existing) if existing.is_file() => existing.permissions(),
+        Ok(_) => Err(io::Error::other("it is not a regular file; use standard output"))?,
+        Err(_) => Permissions::from_mode(0o666),
+    };
+    let directory = path.parent().unwrap_or(&path);
+    let mut builder = tempfile::Builder::new();
+    let file = builder.prefix(".nomad-export-").permissions(permissions).tempfile_in(directory)?;
+    let count = write_all(client, args, file.as_file()).await?;
+    file.as_file().sync_all()?;
+    file.persist(&path).map_err(|error| error.error)?;
+    Ok(count)
+}
+
+async fn write_all(
+    client: &ApiClient,
+    args: &ExportArgs,
+    into: impl Write,
+) -> Result<u64, CliError> {
+    let format = args.format.or_else(|| Format::of_name(args.file.as_ref()?));
+    let mut writer = Writer::new(format.unwrap_or(Format::Ndjson), args.reformat, into)?;
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let pages = stream::try_unfold(Some(None), async |cursor: Option<Option<String>>| {
+        let Some(cursor) = cursor else { return Ok::<_, CliError>(None) };
+        let ObjectsPage { items, next, .. } = list(client, prefix, cursor).await?;
+        Ok(Some((stream::iter(split(items)).map(Ok::<_, CliError>), next.map(Some))))
+    });
+    let batches = Batches::new(client, "read the objects");
+    let reads = pages.try_flatten().map_ok(|listed| read_batch(&batches, listed));
+    let (mut reads, mut bar) = (pin!(reads.try_buffered(BATCHES_MAX)), Bar::new("exported"));
+    while let Some(records) = reads.try_next().await? {
+        records.iter().try_for_each(|record| writer.add(record))?;
+        bar.add(records.len(), None);
+    }
+    drop(bar);
+    writer.finish()
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    size: usize,
+    #[serde(flatten)]
+    object: ListedObject,
+}
+
+async fn list(
+    client: &ApiClient,
+    prefix: &str,
+    cursor: Option<String>,
+) -> Result<ObjectsPage<Listed>, CliError> {
+    let request = || Scope::Network.request(prefix, cursor.clone());
+    let large = || request().query([("limit", Some(OPERATIONS_MAX.to_string()))]);
+    match send_with_retry(client, large).await {
+        // The node's `limits.pageSize` is lower.
+        Err(CliError::Refused { refused, .. }) if refused.field.as_deref() == Some("limit") => {
+            send_with_retry(client, request).await?.json()
+        }
+        response => response?.json(),
+    }
+}
+
+/// Divides a page into batches by size.
+fn split(page: Vec<Listed>) -> Vec<Vec<ListedObject>> {
+    let (mut batches, mut size_bytes) = (Vec::<Vec<_>>::new(), 0);
+    for Listed { size, object } in page {
+        size_bytes += size;
+        match batches.last_mut() {
+            Some(batch) if size_bytes <= BATCH_BYTES_MAX => batch.push(object),
+            _ => {
+                batches.push(vec![object]);
+                size_bytes = size;
+            }
+        }
+    }
+    batches
+}
+
+#[derive(Deserialize)]
+struct GetResult {
+    object: Option<ReadObject>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ReadObject {
+    id: String,
+    value: String,
+    version: String,
+    content_type: Option<String>,
+    ttl: u64,
+    position: Option<Point>,
+    position_version: Option<String>,
+    position_detail: Option<String>,
+}
+
+/// Reads the objects that still exist. Where a safe and a fast read fail or differ, the object is
+/// read as for a snapshot, which retries and takes the newer result.
+async fn read_batch(
+    batches: &Batches<'_>,
+    listed: Vec<ListedObject>,
+) -> Result<Vec<Record>, CliError> {
+    let get = |listed: &ListedObject| format!(r#"{{"get":{{"id":{}}}}}"#, json_string(&listed.id));
+    let gets: Vec<_> = listed.iter().map(get).collect();
+    let gets: Vec<_> = gets.iter().map(String::as_str).collect();
+    let read = async |mode| {
+        let results = batches.send::<GetResult>(&gets, mode).await?;
+        let objects = results.into_iter().flatten().map(|result| result.object);
+        Ok::<_, CliError>(objects.chain(std::iter::repeat_with(|| None)))
+    };
+    let both = read(StorageMode::Safe).await?.zip(read(StorageMode::Fast).await?);
+    let client = batches.client;
+    let records = stream::iter(listed.iter().zip(both)).map(async |(listed, both)| {
+        let record = match both {
+            (Some(safe), Some(fast))
+                if safe.version == fast.version
+                    && safe.position_version == fast.position_version =>
+            {
+                Some(of_batch(safe))
+            }
+            _ => snapshot::read(client, listed).await?.map(of_snapshot),
+        };
+        let malformed = || client.unexpected(format!("the object {:?} is malformed", listed.id));
+        record.map(|record| record.ok_or_else(malformed)).transpose()
+    });
+    records.buffered(READS_MAX).filter_map(async |read| read.transpose()).try_collect().await
+}
+
+fn of_batch(object: ReadObject) -> Option<Record> {
+    let ReadObject { id, value, content_type, ttl, position, position_detail, .. } = object;
+    let detail = STANDARD.decode(position_detail.unwrap_or_default()).ok()?.into();
+    let spot = position.map(|Point { x, y, z }| Spot { at: Position { x, y }, z, detail });
+    let expires = (ttl > 0).then_some(ttl);
+    Some(Record { id, value: STANDARD.decode(value).ok()?, content_type, expires, spot })
+}
+
+fn of_snapshot(object: SavedObject) -> Option<Record> {
+    let SavedObject { id, value, content_type, expires, position, position_detail, .. } = object;
+    let detail = STANDARD.decode(position_detail.unwrap_or_default()).ok()?.into();
+    let spot = position.map(|text| text.parse::<Spot>()).transpose().ok()?;
+    let spot = spot.map(|spot| Spot { detail, ..spot });
+    Some(Record { id, value: STANDARD.decode(value).ok()?, content_type, expires, spot })
+}

@@ -1,0 +1,119 @@
+//! A record as named fields, and as a row of NDJSON or GeoJSON.
+
+use std::{borrow::Cow, collections::HashSet};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+
+use super::{
+    args::ReadOptions,
+    cell,
+    json_record::{self, FEATURE_START, Members, compact, json_string},
+    record::{GEOJSON, JSON, Record},
+    roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, MEMBER_PREFIX, VALUE},
+};
+
+/// A larger value is written in base64, because escapes could make it exceed the size of a row.
+const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// A value with more members is written whole.
+pub(super) const MEMBERS_MAX: usize = 1_000;
+
+/// The names and compact JSON of a value's members.
+pub(super) type Spread<'a> = Vec<(String, Cow<'a, str>)>;
+
+/// Returns the members of a value that is a JSON object, if an import would join them to the same
+/// bytes, or with `reformat` to the same JSON.
+pub(super) fn spread(value: &[u8], reformat: bool) -> Option<Spread<'_>> {
+    let text = as_text(value)?;
+    let Members(members) = Members::parse(text.trim_ascii_start(), "").ok()?;
+    let mut names = HashSet::new();
+    let is_distinct =
+        members.iter().all(|(name, _)| cell::is_printable(name) && names.insert(name));
+    if !is_distinct || members.len() > MEMBERS_MAX {
+        return None;
+    }
+    let members: Spread<'_> =
+        members.into_iter().map(|(name, json)| (name, compact(json))).collect();
+    (reformat || object(members.iter().map(|(name, json)| (name, json))) == text).then_some(members)
+}
+
+/// Returns the reserved columns of a record, with their text. `is_spread` if the value has columns
+/// of its own.
+pub(super) fn reserved(record: &Record, is_spread: bool) -> Vec<(&'static str, Cow<'_, str>)> {
+    let mut fields = Vec::new();
+    if !is_spread {
+        let encoded = || (BASE64, STANDARD.encode(&record.value).into());
+        fields.push(as_text(&record.value).map_or_else(encoded, |text| (VALUE, text.into())));
+    }
+    let content_type = record.content_type.as_deref();
+    if content_type != is_spread.then_some(JSON) {
+        fields.push((CONTENT_TYPE, content_type.unwrap_or_default().into()));
+    }
+    fields.extend(record.expires.map(|at| (EXPIRES, at.to_string().into())));
+    let detail = record.spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
+    fields.extend(detail.map(|detail| (DETAIL, STANDARD.encode(detail).into())));
+    fields
+}
+
+/// Returns the columns `x`, `y` and `z`, as far as the record has them.
+pub(super) fn coordinates(record: &Record) -> Vec<(&'static str, String)> {
+    let Some(spot) = &record.spot else { return Vec::new() };
+    let numbers = [("x", Some(spot.at.x)), ("y", Some(spot.at.y)), ("z", spot.z)];
+    numbers.into_iter().filter_map(|(name, number)| Some((name, number?.to_string()))).collect()
+}
+
+/// A line of NDJSON, without its end.
+pub(super) fn line(record: &Record, reformat: bool) -> String {
+    let own = [("id", json_string(&record.id))].into_iter().chain(coordinates(record));
+    let own = own.map(|(name, json)| (name.to_owned(), json.into()));
+    object(own.chain(properties(record, reformat, true)))
+}
+
+pub(super) fn feature(record: &Record, reformat: bool) -> String {
+    let start = format!(r#"{FEATURE_START}"id":{},"#, json_string(&record.id));
+    if record.content_type.as_deref() == Some(GEOJSON)
+        && let Some(rest) = as_text(&record.value).and_then(|it| it.strip_prefix(FEATURE_START))
+    {
+        let shape = format!("{start}{rest}");
+        if json_record::parse(&shape, &ReadOptions::default(), true).as_ref() == Ok(record) {
+            return shape;
+        }
+    }
+    let numbers: Vec<_> = coordinates(record).into_iter().map(|(_, number)| number).collect();
+    let geometry = match numbers.is_empty() {
+        true => "null".to_owned(),
+        false => format!(r#"{{"type":"Point","coordinates":[{}]}}"#, numbers.join(",")),
+    };
+    let properties = object(properties(record, reformat, false));
+    format!(r#"{start}"geometry":{geometry},"properties":{properties}}}"#)
+}
+
+fn properties(record: &Record, reformat: bool, is_flat: bool) -> Spread<'_> {
+    let members = spread(&record.value, reformat);
+    let reserved = reserved(record, members.is_some()).into_iter().map(|(name, text)| {
+        (name.to_owned(), if name == EXPIRES { text } else { json_string(&text).into() })
+    });
+    let members = members.into_iter().flatten().map(|(name, json)| {
+        // The line must not look like GeoJSON.
+        let is_geojson =
+            || serde_json::from_str::<String>(&json).is_ok_and(|kind| kind.starts_with("Feature"));
+        match is_flat && name == "type" && is_geojson() {
+            true => (format!("{MEMBER_PREFIX}{name}"), json),
+            false => (roles::member_column(&name, is_flat).into_owned(), json),
+        }
+    });
+    members.chain(reserved).collect()
+}
+
+fn object(members: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> String {
+    let mut text = "{".to_owned();
+    for (name, json) in members {
+        let comma = if text.len() > 1 { "," } else { "" };
+        text.extend([comma, &json_string(name.as_ref()), ":", json.as_ref()]);
+    }
+    text + "}"
+}
+
+fn as_text(value: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(value).ok();
+    text.filter(|text| text.len() <= TEXT_BYTES_MAX && cell::is_printable(text))
+}

@@ -1,0 +1,197 @@
+//! Writes rows in batches, one batch at a time. All rows with one id take the same lane, so the
+//! last of them wins.
+
+use std::collections::{HashSet, VecDeque};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::{
+    batch::{BATCH_BYTES_MAX, Batches, OPERATIONS_MAX, Point},
+    record::{self, Record},
+    rows::id_hash,
+};
+use crate::{
+    bench::clock::now,
+    client::CliRefusal,
+    error::CliError,
+    snapshot::{RETRY_DELAY, RETRY_TIMEOUT},
+};
+use nomad_core::group::StorageMode;
+
+const TOO_LARGE: &str = "the value is larger than the node's node.storage.maxObjectBytes";
+
+/// A row on its way to the node.
+pub(super) struct Put {
+    line: u64,
+    pub id_hash: u64,
+    expires: Option<u64>,
+    pub operation: String,
+    /// Its share of the memory for rows.
+    pub permit: Option<OwnedSemaphorePermit>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+enum Operation<'a> {
+    Put {
+        id: &'a str,
+        value: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        content_type: Option<&'a str>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        position: Option<Point>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        position_detail: Option<String>,
+    },
+}
+
+impl Put {
+    pub fn of(line: u64, record: &Record) -> Result<Self, CliError> {
+        let Record { id, value, content_type, expires, spot } = record;
+        let detail = spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
+        let operation = serde_json::to_string(&Operation::Put {
+            id,
+            value: STANDARD.encode(value),
+            content_type: content_type.as_deref(),
+            ttl: *expires,
+            position: spot.as_ref().map(|spot| Point { x: spot.at.x, y: spot.at.y, z: spot.z }),
+            position_detail: detail.map(|detail| STANDARD.encode(detail)),
+        });
+        let operation = operation.map_err(CliError::setup("encode a row"))?;
+        Ok(Self { line, id_hash: id_hash(id), expires: *expires, operation, permit: None })
+    }
+}
+
+/// What became of a row.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Imported,
+    Expired,
+    Bad { line: u64, reason: String },
+}
+
+#[derive(Deserialize)]
+struct PutResult {
+    status: u16,
+    code: Option<String>,
+    #[serde(default)]
+    detail: String,
+}
+
+/// Writes the rows of `queue` until it is closed, and reports their outcomes batch by batch.
+pub(super) async fn run(
+    batches: &Batches<'_>,
+    mode: StorageMode,
+    mut queue: mpsc::Receiver<Put>,
+    report: impl Fn(Vec<Outcome>),
+) -> Result<(), CliError> {
+    let (mut pending, mut bytes_max) = (VecDeque::new(), BATCH_BYTES_MAX);
+    let mut failing_since = None;
+    loop {
+        if pending.is_empty() {
+            let Some(put) = queue.recv().await else { return Ok(()) };
+            pending.push_back(put);
+        }
+        // After a failure only the rows that are left are sent, so that the retries end.
+        while failing_since.is_none()
+            && pending.len() < OPERATIONS_MAX
+            && let Ok(put) = queue.try_recv()
+        {
+            pending.push_back(put);
+        }
+        let batch = take_batch(&mut pending, bytes_max);
+        let operations: Vec<_> = batch.iter().map(|put| put.operation.as_str()).collect();
+        let (outcomes, again, failure) = match (batches.send(&operations, mode).await?, &batch[..])
+        {
+            (Some(results), _) => settle(batch, results),
+            (None, [put]) => {
+                (vec![Outcome::Bad { line: put.line, reason: TOO_LARGE.into() }], Vec::new(), None)
+            }
+            (None, _) => {
+                bytes_max = operations.iter().map(|text| text.len()).sum::<usize>() / 2;
+                (Vec::new(), batch, None)
+            }
+        };
+        again.into_iter().rev().for_each(|put| pending.push_front(put));
+        let has_advanced = !outcomes.is_empty();
+        report(outcomes);
+        let since = failing_since.filter(|_| !has_advanced).unwrap_or_else(now);
+        failing_since = failure.is_some().then_some(since);
+        match failure {
+            Some(error) if now() - since >= RETRY_TIMEOUT => return Err(error),
+            Some(_) => tokio::time::sleep(RETRY_DELAY).await,
+            None => {}
+        }
+    }
+}
+
+/// Removes the first rows that fit into a batch, at least one.
+fn take_batch(pending: &mut VecDeque<Put>, bytes_max: usize) -> Vec<Put> {
+    let mut size_bytes = 0;
+    let fits = |put: &&Put| {
+        size_bytes += put.operation.len();
+        size_bytes <= bytes_max
+    };
+    let count = pending.iter().take_while(fits).count().max(1);
+    pending.drain(..count).collect()
+}
+
+/// Returns the outcomes of the finished rows, the rows to send again, and the first reason for that.
+fn settle(batch: Vec<Put>, results: Vec<PutResult>) -> (Vec<Outcome>, Vec<Put>, Option<CliError>) {
+    let (mut outcomes, mut again, mut failure) = (Vec::new(), Vec::new(), None);
+    let mut repeated_ids = HashSet::new();
+    for (put, PutResult { status, code, detail }) in batch.into_iter().zip(results) {
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        // A later row is repeated too, or the repetition of the earlier one would replace it.
+        if repeated_ids.contains(&put.id_hash) {
+            again.push(put);
+        } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            let refused = Box::new(CliRefusal { status, code, detail, field: None, request: None });
+            let what = format!("import line {}", put.line);
+            failure.get_or_insert(CliError::Refused { what, refused, hint: "" });
+            repeated_ids.insert(put.id_hash);
+            again.push(put);
+        } else if status.is_success() {
+            outcomes.push(Outcome::Imported);
+        } else if record::has_expired(put.expires) {
+            outcomes.push(Outcome::Expired);
+        } else {
+            outcomes.push(Outcome::Bad { line: put.line, reason: detail });
+        }
+    }
+    (outcomes, again, failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn puts(ids: &[&str]) -> Vec<Put> {
+        let record = |id: &str| Record { id: id.to_owned(), ..Record::default() };
+        ids.iter().zip(1..).map(|(id, line)| Put::of(line, &record(id)).unwrap()).collect()
+    }
+
+    #[test]
+    fn rows_after_a_transient_failure_of_their_id_are_repeated_in_order() {
+        let result = |status| PutResult { status, code: None, detail: "why".to_owned() };
+        let results = [201, 503, 201, 204, 400].map(result).into();
+        let (outcomes, again, failure) = settle(puts(&["a", "a", "b", "a", "c"]), results);
+        let bad = Outcome::Bad { line: 5, reason: "why".to_owned() };
+        assert_eq!(outcomes, [Outcome::Imported, Outcome::Imported, bad]);
+        assert_eq!(again.iter().map(|put| put.line).collect::<Vec<_>>(), [2, 4]);
+        assert_eq!(failure.unwrap().to_string(), "cannot import line 2: why");
+    }
+
+    #[test]
+    fn batch_has_the_rows_that_fit_and_at_least_one() {
+        let mut pending = VecDeque::from(puts(&["a", "b", "c", "d"]));
+        let size_bytes = pending[0].operation.len();
+        assert_eq!(take_batch(&mut pending, 2 * size_bytes + 1).len(), 2);
+        assert_eq!(take_batch(&mut pending, 0)[0].line, 3);
+    }
+}

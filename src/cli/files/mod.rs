@@ -1,0 +1,90 @@
+//! `nomad import` and `nomad export`: objects as CSV, GeoJSON or NDJSON. `docs/use/files.md`
+//! defines the formats.
+//!
+//! Invariant: reading what a writer wrote gives equal records.
+
+mod args;
+mod bar;
+mod batch;
+mod cell;
+mod csv_reader;
+mod csv_records;
+mod csv_writer;
+mod export;
+mod import;
+mod json_reader;
+mod json_record;
+mod json_writer;
+mod lane;
+mod record;
+mod roles;
+mod rows;
+#[cfg(test)]
+mod tests;
+mod text;
+mod writer;
+
+use std::{io, path::Path};
+
+use clap::ValueEnum;
+
+pub(super) use self::{
+    args::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
+    export::export,
+    import::import,
+};
+use super::format::pluralize;
+use nomad_core::model::truncate::truncate;
+
+/// Maximum size of a row: the largest object in base64, plus its metadata.
+const ROW_BYTES_MAX: usize = 96 * 1024 * 1024;
+/// Maximum length of a user's text in a message.
+const QUOTED_CHARS_MAX: usize = 60;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// A table with a header
+    Csv,
+    /// A FeatureCollection
+    Geojson,
+    /// One JSON object per line
+    Ndjson,
+}
+
+impl Format {
+    fn of_name(path: &Path) -> Option<Self> {
+        match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
+            "csv" | "tsv" => Some(Self::Csv),
+            "geojson" => Some(Self::Geojson),
+            "ndjson" | "jsonl" => Some(Self::Ndjson),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error("cannot read {path:?}: {source}")]
+    Open { path: String, source: io::Error },
+    /// The rest of the input cannot be read.
+    #[error("line {line}: {reason}")]
+    Unreadable { line: u64, reason: String },
+    /// Each of them has been reported or counted.
+    #[error("the input has {}; correct it and import it again", pluralize(*.0, "bad row"))]
+    BadRows(u64),
+    #[error("cannot write {path:?}: {source}")]
+    Write { path: String, source: io::Error },
+    #[error("cannot use a temporary file for the rows: {0}; TMPDIR names another directory")]
+    Spool(io::Error),
+}
+
+impl FileError {
+    fn at(line: u64, reason: impl ToString) -> Self {
+        Self::Unreadable { line, reason: reason.to_string() }
+    }
+}
+
+/// Shortens and escapes a user's text for a message.
+fn quoted(text: &str) -> String {
+    format!("{:?}", truncate(text, QUOTED_CHARS_MAX))
+}

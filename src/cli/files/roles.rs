@@ -1,0 +1,138 @@
+//! What a column means, by its name.
+
+use std::borrow::Cow;
+
+use super::{args::ReadOptions, quoted};
+
+/// The usual names of an id, the most preferred first.
+const ID_NAMES: &[&str] = &["id", "_id", "uuid", "fid", "objectid"];
+const X_NAMES: &[&str] = &["x", "lon", "lng", "long", "longitude"];
+const Y_NAMES: &[&str] = &["y", "lat", "latitude"];
+const Z_NAMES: &[&str] = &["z", "alt", "altitude", "elevation"];
+
+const RESERVED_PREFIX: &str = "nomad:";
+/// Precedes the name of a value's member that would otherwise have another meaning.
+pub(super) const MEMBER_PREFIX: &str = "nomad:value.";
+
+pub(super) const VALUE: &str = "nomad:value";
+pub(super) const BASE64: &str = "nomad:base64";
+pub(super) const CONTENT_TYPE: &str = "nomad:contentType";
+pub(super) const EXPIRES: &str = "nomad:expires";
+pub(super) const DETAIL: &str = "nomad:detail";
+pub(super) const RESERVED: [(&str, Role); 5] = [
+    (VALUE, Role::Value),
+    (BASE64, Role::Base64),
+    (CONTENT_TYPE, Role::ContentType),
+    (EXPIRES, Role::Expires),
+    (DETAIL, Role::Detail),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Id,
+    X,
+    Y,
+    Z,
+    Value,
+    Base64,
+    ContentType,
+    Expires,
+    Detail,
+    /// A member of the JSON value.
+    Member,
+}
+
+impl Role {
+    /// The name in the value of a column that is a member.
+    pub fn member_name(column: &str) -> &str {
+        column.strip_prefix(MEMBER_PREFIX).unwrap_or(column)
+    }
+}
+
+/// The roles that a row's columns may have besides the reserved ones.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    pub id: bool,
+    pub position: bool,
+}
+
+impl Wanted {
+    pub fn of(options: &ReadOptions) -> Self {
+        Self { id: !options.number_rows, position: !options.no_position }
+    }
+}
+
+/// Returns the role of each column. Fails if a name is ambiguous.
+pub(super) fn assign(
+    names: &[&str],
+    options: &ReadOptions,
+    wanted: Wanted,
+) -> Result<Vec<Role>, String> {
+    let mut roles = names.iter().map(|name| reserved(name)).collect::<Result<Vec<_>, _>>()?;
+    let mut searches = [
+        (Role::Id, "--id", &options.id, ID_NAMES, wanted.id),
+        (Role::X, "--x", &options.x, X_NAMES, wanted.position),
+        (Role::Y, "--y", &options.y, Y_NAMES, wanted.position),
+        (Role::Z, "--z", &options.z, Z_NAMES, wanted.position),
+    ];
+    // A column that a flag names is not available under its usual meaning.
+    searches.sort_by_key(|(_, _, given, ..)| given.is_none());
+    for (role, flag, given, usual, _) in searches.into_iter().filter(|search| search.4) {
+        let rank = |name: &str| match given {
+            Some(given) => is_named(name, given).then_some(usize::from(name != given)),
+            // Nothing tells whether `x` or `lon` is meant.
+            None if matches!(role, Role::X | Role::Y) => usual_rank(name, usual).map(|_| 0),
+            None => usual_rank(name, usual),
+        };
+        let free = names.iter().zip(&mut roles).filter(|(_, role)| **role == Role::Member);
+        let mut found: Vec<_> =
+            free.filter_map(|(name, slot)| Some((rank(name)?, *name, slot))).collect();
+        found.sort_by_key(|(rank, ..)| *rank);
+        match found.as_mut_slice() {
+            [(best, first, _), (next, second, _), ..] if best == next => {
+                let (first, second) = (quoted(first), quoted(second));
+                return Err(format!(
+                    "{first} and {second} have the same meaning; choose with {flag}"
+                ));
+            }
+            [(_, _, slot), ..] => **slot = role,
+            [] => {}
+        }
+    }
+    Ok(roles)
+}
+
+/// Whether a flag's value names the column.
+pub(super) fn is_named(name: &str, given: &str) -> bool {
+    name.trim().eq_ignore_ascii_case(given.trim())
+}
+
+/// Ignores case, and a unit as in `Lat (deg)`.
+fn usual_rank(name: &str, usual: &[&str]) -> Option<usize> {
+    let name = name.split_once(" (").map_or(name, |(name, _)| name).trim();
+    usual.iter().position(|usual| name.eq_ignore_ascii_case(usual))
+}
+
+fn reserved(name: &str) -> Result<Role, String> {
+    if !name.starts_with(RESERVED_PREFIX) || name.starts_with(MEMBER_PREFIX) {
+        return Ok(Role::Member);
+    }
+    let found = RESERVED.iter().find(|(reserved, _)| *reserved == name);
+    found.map(|(_, role)| *role).ok_or_else(|| {
+        format!("{} is none of {}", quoted(name), RESERVED.map(|(name, _)| name).join(", "))
+    })
+}
+
+/// Returns the column for a value's member. `is_flat` if the row also has the id and coordinates as
+/// columns.
+pub(super) fn member_column(name: &str, is_flat: bool) -> Cow<'_, str> {
+    let is_taken = |names: &&[&str]| usual_rank(name, names).is_some();
+    // The column `id` is preferred to the other usual names of an id.
+    let is_ambiguous = name.is_empty()
+        || name.trim() != name
+        || [&["id"], X_NAMES, Y_NAMES, Z_NAMES].iter().any(is_taken);
+    match name.starts_with(RESERVED_PREFIX) || (is_flat && is_ambiguous) {
+        true => format!("{MEMBER_PREFIX}{name}").into(),
+        false => name.into(),
+    }
+}

@@ -1,0 +1,247 @@
+//! Decodes a stream of bytes to UTF-8, and counts its lines.
+
+use std::io::{self, Read};
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+use super::{FileError, ROW_BYTES_MAX};
+
+const CHUNK_BYTES: usize = 64 * 1024;
+/// The size at which `peek` stops reading ahead.
+const PEEK_BYTES_MAX: usize = 1024 * 1024;
+/// The length of the longest signature, and of the longest character in UTF-8.
+const SIGNATURE_BYTES: usize = 4;
+/// Western European text has fewer consecutive bytes that are not ASCII.
+const FOREIGN_RUN_BYTES: usize = 4;
+
+/// Files that are taken for text by accident, and what to do with them.
+const SIGNATURES: [(&[u8], &str); 4] = [
+    (b"\x1f\x8b", "the input is compressed with gzip; pipe it through zcat"),
+    (b"PK\x03\x04", "the input is a workbook or a zip archive; save the sheet as CSV"),
+    (b"\xd0\xcf\x11\xe0", "the input is an Excel workbook; save the sheet as CSV"),
+    (b"\xff\xfe\0\0", "the input is encoded as UTF-32; save it as UTF-8"),
+];
+
+pub(super) struct Text<R> {
+    from: R,
+    has_started: bool,
+    has_ended: bool,
+    /// Bytes that are read but not decoded.
+    raw: Vec<u8>,
+    /// `None` while all bytes so far are ASCII.
+    decoder: Option<Decoder>,
+    /// If Windows-1252 is assumed, the bytes since the last ASCII one.
+    guessed_run: Option<Vec<u8>>,
+    decoded: Vec<u8>,
+    consumed_bytes: usize,
+    /// What follows `decoded`. It is reported once all before it is consumed, so its line is known.
+    failure: Option<String>,
+    line: u64,
+    is_after_cr: bool,
+}
+
+impl<R: Read> Text<R> {
+    /// A byte order mark overrides `encoding`.
+    pub fn new(from: R, encoding: Option<&'static Encoding>) -> Self {
+        Self {
+            from,
+            has_started: false,
+            has_ended: false,
+            raw: Vec::new(),
+            decoder: encoding.map(Encoding::new_decoder_without_bom_handling),
+            guessed_run: None,
+            decoded: Vec::new(),
+            consumed_bytes: 0,
+            failure: None,
+            line: 1,
+            is_after_cr: false,
+        }
+    }
+
+    /// The line of the next byte. CR, LF and CRLF each end a line.
+    pub fn line(&self) -> u64 {
+        self.line
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let text = "the input is not UTF-8 and was read as Windows-1252; --encoding names another";
+        self.guessed_run.as_ref().map(|_| text.to_owned())
+    }
+
+    /// Returns the next bytes without consuming them; none at the end.
+    pub fn fill(&mut self) -> Result<&[u8], FileError> {
+        while self.pending().is_empty() && self.advance() {}
+        match &self.failure {
+            Some(reason) if self.pending().is_empty() => Err(FileError::at(self.line, reason)),
+            _ => Ok(self.pending()),
+        }
+    }
+
+    /// Like `fill`, but returns the next `lines` lines, as far as they exist and fit the limit.
+    pub fn peek(&mut self, lines: usize) -> Result<&[u8], FileError> {
+        let end = |bytes: &[u8]| {
+            let ends = bytes.iter().enumerate().filter(|(_, byte)| is_line_end(**byte));
+            ends.map(|(at, _)| at + 1).nth(lines.saturating_sub(1))
+        };
+        while end(self.pending()).is_none() && self.pending().len() < PEEK_BYTES_MAX {
+            if !self.advance() {
+                break;
+            }
+        }
+        let bytes = self.fill()?;
+        Ok(end(bytes).and_then(|end| bytes.get(..end)).unwrap_or(bytes))
+    }
+
+    /// The error that ends what `peek` can return, if any.
+    pub fn failure_ahead(&mut self) -> Option<FileError> {
+        self.failure.as_ref()?;
+        self.consume(self.pending().len());
+        self.fill().err()
+    }
+
+    pub fn consume(&mut self, count: usize) {
+        let start = self.consumed_bytes;
+        self.consumed_bytes += count;
+        for &byte in self.decoded.get(start..self.consumed_bytes).unwrap_or_default() {
+            self.line += u64::from(byte == b'\r' || (byte == b'\n' && !self.is_after_cr));
+            self.is_after_cr = byte == b'\r';
+        }
+    }
+
+    /// Consumes bytes while `skips` holds, and returns the next one.
+    pub fn skip(&mut self, skips: impl Fn(u8) -> bool) -> Result<Option<u8>, FileError> {
+        loop {
+            match self.fill()?.first().copied() {
+                Some(byte) if skips(byte) => self.consume(1),
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// Moves bytes to `into` while `takes` holds. Returns false if the input has ended first.
+    /// `cause` is the likely reason for exceeding the size of a row.
+    pub fn take_while(
+        &mut self,
+        into: &mut Vec<u8>,
+        cause: &str,
+        mut takes: impl FnMut(u8) -> bool,
+    ) -> Result<bool, FileError> {
+        let line = self.line;
+        loop {
+            let bytes = self.fill()?;
+            let (end, is_empty) = (bytes.iter().position(|byte| !takes(*byte)), bytes.is_empty());
+            let count = end.unwrap_or(bytes.len());
+            if into.len() + count > ROW_BYTES_MAX {
+                let reason = format!("the row has more than {ROW_BYTES_MAX} bytes; {cause}");
+                return Err(FileError::at(line, reason));
+            }
+            into.extend_from_slice(bytes.get(..count).unwrap_or_default());
+            self.consume(count);
+            if end.is_some() || is_empty {
+                return Ok(end.is_some());
+            }
+        }
+    }
+
+    fn pending(&self) -> &[u8] {
+        self.decoded.get(self.consumed_bytes..).unwrap_or_default()
+    }
+
+    /// Reads and decodes a chunk. Returns false if there can be no more.
+    fn advance(&mut self) -> bool {
+        if self.has_ended || self.failure.is_some() {
+            return false;
+        }
+        self.decoded.drain(..std::mem::take(&mut self.consumed_bytes));
+        self.failure = self.read().and_then(|()| self.decode()).err();
+        true
+    }
+
+    fn read(&mut self) -> Result<(), String> {
+        let start = self.raw.len();
+        self.raw.resize(start + CHUNK_BYTES, 0);
+        let count = loop {
+            match self.from.read(self.raw.get_mut(start..).unwrap_or_default()) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => break read.map_err(|error| format!("cannot read the input: {error}"))?,
+            }
+        };
+        self.raw.truncate(start + count);
+        self.has_ended = count == 0;
+        Ok(())
+    }
+
+    fn lacks_signature(&self) -> bool {
+        self.raw.len() < SIGNATURE_BYTES && !self.has_ended
+    }
+
+    fn decode(&mut self) -> Result<(), String> {
+        if !self.has_started {
+            if self.lacks_signature() {
+                return Ok(());
+            }
+            self.start()?;
+        }
+        if self.decoder.is_none() {
+            self.decoded.extend(self.raw.drain(..Encoding::ascii_valid_up_to(&self.raw)));
+            if self.raw.is_empty() || self.lacks_signature() {
+                return Ok(());
+            }
+            let is_utf8 = Encoding::utf8_valid_up_to(&self.raw) > 0;
+            let encoding = if is_utf8 { UTF_8 } else { WINDOWS_1252 };
+            self.decoder = Some(encoding.new_decoder_without_bom_handling());
+            self.guessed_run = (!is_utf8).then(Vec::new);
+        }
+        let foreign = self.guessed_run.as_mut().and_then(|run| find_foreign(run, &self.raw));
+        self.raw.truncate(foreign.unwrap_or(self.raw.len()));
+        let Some(decoder) = &mut self.decoder else { return Ok(()) };
+        let start = self.decoded.len();
+        let size_bytes = decoder.max_utf8_buffer_length_without_replacement(self.raw.len());
+        self.decoded.resize(start + size_bytes.unwrap_or_default(), 0);
+        let into = self.decoded.get_mut(start..).unwrap_or_default();
+        let (result, _, written) =
+            decoder.decode_to_utf8_without_replacement(&self.raw, into, self.has_ended);
+        self.decoded.truncate(start + written);
+        self.raw.clear();
+        let expected = match (foreign, result) {
+            (None, DecoderResult::InputEmpty) => return Ok(()),
+            (None, _) => decoder.encoding().name(),
+            (Some(_), _) => "UTF-8 and does not look like Windows-1252",
+        };
+        Err(format!("the text is not valid {expected}; name its encoding with --encoding"))
+    }
+
+    /// Examines the first bytes.
+    fn start(&mut self) -> Result<(), String> {
+        self.has_started = true;
+        if let Some((_, reason)) = SIGNATURES.iter().find(|(bytes, _)| self.raw.starts_with(bytes))
+        {
+            return Err((*reason).to_owned());
+        }
+        let (encoding, mark_bytes) = match (Encoding::for_bom(&self.raw), self.raw.as_slice()) {
+            (Some(marked), _) => marked,
+            (None, [1..=255, 0, ..]) if self.decoder.is_none() => (UTF_16LE, 0),
+            (None, [0, 1..=255, ..]) if self.decoder.is_none() => (UTF_16BE, 0),
+            (None, _) => return Ok(()),
+        };
+        self.raw.drain(..mark_bytes);
+        self.decoder = Some(encoding.new_decoder_without_bom_handling());
+        Ok(())
+    }
+}
+
+pub(super) fn is_line_end(byte: u8) -> bool {
+    matches!(byte, b'\r' | b'\n')
+}
+
+/// Finds the first sign that `bytes` are not Windows-1252: a word in another script, or an accented
+/// letter in UTF-8.
+fn find_foreign(run: &mut Vec<u8>, bytes: &[u8]) -> Option<usize> {
+    bytes.iter().position(|&byte| {
+        match byte.is_ascii() {
+            true => run.clear(),
+            false => run.push(byte),
+        }
+        run.len() >= FOREIGN_RUN_BYTES || matches!(run.as_slice(), [.., 0xc3, 0x80..=0xbf])
+    })
+}
