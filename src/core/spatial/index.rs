@@ -341,7 +341,17 @@ impl PositionIndex {
     }
 
     fn at(&self, slot: u32) -> Option<&Slot> {
+        #[cfg(test)]
+        tests::VISITS.set(tests::VISITS.get() + 1);
         self.slots.get(slot as usize)?.as_ref()
+    }
+
+    /// Returns the slots of the ids with a prefix, in id order from `after` on.
+    fn with_prefix(&self, prefix: &str, after: Option<&ObjectId>) -> impl Iterator<Item = u32> {
+        let after = after.map(ObjectId::as_str).filter(|after| *after >= prefix);
+        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
+        let slots = self.by_id.range::<str, _>((start, Bound::Unbounded));
+        slots.take_while(move |(id, _)| id.as_str().starts_with(prefix)).map(|(_, slot)| *slot)
     }
 
     /// Searches outwards from `from` until no remaining box can contribute to the page.
@@ -356,14 +366,24 @@ impl PositionIndex {
             items.sort_unstable_by(|a, b| query.order(a).cmp(&query.order(b)));
             items.truncate(enough);
         };
+        let is_match =
+            |item: &PlacedObject| query.wants(item, now.0) && query.is_after_cursor(item);
+        let mut prefixed = None;
         for (leaf, square) in self.tree.nearest_neighbor_iter_with_distance_2([from.x, from.y]) {
             if square > distance_max {
                 break;
             }
-            let item = self.at(leaf.slot).map(|held| held.to_item(now));
-            items.extend(
-                item.filter(|item| query.wants(item, now.0) && query.is_after_cursor(item)),
-            );
+            let Some(held) = self.at(leaf.slot) else { continue };
+            // Once more objects were skipped than have the prefix, examining all of those is cheaper.
+            let all = || self.with_prefix(&query.prefix, None);
+            if !held.id.as_str().starts_with(&query.prefix)
+                && prefixed.get_or_insert_with(all).next().is_none()
+            {
+                let found = all().filter_map(|slot| Some(self.at(slot)?.to_item(now)));
+                items = found.filter(is_match).collect();
+                break;
+            }
+            items.extend(Some(held.to_item(now)).filter(is_match));
             if items.len() >= full {
                 retain_nearest(&mut items);
                 distance_max =
@@ -380,15 +400,13 @@ impl PositionIndex {
 
     /// Scans in id order. Returns `None` if `steps` entries were not enough for a page.
     fn scan_by_id(&self, query: &SpatialQuery, now: Moment, steps: usize) -> Option<SpatialPage> {
-        let start =
-            query.after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(&after.id));
         let mut page = SpatialPage::default();
-        let slots = self.by_id.range::<ObjectId, _>((start, Bound::Unbounded));
-        for (step, (_, slot)) in slots.enumerate() {
+        let slots = self.with_prefix(&query.prefix, query.after.as_ref().map(|after| &after.id));
+        for (step, slot) in slots.enumerate() {
             if step >= steps {
                 return None;
             }
-            let item = self.at(*slot).map(|held| held.to_item(now));
+            let item = self.at(slot).map(|held| held.to_item(now));
             let Some(item) = item.filter(|item| query.wants(item, now.0)) else { continue };
             if page.items.len() >= query.limit {
                 page.next = page.items.last().map(|last| query.rank(last));
@@ -447,7 +465,48 @@ fn max_distance_squared(area: &Area, from: Position) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    thread_local! {
+        /// The number of objects that queries have examined.
+        pub static VISITS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn query_for_a_rare_prefix_examines_few_objects() {
+        let object = |n: u32| PlacedObject {
+            id: format!("{}{n:04}", if n % 1_000 == 999 { "rare" } else { "common" })
+                .parse()
+                .unwrap(),
+            at: Position { x: f64::from(n), y: 0.0 },
+            z: None,
+            moved: Version::default(),
+            version: Version::default(),
+            expires_at: None,
+        };
+        let index = PositionIndex::load((0..5_000).map(object));
+        let all = Bounds { min: Position::default(), max: Position { x: 5_000.0, y: 1.0 } };
+        let area = Area::new(Shape::Box(all)).unwrap();
+        for query in [SpatialQuery::near(Position::default(), 2), SpatialQuery::within(area, 2)] {
+            for (prefix, count) in [("absent", 0), ("rare", 5), ("zero", 0)] {
+                let mut query = SpatialQuery { prefix: prefix.into(), ..query.clone() };
+                let mut found = Vec::new();
+                VISITS.set(0);
+                loop {
+                    let page = index.page(&query, UnixMs(0));
+                    found.extend(page.items);
+                    query.after = page.next;
+                    if query.after.is_none() {
+                        break;
+                    }
+                }
+                assert_eq!(found, Vec::from_iter((0..count).map(|n| object(n * 1_000 + 999))));
+                assert!(VISITS.get() < 50, "{prefix}: {} visits", VISITS.get());
+            }
+        }
+    }
 
     #[test]
     fn live_positions_are_seen_only_on_request_and_only_while_newer_and_recent() {
