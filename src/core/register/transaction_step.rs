@@ -42,6 +42,10 @@ impl Registers {
         step: &TransactionStep,
         (found, history): (&Value, &History),
     ) -> Evaluation {
+        // Reads can keep a round running after its step was reported as not done (transaction rule 9).
+        if !self.pending_ops.contains_key(&op) {
+            return Evaluation::default();
+        }
         let faults = self.options.faults().transactions;
         let at_primary = |lock: &Version| {
             history
@@ -77,7 +81,9 @@ impl Registers {
             }
             TransactionStep::Abort { lock } => at_primary(lock).map(|_| removed(found.clone())),
             TransactionStep::Apply { transaction, lock } => of(transaction)
-                .filter(|intent| intent.lock == *lock || faults.apply_any_lock)
+                .filter(|it| {
+                    it.lock == *lock || transaction.primary == *id || faults.apply_any_lock
+                })
                 .map(|intent| removed(intent.applied_to(found))),
             TransactionStep::Release { transaction } => of(transaction)
                 .filter(|_| transaction.primary != *id)
