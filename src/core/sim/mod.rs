@@ -12,6 +12,7 @@ mod linearizability;
 mod membership;
 mod outbox;
 mod registers;
+mod transactions;
 mod watches;
 
 use rand::{TryRngCore as _, rngs::OsRng};
