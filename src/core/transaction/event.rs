@@ -164,9 +164,11 @@ pub struct TransactionStats {
 pub struct TransactionOptions {
     /// Maximum number of transactions and waits in flight; more are refused as busy.
     pub in_flight_max: usize,
-    /// How long an operation waits before it aborts a younger transaction or finishes a committed
-    /// one.
+    /// How long an operation waits before it aborts a younger transaction.
     pub patience_us: u64,
+    /// The additional wait of a transaction that holds no lock, and so delays nobody. Also how long a
+    /// committed transaction is left to its coordinator.
+    pub grace_us: u64,
     /// How long an intent may stay before anybody aborts its transaction.
     pub intent_timeout_us: u64,
     /// Upper bound of the first delay between two attempts. It doubles with each.
@@ -184,6 +186,7 @@ impl Default for TransactionOptions {
         Self {
             in_flight_max: 16_384,
             patience_us: 20_000,
+            grace_us: 200_000,
             intent_timeout_us: 1_000_000,
             backoff_us: 2_000,
             backoff_max_us: 50_000,

@@ -252,8 +252,8 @@ impl Run {
             if self.phase == Phase::Drain {
                 return self.give_up(cx, None);
             }
-            let wait =
-                Wait::job(object.id.clone(), Purpose::Write(self.priority), self.since, None);
+            let since = self.since.plus_us(if tag == 0 { cx.options.grace_us } else { 0 });
+            let wait = Wait::job(object.id.clone(), Purpose::Write(self.priority), since, None);
             cx.stats.waits += 1;
             return cx.request(tag, JobRequest::Start(wait));
         }

@@ -21,7 +21,7 @@ use crate::{
 pub(super) struct Wait {
     id: ObjectId,
     purpose: Purpose,
-    /// When the waiting operation began.
+    /// The time from which the operation's patience counts.
     since: MonotonicUs,
     /// The intent last seen, and since when.
     found: Option<(Box<LockedObject>, MonotonicUs)>,
@@ -164,10 +164,13 @@ impl Wait {
         None
     }
 
-    /// Returns whether the same intent has been there for too long.
+    /// Returns for how long the same intent has been there.
+    fn intent_age_us(&self, cx: &JobContext<'_>) -> u64 {
+        self.found.as_ref().map_or(0, |(_, met_at)| cx.now.monotonic.since(*met_at))
+    }
+
     fn is_overdue(&self, cx: &JobContext<'_>) -> bool {
-        let met_at = self.found.as_ref().map_or(cx.now.monotonic, |(_, met_at)| *met_at);
-        cx.now.monotonic.since(met_at) >= cx.options.intent_timeout_us
+        self.intent_age_us(cx) >= cx.options.intent_timeout_us
     }
 
     fn is_primary(&self) -> bool {
@@ -211,10 +214,10 @@ impl Wait {
                 if is_read && !is_expired {
                     return Some(read_outcome(counts));
                 }
-                cx.request(
-                    0,
-                    JobRequest::Detach(Cleanup::apply(intent.transaction.clone(), locks)),
-                );
+                if self.intent_age_us(cx) >= cx.options.grace_us {
+                    let finish = Cleanup::apply(intent.transaction.clone(), locks);
+                    cx.request(0, JobRequest::Detach(finish));
+                }
                 self.sleep(cx)
             }
             Ok(Decision::Gone) if self.is_primary() => Some(WaitOutcome::Retry),
