@@ -179,6 +179,7 @@ impl Registers {
             let value = evaluation.value.as_ref().unwrap_or(found);
             // An earlier change in this batch may have been queued for longer than its ttl.
             let current = match &evaluation.value {
+                Some(moved) if intent.is_some() => moved.object(),
                 Some(written) => written.live(earliest),
                 None => found.object(),
             };

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     model::{
-        change::{Condition, Content},
+        change::{Change, Condition, Content},
         object::ObjectId,
         time::Expiry,
     },
@@ -162,6 +162,20 @@ fn tombstone_of_an_absent_object_is_purged_only_after_its_lock() {
     assert!(!is_purged(&mut world));
     world.deliver_held();
     assert!(is_purged(&mut world));
+    world.check();
+}
+
+/// The second move of a batch was refused, since it took the object for expired.
+#[test]
+fn moves_find_a_locked_object_after_its_expiry() {
+    let mut world = locked_across_expiry(PlantedBugs::default());
+    let moves = [(); 3].map(|()| {
+        let change = Change::Move { spot: Some(world.new_spot()), version: None };
+        world.request(3, RequestKind::Single, vec![(object(1), Operation::Change(change))])
+    });
+    world.run(50 * MS);
+    assert_eq!(moves.map(|request| world.is_done(request)), [true; 3]);
+    world.deliver_held();
     world.check();
 }
 
