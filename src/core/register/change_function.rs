@@ -100,6 +100,15 @@ impl Registers {
         task: &RoundTask,
         (found, history): (&Value, &History),
     ) -> Evaluation {
+        // Reads can keep a round running after its operation was reported as not done.
+        if let RoundTask::Merge(op, _)
+        | RoundTask::Salvage(op, _)
+        | RoundTask::Step(op, _)
+        | RoundTask::ChangeOwnership(op, _) = task
+            && !self.pending_ops.contains_key(op)
+        {
+            return Evaluation::default();
+        }
         if let RoundTask::Merge(op, _) | RoundTask::Salvage(op, _) | RoundTask::Step(op, _) = task
             && let Some(ownership) =
                 self.ownership_if_not_home(id, (found, history), self.create_epoch(*op))

@@ -42,10 +42,6 @@ impl Registers {
         step: &TransactionStep,
         (found, history): (&Value, &History),
     ) -> Evaluation {
-        // Reads can keep a round running after its step was reported as not done (transaction rule 9).
-        if !self.pending_ops.contains_key(&op) {
-            return Evaluation::default();
-        }
         let faults = self.options.faults().transactions;
         let at_primary = |lock: &Version| {
             history
