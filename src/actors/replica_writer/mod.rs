@@ -590,7 +590,11 @@ impl ReplicaWriter {
         let change = |(id, register): &(ObjectId, Option<Register>)| {
             LedgerChange::of(id, register.as_ref().map(|register| &register.value))
         };
-        let visible = writes.iter().filter(|(id, _)| !wipe && !id.is_hidden());
+        // The ledger learns of a locked object when its intent is removed.
+        let is_locked = |register: &Option<Register>| {
+            register.as_ref().is_some_and(|it| it.history.intent().is_some())
+        };
+        let visible = writes.iter().filter(|(id, it)| !wipe && !id.is_hidden() && !is_locked(it));
         let changes: Vec<_> = visible.map(change).collect();
         let inventory_listener = Arc::clone(&self.args.inventory_listener);
         let commit = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));

@@ -82,7 +82,10 @@ impl Registers {
     ) {
         // Subscribers resynchronise after a change of the members, so rescans need no reports.
         let is_rescan = matches!(round.task, RoundTask::Rescan);
-        if id.is_hidden() || is_rescan || (!is_effect && round.prior.is_some()) {
+        let is_intent_only = matches!(&round.task, RoundTask::Step(_, step) if !step.may_write())
+            && value.object().is_some();
+        let may_differ = (is_effect && !is_intent_only) || round.prior.is_none();
+        if id.is_hidden() || is_rescan || !may_differ {
             return;
         }
         let is_write = round.task.is_write(results);
