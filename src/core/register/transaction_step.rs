@@ -107,7 +107,10 @@ impl Registers {
                 recorded.map_or_else(refused, StepOutcome::Replayed),
             );
         }
-        if history.intent().is_some() {
+        // The new intent replaces one that yields, which aborts its transaction.
+        let yields =
+            |intent: &Intent| intent.yields_to(request.priority, (id, found), time.earliest);
+        if !history.intent().is_none_or(yields) {
             return Evaluation::no_change(op, RegisterOutcome::Blocked);
         }
         if !found.is_readable() && request.operations.first().is_some_and(Operation::reads_value) {

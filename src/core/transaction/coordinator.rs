@@ -170,11 +170,15 @@ impl TransactionCoordinator {
     }
 
     fn start_run(&mut self, now: Now, job: JobId) {
+        self.set_yield_timer(now, job);
+        self.inputs.push_back((job, 0, JobInput::Start));
+    }
+
+    fn set_yield_timer(&mut self, now: Now, job: JobId) {
         let Some(entry) = self.jobs.get_mut(&job) else { return };
         let yields_at = now.monotonic.plus_us(self.options.intent_timeout_us);
         entry.yields_at = Some(yields_at);
         self.timers.insert((yields_at, Timer::Yield(job)));
-        self.inputs.push_back((job, 0, JobInput::Start));
     }
 
     /// Lets the transactions that are queued behind a job start.
@@ -209,7 +213,11 @@ impl TransactionCoordinator {
         }
         match self.timers.pop_first() {
             Some((_, Timer::Deadline(job))) => self.inputs.push_back((job, 0, JobInput::Deadline)),
-            Some((_, Timer::Yield(job))) => self.dequeue(now, job),
+            Some((_, Timer::Yield(job))) => match self.jobs.get(&job).map(|entry| &entry.job) {
+                // More competitors would only slow it down.
+                Some(Job::Run(run)) if run.is_contending() => self.set_yield_timer(now, job),
+                _ => self.dequeue(now, job),
+            },
             Some((_, Timer::Sleep(ticket))) => self.deliver(ticket, JobInput::Elapsed),
             None => {}
         }

@@ -79,6 +79,20 @@ impl Intent {
         }
     }
 
+    /// Returns whether a lock with this priority takes the object over (transaction rule 10). An
+    /// object past its expiry must be unlocked first, so that it can expire.
+    pub fn yields_to(
+        &self,
+        priority: Priority,
+        (id, value): (&ObjectId, &Value),
+        now: UnixMs,
+    ) -> bool {
+        self.transaction.primary == *id
+            && self.committed.is_none()
+            && priority < self.priority
+            && value.object().is_none_or(|object| !object.is_expired(now))
+    }
+
     /// Returns the register's value once the transaction is applied, with the moves made meanwhile.
     pub fn applied_to(&self, value: &Value) -> Value {
         match (&self.next, value) {

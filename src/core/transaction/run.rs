@@ -37,6 +37,7 @@ pub(super) struct Run {
     may_have_committed: bool,
     /// The failure that has ended the current attempt.
     failure: Option<TransactionFailure>,
+    has_waited: bool,
     tries: u32,
 }
 
@@ -136,12 +137,18 @@ impl Run {
             is_commit_in_flight: false,
             may_have_committed: false,
             failure: None,
+            has_waited: false,
             tries: 0,
         }
     }
 
     pub fn ids(&self) -> Vec<ObjectId> {
         self.objects.iter().map(|object| object.id.clone()).collect()
+    }
+
+    /// Returns whether it is competing with others for its primary.
+    pub fn is_contending(&self) -> bool {
+        self.has_waited && self.transaction.is_none()
     }
 
     fn written_ids(&self) -> Vec<ObjectId> {
@@ -253,8 +260,9 @@ impl Run {
                 return self.give_up(cx, None);
             }
             let since = self.since.plus_us(if tag == 0 { cx.options.grace_us } else { 0 });
-            let wait = Wait::job(object.id.clone(), Purpose::Write(self.priority), since, None);
+            let wait = Wait::job(object.id.clone(), Purpose::Lock(self.priority), since, None);
             cx.stats.waits += 1;
+            self.has_waited = true;
             return cx.request(tag, JobRequest::Start(wait));
         }
         let (outputs, is_replayed) = match step_outcome(result) {

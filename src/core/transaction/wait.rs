@@ -35,6 +35,8 @@ pub(super) enum Purpose {
     Read,
     /// Wait until the object is unlocked.
     Write(Priority),
+    /// Wait until the object is unlocked, or a lock would take it over.
+    Lock(Priority),
     /// Wait until the intent with this lock number is gone.
     Sweep(Version),
 }
@@ -144,7 +146,7 @@ impl Wait {
             Purpose::Sweep(wanted) if wanted != lock => return Some(WaitOutcome::Retry),
             Purpose::Read => return self.read(cx),
             // An equal one is an earlier attempt of the same transaction.
-            Purpose::Write(priority) => priority <= holder,
+            Purpose::Write(priority) | Purpose::Lock(priority) => priority <= holder,
             Purpose::Sweep(_) => false,
         };
         if now.since(self.since) < cx.options.patience_us {
@@ -154,7 +156,12 @@ impl Wait {
         if is_overdue && cx.options.faults().roll_back_on_timeout && !self.is_primary() {
             return self.release(cx);
         }
-        let intent = &self.locked()?.intent;
+        let LockedObject { value, intent } = self.locked()?;
+        if let Purpose::Lock(priority) = self.purpose
+            && intent.yields_to(priority, (&self.id, value), cx.now.wall)
+        {
+            return Some(WaitOutcome::Retry);
+        }
         if intent.committed.is_some() || !(is_older || is_overdue) {
             return self.ask_primary(cx);
         }
