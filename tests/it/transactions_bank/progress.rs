@@ -12,12 +12,17 @@ use super::requests::{attempt, increment, intents, transaction, wait_until_no_in
 use crate::{
     network::{RETRY_TIMEOUT, object_path, put_with_retry},
     network_fixture::{Network, wait_for_value},
-    support::{cluster::CONVERGE_TIMEOUT, eventually, instant_now, report},
+    support::{
+        cluster::{CONVERGE_TIMEOUT, Cluster},
+        eventually, instant_now, report,
+    },
 };
 
 /// Starts two groups of three, and creates each counter in its group with the value 0.
 async fn start_with_counters(counters: &[(&str, usize)]) -> Network {
-    let network = Network::start(&[3, 3], 3).await;
+    // A request must be able to wait for all other clients, also on a slow machine.
+    let cluster = Cluster::new().env("LIMITS_REQUESTTIMEOUT", "25s");
+    let network = Network::start_in(cluster, &[3, 3], 3).await;
     network.cluster.stop_watching();
     for (id, group) in counters {
         let http = network.http(*group);
@@ -36,6 +41,7 @@ async fn long_contending_clients_all_make_progress() {
     }
     const CLIENTS: usize = 32;
     const COMMITS_MIN: u64 = 3;
+    let _machine = super::MACHINE.lock().await;
     let network = start_with_counters(&[("left", 0), ("right", 1)]).await;
     let nodes = network.cluster.len();
     let commits: [Cell<u64>; CLIENTS] = Default::default();
