@@ -106,7 +106,7 @@ impl Protocol {
                 });
                 Transport::Grpc.encode(
                     &mut out,
-                    &PositionBatch { seq: 1, moves: moves.collect(), token: String::new() },
+                    &PositionBatch { seq: 1, moves: moves.collect(), ..Default::default() },
                 );
             }
             Self::GeoaddEach => moves.chunks(1).for_each(|one| geoadd(&mut out, one)),

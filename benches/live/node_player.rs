@@ -62,7 +62,7 @@ impl Player for NodePlayer {
         let detail = Bytes::copy_from_slice(&sent_us.to_le_bytes());
         let moves = vec![Move { id: self.id.clone(), position, detail }];
         let request =
-            Some(Request::Positions(PositionBatch { seq: 0, moves, token: String::new() }));
+            Some(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() }));
         self.stream.queue(&WatchRequest { request });
     }
 

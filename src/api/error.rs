@@ -141,6 +141,12 @@ impl ApiError {
         Self::new(ErrorCode::HeadersTooLarge, detail)
     }
 
+    /// Creates the error for a body that takes longer than `timeout`.
+    pub fn body_timeout(timeout: Duration) -> Self {
+        let detail = format!("the body did not arrive within {timeout:?} (limits.bodyTimeout)");
+        Self::new(ErrorCode::RequestTimeout, detail)
+    }
+
     /// Creates an [`ErrorCode::InvalidArgument`] for a request field.
     pub fn invalid(field: &'static str, detail: impl Into<String>) -> Self {
         Self { field: Some(field), ..Self::new(ErrorCode::InvalidArgument, detail) }

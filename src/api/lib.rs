@@ -9,8 +9,10 @@
 //! - Protobuf types go no further than this crate.
 
 pub mod access;
+mod area;
 pub mod backend;
 mod batch;
+mod cursor;
 pub mod demo;
 mod edit;
 pub mod error;

@@ -10,6 +10,7 @@ use nomad_core::model::{
     object::{ObjectId, Version},
     position::Spot,
 };
+use nomad_service::ServiceError;
 
 /// The value of `Nomad-Mode`.
 pub const MODE: &str = "live";
@@ -40,9 +41,24 @@ pub fn misuse(field: &'static str, what: &str) -> ApiError {
 }
 
 /// Moves one object, and returns the version of its position.
-pub async fn move_one(call: &mut Call, id: ObjectId, spot: Spot) -> Result<Version, ApiError> {
-    let result = call.move_live(vec![(id, spot)]).await?.pop();
+pub async fn move_one(
+    call: &mut Call,
+    (id, spot): LiveMove,
+    is_upsert: bool,
+) -> Result<Version, ApiError> {
+    let result = apply(call, vec![(id, spot)], is_upsert).await?.pop();
     Ok(result.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the move has no result"))??)
+}
+
+async fn apply(
+    call: &mut Call,
+    moves: Vec<LiveMove>,
+    is_upsert: bool,
+) -> Result<Vec<Result<Version, ServiceError>>, ServiceError> {
+    match is_upsert {
+        true => Box::pin(call.move_live_or_create(moves)).await,
+        false => call.move_live(moves).await,
+    }
 }
 
 /// Applies the moves that parsed, and returns one result per item, in order.
@@ -52,10 +68,11 @@ pub async fn move_one(call: &mut Call, id: ObjectId, spot: Spot) -> Result<Versi
 pub async fn move_all(
     call: &mut Call,
     items: impl Iterator<Item = Result<LiveMove, ApiError>>,
+    is_upsert: bool,
 ) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
     let (moves, mut results) = split_valid(items);
     call.count_items(results.len())?;
-    let applied = call.move_live(moves).await?;
+    let applied = apply(call, moves, is_upsert).await?;
     for (result, applied) in results.iter_mut().filter(|result| result.is_ok()).zip(applied) {
         *result = applied.map_err(ApiError::from);
     }

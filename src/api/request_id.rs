@@ -1,14 +1,19 @@
 //! Request id and trace context from the headers: the client's idempotency key, or its
 //! `traceparent`.
 
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderName};
 
 use super::error::ApiError;
-use nomad_core::model::trace::TraceContext;
+use nomad_core::model::trace::{TraceContext, TraceId};
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// The request id header. On a request it is an idempotency key; every response has one.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
+/// Announces a resend: the milliseconds since the first attempt, and optionally a comma and the key
+/// of a write that had succeeded before it.
+const RESEND: HeaderName = HeaderName::from_static("nomad-resend");
 
 /// Returns the request's trace context. `Nomad-Request-Id` takes precedence over `traceparent`.
 pub fn trace(headers: &HeaderMap) -> Option<TraceContext> {
@@ -25,8 +30,27 @@ pub fn check_size(headers: &HeaderMap, max_bytes: u64) -> Result<(), ApiError> {
     if len_bytes as u64 > max_bytes { Err(ApiError::headers_too_large(max_bytes)) } else { Ok(()) }
 }
 
-/// Validates the idempotency key, if there is one.
+/// Returns the two parts of `Nomad-Resend`, if that is present and valid.
+pub fn resend(headers: &HeaderMap) -> Option<(Duration, Option<TraceId>)> {
+    let mut parts = headers.get(RESEND)?.to_str().ok()?.splitn(2, ',').map(str::trim);
+    let age = Duration::from_millis(parts.next()?.parse().ok()?);
+    match parts.next() {
+        Some(previous) => Some((age, Some(TraceContext::parse_request_id(previous)?.trace))),
+        None => Some((age, None)),
+    }
+}
+
+/// Validates the idempotency key and the announcement of a resend, if there are any.
 pub fn check(headers: &HeaderMap) -> Result<(), ApiError> {
+    if let Some(value) = headers.get(RESEND)
+        && (resend(headers).is_none() || !headers.contains_key(REQUEST_ID))
+    {
+        let shown: String = String::from_utf8_lossy(value.as_bytes()).chars().take(64).collect();
+        let detail = format!(
+            "Nomad-Resend is {shown:?}; it needs a Nomad-Request-Id, and has the milliseconds since the first attempt, then optionally a comma and an earlier request id"
+        );
+        return Err(ApiError::invalid("nomad-resend", detail));
+    }
     let Some(value) = headers.get(REQUEST_ID) else { return Ok(()) };
     if value.to_str().ok().and_then(TraceContext::parse_request_id).is_some() {
         return Ok(());
@@ -37,4 +61,35 @@ pub fn check(headers: &HeaderMap) -> Result<(), ApiError> {
         "the request id {shown:?} is not 32 lower-case hex digits, at least one of them not 0; omit it to have one generated"
     );
     Err(ApiError::invalid("nomad-request-id", detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+
+    fn headers(resend: &str) -> HeaderMap {
+        HeaderMap::from_iter([
+            (REQUEST_ID, KEY.parse().unwrap()),
+            (RESEND, resend.parse().unwrap()),
+        ])
+    }
+
+    #[test]
+    fn resend_needs_a_key_an_age_and_optionally_an_earlier_key() {
+        let (age, previous) = (Duration::from_millis(250), u128::from_str_radix(KEY, 16).unwrap());
+        for (text, previous) in [("250".to_owned(), None), (format!("250,{KEY}"), Some(previous))] {
+            let mut headers = headers(&text);
+            assert_eq!(check(&headers), Ok(()), "{text}");
+            assert_eq!(resend(&headers), Some((age, previous.map(TraceId))));
+            headers.remove(REQUEST_ID);
+            assert_eq!(check(&headers).unwrap_err().field, Some("nomad-resend"));
+        }
+        for text in ["", "-1", "1.5", "1s", "1,", "1,abc", "99999999999999999999", KEY] {
+            let error = check(&headers(text)).unwrap_err();
+            assert_eq!(error.field, Some("nomad-resend"), "{text}");
+            assert!(error.detail.contains(&format!("{text:?}")), "{error}");
+        }
+    }
 }

@@ -1,29 +1,46 @@
-//! Spatial queries, shared by REST and gRPC: validation, cursors, and fetching of values.
+//! Spatial queries, shared by REST and gRPC: validation, paging, counts, and fetching of values.
 
 use std::sync::Arc;
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 
-use crate::{backend::Call, error::ApiError};
+use crate::{
+    area::{self, AreaSource},
+    backend::Call,
+    cursor::{self, Cursor},
+    error::{ApiError, ErrorCode},
+};
 use nomad_core::{
     group::RetrievalMode,
-    model::{object::ObjectId, truncate::truncate},
-    spatial::{GroupState, PlacedObject, Rank, SpatialQuery},
-    world::{Area, Bounds, Position, Shape, World},
+    model::object::ObjectId,
+    spatial::{GroupState, PlacedObject, SpatialQuery},
+    world::{Area, Circle, Position, Shape, World},
 };
-use nomad_service::SpatialResult;
+use nomad_proto::spatial::area::Shape as WireShape;
+use nomad_service::{ServiceError, SpatialResult};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 100;
 
+/// Where a query searches. Without a radius, it searches the whole world.
+#[derive(Debug)]
+pub enum Search {
+    Near {
+        point: Position,
+        radius: Option<f64>,
+    },
+    /// Near an object, which is left out.
+    Around {
+        id: ObjectId,
+        radius: Option<f64>,
+    },
+    Within(WireShape),
+}
+
 /// The parameters of a spatial query.
 #[derive(Debug)]
 pub struct SpatialParams {
-    /// Origin for distances; `None` orders by id.
-    pub from: Option<Position>,
-    /// The area to search; `None` means the whole world.
-    pub shape: Option<Shape>,
+    pub search: Search,
     /// Id prefix.
     pub prefix: String,
     /// Minimum and maximum height.
@@ -33,6 +50,8 @@ pub struct SpatialParams {
     /// Empty for the first page.
     pub cursor: String,
     pub with_values: bool,
+    /// Whether to count the objects instead of returning them.
+    pub is_count: bool,
     /// Whether a partial result is acceptable; `None` leaves it to the mode.
     pub partial: Option<bool>,
 }
@@ -41,6 +60,8 @@ pub struct SpatialParams {
 #[derive(Debug)]
 pub struct SpatialHits {
     pub items: Vec<SpatialHit>,
+    /// Set instead of `items`, if a count was requested.
+    pub count: Option<u64>,
     /// The cursor of the next page.
     pub next: Option<String>,
     pub is_complete: bool,
@@ -62,36 +83,67 @@ pub struct SpatialHit {
     pub value: Option<Bytes>,
 }
 
+/// The read mode, and whether a partial result is acceptable.
+type Consistency = (Option<RetrievalMode>, Option<bool>);
+
+impl SpatialParams {
+    /// Checks the combination of the parameters, and returns the page size.
+    fn check(&self, page_size: usize) -> Result<usize, ApiError> {
+        if let Some(limit) = self.limit.filter(|limit| *limit > page_size) {
+            let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
+            return Err(ApiError::invalid("limit", detail));
+        }
+        if self.is_count && (self.limit.is_some() || self.with_values) {
+            let detail = "a count returns no objects; omit limit and value, or count";
+            return Err(ApiError::invalid("count", detail));
+        }
+        if let Search::Near { radius: None, .. } | Search::Around { radius: None, .. } = self.search
+            && self.is_count
+        {
+            return Err(ApiError::invalid("radius", "radius is missing; a count needs one"));
+        }
+        Ok(self.limit.unwrap_or(PAGE_DEFAULT.min(page_size)))
+    }
+}
+
 /// Validates and executes a query.
 pub async fn find(
     call: &mut Call,
     params: SpatialParams,
     mode: Option<RetrievalMode>,
 ) -> Result<SpatialHits, ApiError> {
-    let SpatialParams { from, shape, prefix, heights, limit, cursor, with_values, partial } =
+    let limit = params.check(call.backend().config.limits.page_size)?;
+    let SpatialParams { search, prefix, heights, cursor, with_values, is_count, partial, .. } =
         params;
-    let page_size = call.backend().config.limits.page_size;
-    if let Some(limit) = limit.filter(|limit| *limit > page_size) {
-        let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
-        return Err(ApiError::invalid("limit", detail));
-    }
-    let limit = limit.unwrap_or(PAGE_DEFAULT.min(page_size));
-    let area = shape.map(Area::new).transpose();
-    let area = area.map_err(|error| ApiError::invalid("area", error.to_string()))?;
     let world = call.backend().service.view.load().world;
-    if let Some(from) = from {
-        world.position(from.x, from.y)?;
-    }
+    let around = if let Search::Around { id, .. } = &search { Some(id.clone()) } else { None };
+    let resumed = Cursor::decode(&cursor, around.is_some())?;
+    let pinned = resumed.as_ref().and_then(|resumed| resumed.origin);
+    let (from, area) = resolve(call, world, (search, pinned), mode).await?;
+    let origin = from.filter(|_| around.is_some());
     let warnings = Vec::from_iter(area.as_ref().and_then(|area| outside_warning(area, world)));
-    let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit };
-    let fingerprint = query.fingerprint();
-    query.after = read_cursor(fingerprint, &cursor)?;
-    let mut found = call.find_spatial(query.clone(), mode, partial).await?;
-    let distance = |object: &PlacedObject| from.map(|from| from.distance_squared(object.at).sqrt());
-    let mut items: Vec<_> = std::mem::take(&mut found.items)
-        .into_iter()
-        .map(|(home, object)| SpatialHit { distance: distance(&object), object, home, value: None })
-        .collect();
+    let from = from.filter(|_| !is_count);
+    let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit }
+        .in_geometry(world.geometry)
+        .map_err(ServiceError::from)?;
+    let fingerprint = cursor::fingerprint(&query, around.as_ref());
+    if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint) {
+        return Err(cursor::foreign(&cursor));
+    }
+    query.after = resumed.map(|resumed| resumed.after);
+    let (count, mut found) = if is_count {
+        let (count, found) = Box::pin(count(call, &query, around, (mode, partial))).await?;
+        (Some(count), found)
+    } else {
+        (None, page(call, &query, around, (mode, partial)).await?)
+    };
+    let hit = |(home, object): (_, PlacedObject)| SpatialHit {
+        distance: query.distance(object.at),
+        object,
+        home,
+        value: None,
+    };
+    let mut items: Vec<_> = std::mem::take(&mut found.items).into_iter().map(hit).collect();
     if with_values {
         let ids = items.iter().map(|item| item.object.id.clone()).collect();
         let values = call.read_values(ids, mode).await?;
@@ -101,46 +153,109 @@ pub async fn find(
         }
         items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
     }
-    let next = found.next.take().map(|next| write_cursor(fingerprint, &next));
+    let next = found.next.take().map(|after| Cursor { fingerprint, origin, after }.encode());
     let SpatialResult { is_complete, mut groups, directory_age_ms, .. } = found;
     if call.access().is_some_and(|access| !access.sees_everything()) {
         // A group is queried because it has objects in the area, whether readable or not.
         let has_item = |group: &str| items.iter().any(|item| *item.home == *group);
         groups.retain(|(group, state)| *state != GroupState::Responded.as_str() || has_item(group));
     }
-    Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms, warnings })
+    Ok(SpatialHits { items, count, next, is_complete, groups, directory_age_ms, warnings })
 }
 
-fn outside_warning(area: &Area, World { width, height }: World) -> Option<String> {
-    let all = Bounds { min: Position::default(), max: Position { x: width, y: height } };
-    (!area.touches(&all)).then(|| {
-        format!("the area is outside the world, which reaches from (0, 0) to ({width}, {height})")
+/// Returns the origin of the distances, and the area. `pinned` is the origin of the first page.
+async fn resolve(
+    call: &mut Call,
+    world: World,
+    (search, pinned): (Search, Option<Position>),
+    mode: Option<RetrievalMode>,
+) -> Result<(Option<Position>, Option<Area>), ApiError> {
+    let (point, radius) = match (search, pinned) {
+        (Search::Near { point, radius }, _) | (Search::Around { radius, .. }, Some(point)) => {
+            (point, radius)
+        }
+        (Search::Around { id, radius }, None) => {
+            (Box::pin(position_of(call, &id, mode)).await?, radius)
+        }
+        (Search::Within(shape), _) => {
+            return match AreaSource::parse(world.geometry, shape).await? {
+                AreaSource::Fixed(area) => Ok((None, Some(area))),
+                AreaSource::Geofence(id) => {
+                    Ok((None, Some(Box::pin(call.geofence(&id, mode)).await?)))
+                }
+                AreaSource::Around { .. } => {
+                    let detail = "the area is `around`, which only a watch takes; call Nearby with \
+                                  `around`, or Watch";
+                    Err(ApiError::invalid("area", detail))
+                }
+            };
+        }
+    };
+    let centre = world.position(point.x, point.y)?;
+    let circle = |radius| area::validate(world.geometry, Shape::Circle(Circle { centre, radius }));
+    Ok((Some(centre), radius.map(circle).transpose()?))
+}
+
+async fn position_of(
+    call: &mut Call,
+    id: &ObjectId,
+    mode: Option<RetrievalMode>,
+) -> Result<Position, ApiError> {
+    let object = call.get_with_position(id, mode).await?;
+    let reason = if object.is_some() { "has no position" } else { "does not exist" };
+    let spot = object.and_then(|object| object.position?.spot);
+    spot.map(|spot| spot.at).ok_or_else(|| {
+        let detail = format!("around is {:?}, which {reason}; name a point instead", id.as_str());
+        ApiError { field: Some("around"), ..ApiError::new(ErrorCode::NotFound, detail) }
     })
 }
 
-fn write_cursor(fingerprint: u64, next: &Rank) -> String {
-    let numbers = [fingerprint.to_be_bytes(), next.square().to_bits().to_be_bytes()].concat();
-    URL_SAFE_NO_PAD.encode([&numbers, next.id.as_str().as_bytes()].concat())
+/// Returns a page without the object `around`.
+async fn page(
+    call: &mut Call,
+    query: &SpatialQuery,
+    around: Option<ObjectId>,
+    (mode, partial): Consistency,
+) -> Result<SpatialResult, ApiError> {
+    let limit = query.limit + usize::from(around.is_some());
+    let mut found =
+        call.find_spatial(SpatialQuery { limit, ..query.clone() }, mode, partial).await?;
+    if let Some(around) = around {
+        found.items.retain(|(_, object)| object.id != around);
+        if found.items.len() > query.limit {
+            found.items.truncate(query.limit);
+            found.next = found.items.last().map(|(_, last)| query.rank(last));
+        }
+    }
+    Ok(found)
 }
 
-/// Decodes a cursor and checks that it belongs to the query with this fingerprint.
-fn read_cursor(fingerprint: u64, text: &str) -> Result<Option<Rank>, ApiError> {
-    if text.is_empty() {
-        return Ok(None);
+/// Counts the objects, but for `around`.
+async fn count(
+    call: &mut Call,
+    query: &SpatialQuery,
+    around: Option<ObjectId>,
+    (mode, partial): Consistency,
+) -> Result<(u64, SpatialResult), ApiError> {
+    let mut own = None;
+    if let Some(around) = around.filter(|id| id.as_str().starts_with(&query.prefix)) {
+        // The index decides whether it matches, as for the others. It sorts first under its own id.
+        let probe = SpatialQuery { prefix: around.as_str().to_owned(), limit: 1, ..query.clone() };
+        let found = call.find_spatial(probe, mode, partial).await?;
+        own = found.items.into_iter().map(|(_, object)| object).find(|it| it.id == around);
     }
-    let read = || {
-        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (of, rest) = bytes.split_first_chunk::<8>()?;
-        let (square, id) = rest.split_first_chunk::<8>()?;
-        let square = f64::from_bits(u64::from_be_bytes(*square));
-        let is_own = u64::from_be_bytes(*of) == fingerprint && square >= 0.0;
-        is_own.then(|| ObjectId::parse_bytes(id).ok()).flatten().map(|id| Rank::new(square, id))
-    };
-    read().map(Some).ok_or_else(|| {
-        let text = truncate(text, 80);
-        let detail = format!(
-            "cursor is {text:?}, which was not issued for this query; use it with its original query, or omit it"
-        );
-        ApiError::invalid("cursor", detail)
+    let (count, found) = call.count_spatial(query.clone(), mode, partial).await?;
+    let is_counted = |own: PlacedObject| found.next.as_ref().is_none_or(|next| own.id <= next.id);
+    Ok((count.saturating_sub(own.is_some_and(is_counted).into()), found))
+}
+
+fn outside_warning(area: &Area, world: World) -> Option<String> {
+    let all = world.bounds();
+    (!area.touches(&all)).then(|| {
+        let (from, to) = (all.min, all.max);
+        format!(
+            "the area is outside the world, which reaches from ({}, {}) to ({}, {})",
+            from.x, from.y, to.x, to.y
+        )
     })
 }

@@ -13,6 +13,7 @@ use super::{
         watch::WatchStatus,
     },
 };
+pub use crate::world::WorldSides;
 use nomad_core::{
     group::{
         Settings,
@@ -89,6 +90,7 @@ impl Backend {
             change: view.group().and_then(|table| ChangeStatus::of(table)),
             tolerates: view.tolerates(),
             capacity: view.group().map_or(self.config.node.max_peers as u32, |t| t.capacity),
+            world: WorldSides::of(view.world),
             position: PositionStatus::of(view.this.position),
             away: view.away.as_ref().map(AwayStatus::of),
             settings: SettingsStatus::of(view.settings()),
@@ -228,6 +230,8 @@ pub struct NodeStatus {
     pub tolerates: u32,
     /// Maximum number of members.
     pub capacity: u32,
+    /// The world's kind and dimensions.
+    pub world: WorldSides,
     /// This node's position.
     pub position: PositionStatus,
     /// Set if the node is in another group's cell and is due to migrate; null in its own group's
@@ -387,9 +391,9 @@ impl ChangeStatus {
 /// A point in the world.
 #[derive(Debug, Clone, Copy, Serialize, utoipa::ToSchema)]
 pub struct PositionStatus {
-    /// From 0 to the world's width.
+    /// On Earth, the longitude. A request may name it `lon` instead.
     pub x: f64,
-    /// From 0 to the world's height.
+    /// On Earth, the latitude. A request may name it `lat` instead.
     pub y: f64,
 }
 

@@ -44,7 +44,6 @@ use nomad_core::{
         table::{EntryState, GroupInfo},
     },
     outbox::OutboxLimits,
-    world::World,
 };
 use nomad_doubles::{ManualClock, MemoryNetwork, group_info, network_table};
 use nomad_ports::{Clock as _, ObjectStore, OsEntropy, PeerProbe, SystemClock};
@@ -171,6 +170,12 @@ impl TestNode {
     /// Starts a serving node with the defaults.
     pub async fn start() -> Self {
         Self::start_with(Config::default()).await
+    }
+
+    pub async fn on_earth() -> Self {
+        let mut config = Config::default();
+        config.node.world.kind = nomad_core::world::Geometry::Earth;
+        Self::start_with(config).await
     }
 
     /// Starts a serving node.
@@ -386,7 +391,7 @@ fn founder(config: &Config) -> Founder {
         permanent: false,
         incarnation: 1,
         capacity: config.node.max_peers as u32,
-        world: World { width: config.node.world.width, height: config.node.world.height },
+        world: config.node.world.to_world(),
         settings: Settings {
             storage_mode: storage.storage_mode,
             retrieval_mode: storage.retrieval_mode,
@@ -394,4 +399,14 @@ fn founder(config: &Config) -> Founder {
             replication_factor: storage.replication_factor as u32,
         },
     }
+}
+
+/// Returns a GeoJSON polygon of 100,000 vertices with all their digits: a circle of radius 1 around
+/// (-120, 40).
+pub fn largest_polygon() -> serde_json::Value {
+    let vertex = |index: u32| {
+        let angle = f64::from(index % 99_999) * std::f64::consts::TAU / 99_999.0;
+        [angle.cos() - 120.0, angle.sin() + 40.0]
+    };
+    serde_json::json!({ "type": "Polygon", "coordinates": [Vec::from_iter((0..100_000).map(vertex))] })
 }

@@ -37,7 +37,9 @@ pub fn from_batch((id, operation): BatchItem) -> Result<TransactionItem, ApiErro
     match operation {
         BatchOperation::Get => Ok((id, Operation::Get(Condition::Any))),
         BatchOperation::Change(change) => Ok((id, Operation::Change(change))),
-        BatchOperation::MoveAndExpire(..) => Err(refusal(TransactionError::Move)),
+        BatchOperation::MoveAndExpire(..) | BatchOperation::MoveOrCreate(..) => {
+            Err(refusal(TransactionError::Move))
+        }
     }
 }
 

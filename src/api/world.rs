@@ -9,7 +9,7 @@ use crate::{backend::Call, groups::NetworkGroup, status::PositionStatus};
 use nomad_core::{
     home::remote_groups::MemberPosition,
     model::node_id::NodeId,
-    world::{Cells, Position},
+    world::{Cells, Position, World},
 };
 use nomad_service::GroupReports;
 
@@ -18,7 +18,7 @@ use nomad_service::GroupReports;
 #[serde(rename_all = "camelCase")]
 #[schema(as = World)]
 pub struct WorldStatus {
-    /// The world's dimensions.
+    /// The world's kind and dimensions.
     pub world: WorldSides,
     /// The id of this node.
     pub node_id: String,
@@ -44,13 +44,26 @@ pub struct LostGroupStatus {
     pub silent_ms: u64,
 }
 
-/// The dimensions of the world, whose origin is (0, 0).
-#[derive(Debug, Serialize, ToSchema)]
+/// The kind and the dimensions of the world.
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct WorldSides {
+    /// `plane`, or `earth`: x is the longitude and y the latitude, and distances are in metres.
+    pub kind: &'static str,
+    /// The lowest x; -180 on Earth.
+    pub min_x: f64,
+    /// The lowest y; -90 on Earth.
+    pub min_y: f64,
     /// Extent along x.
     pub width: f64,
     /// Extent along y.
     pub height: f64,
+}
+
+impl WorldSides {
+    pub fn of(World { geometry, min, width, height }: World) -> Self {
+        Self { kind: geometry.as_str(), min_x: min.x, min_y: min.y, width, height }
+    }
 }
 
 /// A group's Voronoi cell: all points nearer to its site than to any other.
@@ -141,7 +154,7 @@ pub async fn world_status(call: &mut Call) -> WorldStatus {
         })
     };
     WorldStatus {
-        world: WorldSides { width: view.world.width, height: view.world.height },
+        world: WorldSides::of(view.world),
         node_id: view.this.node.to_string(),
         group: view.group().map(|own| own.name.clone()),
         cells,

@@ -12,6 +12,15 @@ use crate::{
 
 const PROSE: [&str; 4] = ["description", "summary", "example", "examples"];
 
+/// Released parameters that have become optional, with their present values.
+const OPTIONAL: [(&str, &str); 5] = [
+    ("paths /nomad/v1/nearby get parameters query:x required", "false"),
+    ("paths /nomad/v1/nearby get parameters query:y required", "false"),
+    ("required parameters of get /nomad/v1/nearby", "{}"),
+    ("paths /nomad/v1/within get parameters query:bbox required", "false"),
+    ("required parameters of get /nomad/v1/within", "{}"),
+];
+
 fn flatten(path: &str, value: &Value, contract: &mut Contract) {
     match value {
         Value::Object(fields) => {
@@ -115,6 +124,11 @@ async fn released_operations_and_schemas_exist() {
         let mut released = parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap());
         // d81b4b0 describes an object's bytes as `application/octet-stream` instead.
         released.retain(|item, _| !(item.contains(" get responses ") && item.contains(" */*")));
-        released
+        for (item, value) in OPTIONAL {
+            released.entry(item.to_owned()).and_modify(|released| *released = value.to_owned());
+        }
+        // Coordinates may be negative now.
+        let signed = |item: String| item.replace("^[0-9.]+,[0-9.]+(,", "^-?[0-9.]+,-?[0-9.]+(,");
+        released.into_iter().map(|(item, value)| (signed(item), value)).collect()
     });
 }

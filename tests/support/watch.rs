@@ -316,7 +316,7 @@ impl Mover {
         });
         self.seq += 1;
         let ended = || Status::unavailable("the stream has ended");
-        let batch = PositionBatch { seq: self.seq, moves: moves.collect(), token: String::new() };
+        let batch = PositionBatch { seq: self.seq, moves: moves.collect(), ..Default::default() };
         self.batches.send(batch).await.map_err(|_| ended())?;
         let ack = within("an acknowledgement", RESPONSE_TIMEOUT, self.acks.message()).await?;
         let ack = ack.ok_or_else(ended)?;

@@ -58,6 +58,7 @@ pub static TABLE: &[(Need, &[&str])] = &[
             "GET /nomad/v1/nearby",
             "GET /nomad/v1/within",
             "POST /nomad/v1/within",
+            "POST /nomad/v1/watch",
             "GET /nomad/v1/lost",
             "GET /nomad/v1/lost/{key}",
             "GET /nomad/v1/conflicts",

@@ -260,13 +260,16 @@ impl GrpcEdge {
         let path = parts.uri.path();
         let route = route::find(self.inner.routes, path);
         let timeout = metadata::timeout(&parts.headers);
-        let call = Call::begin(
+        let mut call = Call::begin(
             &self.inner.backend,
             Frontend::Grpc,
             route.map_or("unknown", Route::kind),
             request_id::trace(&parts.headers),
             timeout.as_ref().ok().copied().flatten(),
         );
+        if let Some((age, previous)) = request_id::resend(&parts.headers) {
+            call.set_resend(age, previous);
+        }
         let headers_max = self.inner.backend.config.limits.header_bytes;
         let accepted = request_id::check_size(&parts.headers, headers_max)
             .and_then(|()| metadata::check(parts))

@@ -8,11 +8,11 @@ use super::{
     object, watch,
 };
 use crate::{
+    area,
     error::{ApiError, ErrorCode},
     groups, live,
-    spatial::{self, SpatialHit, SpatialParams},
+    spatial::{self, Search, SpatialHit, SpatialParams},
     status::PositionStatus,
-    watch::shape,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
 use nomad_core::{
@@ -20,7 +20,7 @@ use nomad_core::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Tier},
     },
-    world::{Circle, Position, Shape},
+    world::Position,
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
@@ -33,7 +33,7 @@ unary_service! {
     SpatialService, ctx {
         nearby(request: NearbyRequest) -> QueryResponse = nearby(ctx, request);
         within(request: WithinRequest) -> QueryResponse = within(ctx, request);
-        set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version } =
+        set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
     } {
@@ -57,39 +57,41 @@ unary_service! {
 }
 
 async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryResponse, ApiError> {
-    let NearbyRequest { x, y, radius, limit, filter } = request;
-    let centre = Position { x, y };
-    let shape = radius.map(|radius| Shape::Circle(Circle { centre, radius }));
-    find(ctx, (Some(centre), shape), limit, filter.unwrap_or_default()).await
+    let NearbyRequest { x, y, radius, limit, filter, around } = request;
+    let search = match around.as_str() {
+        "" => Search::Near { point: Position { x, y }, radius },
+        _ if x != 0.0 || y != 0.0 => {
+            return Err(ApiError::invalid("around", "around and a point are both set; set one"));
+        }
+        id => Search::Around { id: area::id("around", id)?, radius },
+    };
+    find(ctx, search, limit, filter.unwrap_or_default()).await
 }
 
 async fn within(ctx: &mut GrpcCall, request: WithinRequest) -> Result<QueryResponse, ApiError> {
     let WithinRequest { area, limit, filter } = request;
-    let shape = match area.and_then(|Area { shape }| shape) {
-        Some(given) => shape(given)?,
-        None => {
-            let detail = "the request has no area; set a box, a circle or a polygon";
-            return Err(ApiError::invalid("area", detail));
-        }
-    };
-    find(ctx, (None, Some(shape)), limit, filter.unwrap_or_default()).await
+    let shape = area.and_then(|Area { shape }| shape).ok_or_else(|| {
+        let detail = "the request has no area; set a box, a circle, a polygon, geojson or geofence";
+        ApiError::invalid("area", detail)
+    })?;
+    find(ctx, Search::Within(shape), limit, filter.unwrap_or_default()).await
 }
 
 async fn find(
     ctx: &mut GrpcCall,
-    (from, shape): (Option<Position>, Option<Shape>),
+    search: Search,
     limit: u32,
     filter: Filter,
 ) -> Result<QueryResponse, ApiError> {
-    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial } = filter;
+    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count } = filter;
     let params = SpatialParams {
-        from,
-        shape,
+        search,
         prefix,
         heights: (min_z, max_z),
         limit: (limit > 0).then_some(limit as usize),
         cursor,
         with_values: value,
+        is_count: count,
         partial: refuse_partial.map(|refuse| !refuse),
     };
     let mode = ctx.mode()?;
@@ -116,34 +118,43 @@ async fn find(
         groups: found.groups.into_iter().map(group).collect(),
         directory_age_ms: found.directory_age_ms,
         warnings: found.warnings,
+        count: found.count,
     })
 }
 
-/// Moves an object. Returns whether it exists, and the version of its position.
+/// Moves an object. Returns whether it exists, the version of its position, and whether it is new.
 async fn set_position(
     ctx: &mut GrpcCall,
     request: SetPositionRequest,
-) -> Result<(bool, String), ApiError> {
-    let SetPositionRequest { id, position, detail } = request;
+) -> Result<(bool, String, bool), ApiError> {
+    let SetPositionRequest { id, position, detail, upsert } = request;
     let id = ObjectId::parse(&id)?;
     if ctx.has_live_mode() {
         // Copied, because a slice would pin the whole message for as long as the position stands.
         let spot = object::spot(position, detail.to_vec().into())?;
         let spot = spot.ok_or_else(|| live::misuse("position", "remove a position"))?;
         ctx.set_live();
-        return match live::move_one(&mut ctx.call, id, spot).await {
-            Ok(version) => Ok((true, version.to_string())),
-            Err(ApiError { code: ErrorCode::NotFound, .. }) => Ok((false, String::new())),
+        return match live::move_one(&mut ctx.call, (id, spot), upsert).await {
+            Ok(version) => Ok((true, version.to_string(), false)),
+            Err(ApiError { code: ErrorCode::NotFound, .. }) => Ok(Default::default()),
             Err(error) => Err(error),
         };
     }
-    let change = Change::Move { spot: object::spot(position, detail)?, version: None };
-    let mode = ctx.mode()?;
-    match ctx.call.write(Tier::Group, &id, change, mode).await? {
-        Ok(Written::Stored { version, .. } | Written::Incremented { version, .. }) => {
-            Ok((true, version.to_string()))
+    let (spot, mode) = (object::spot(position, detail)?, ctx.mode()?);
+    let written = match spot {
+        Some(spot) if upsert => Box::pin(ctx.call.move_or_create(&id, spot, None, mode)).await?,
+        None if upsert => {
+            return Err(ApiError::invalid("position", "upsert needs a position; set one"));
         }
-        Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok((false, String::new())),
+        spot => {
+            ctx.call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
+        }
+    };
+    match written {
+        Ok(
+            Written::Stored { version, created } | Written::Incremented { version, created, .. },
+        ) => Ok((true, version.to_string(), created)),
+        Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok(Default::default()),
         Err(refusal) => Err(refusal.into()),
     }
 }
@@ -157,6 +168,9 @@ async fn get_world(ctx: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiE
         silent_ms,
     });
     Ok(World {
+        kind: world.kind.to_owned(),
+        min_x: world.min_x,
+        min_y: world.min_y,
         width: world.width,
         height: world.height,
         node_id,

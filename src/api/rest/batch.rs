@@ -19,6 +19,7 @@ use warp::reply::Response;
 use super::{
     batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
     body::is_ndjson,
+    coordinates::POINT_MEMBERS,
     json::{self, Members},
     object_json::{AsText, GameObject, RestObject},
     openapi_parts::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
@@ -83,7 +84,7 @@ impl RawOperation<'_> {
             Self::Put(members) => {
                 let mut warnings = members.check_names(&PUT_MEMBERS)?;
                 if let Some(point) = members.object("position")? {
-                    warnings.extend(point.check_names(&["x", "y", "z"])?);
+                    warnings.extend(point.check_names(&POINT_MEMBERS)?);
                 }
                 warnings
             }

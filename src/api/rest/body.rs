@@ -47,6 +47,10 @@ where
             object_bytes_max(value_bytes_max),
             "a batch, the size of one value of node.storage.maxObjectBytes in base64",
         ),
+        BodyKind::Area => (
+            object_bytes_max(value_bytes_max),
+            "an area, the size of one value of node.storage.maxObjectBytes in base64",
+        ),
         BodyKind::Small => (SMALL_BYTES, SMALL_LIMIT_NAME),
         BodyKind::SmallOrRaw => (value_bytes_max.max(SMALL_BYTES), "node.storage.maxObjectBytes"),
         BodyKind::Raw => (value_bytes_max, "node.storage.maxObjectBytes"),

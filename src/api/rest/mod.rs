@@ -12,11 +12,13 @@
 
 mod actors;
 mod adopt;
+mod area_json;
 mod batch;
 mod batch_edits;
 mod body;
 mod compat;
 mod conflicts;
+mod coordinates;
 mod cors;
 mod demo;
 mod edits;
@@ -34,6 +36,7 @@ mod objects;
 mod openapi;
 mod openapi_parts;
 mod origin;
+#[cfg(feature = "web")]
 mod pages;
 mod positions;
 mod preconditions;
@@ -44,7 +47,10 @@ pub(crate) mod response;
 mod route;
 mod security;
 mod settings;
+mod spatial_page;
 mod status;
+#[cfg(feature = "web")]
+mod swagger;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -334,6 +340,7 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &demo::NODES, demo::nodes),
         route(shared, &demo::KILL, demo::kill),
         route(shared, &demo::RESTART, demo::restart),
+        #[cfg(feature = "web")]
         route(shared, &demo::FILE, demo::file),
     ]);
     first_of([
@@ -347,12 +354,18 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &status::HEALTHZ, status::healthz),
         route(shared, &status::READYZ, status::readyz),
         route(shared, &status::METRICS, status::metrics),
+        #[cfg(feature = "web")]
         route(shared, &pages::MAP, pages::map),
         route(shared, &openapi::OPENAPI, openapi::document),
-        route(shared, &openapi::SWAGGER, openapi::swagger),
-        route(shared, &openapi::SWAGGER_UI, openapi::swagger),
-        route(shared, &openapi::SWAGGER_BARE, openapi::to_swagger),
-        route(shared, &openapi::SWAGGER_UI_BARE, openapi::to_swagger),
+        #[cfg(feature = "web")]
+        route(shared, &swagger::SWAGGER, swagger::swagger),
+        #[cfg(feature = "web")]
+        route(shared, &swagger::SWAGGER_UI, swagger::swagger),
+        #[cfg(feature = "web")]
+        route(shared, &swagger::SWAGGER_BARE, swagger::to_swagger),
+        #[cfg(feature = "web")]
+        route(shared, &swagger::SWAGGER_UI_BARE, swagger::to_swagger),
+        #[cfg(feature = "web")]
         route(shared, &pages::ROOT, pages::root),
     ])
 }

@@ -13,16 +13,13 @@ use utoipa::{
     },
 };
 
-use super::json::Members;
+use super::{coordinates, json::Members};
 use crate::error::ApiError;
-use nomad_core::{
-    model::{
-        change::Content,
-        object::{Object, ObjectId, Version, parse_content_type},
-        position::Spot,
-        time::{Expiry, UnixSecs},
-    },
-    world::Position,
+use nomad_core::model::{
+    change::Content,
+    object::{Object, ObjectId, Version, parse_content_type},
+    position::Spot,
+    time::{Expiry, UnixSecs},
 };
 
 /// An object.
@@ -63,9 +60,9 @@ pub struct GameObject<'a> {
 #[derive(Debug, Clone, Copy, Serialize, ToSchema)]
 #[schema(as = Point)]
 pub struct PointJson {
-    /// From 0 to the world's width.
+    /// On Earth, the longitude.
     pub x: f64,
-    /// From 0 to the world's height.
+    /// On Earth, the latitude.
     pub y: f64,
     /// The height, if it was given.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -157,15 +154,9 @@ impl RestObject {
     }
 }
 
-/// Parses a point from the members `x`, `y` and `z`. The service checks that it is inside the
-/// world.
+/// Parses a point with its height. The service checks that it is inside the world.
 pub fn read_spot(point: &Members<'_>, detail: Vec<u8>) -> Result<Spot, ApiError> {
-    let number = |name: &'static str| {
-        point.float(name)?.ok_or_else(|| {
-            ApiError::invalid(name, format!("{name} is missing; a position has x and y"))
-        })
-    };
-    let at = Position { x: number("x")?, y: number("y")? };
+    let at = coordinates::read(|name| point.float(name))?;
     Ok(Spot { at, z: point.float("z")?, detail: detail.into() })
 }
 
@@ -227,9 +218,9 @@ pub struct NewObject {
 #[derive(Debug, ToSchema)]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewPoint {
-    /// From 0 to the world's width.
+    /// On Earth, the longitude. A request may name it `lon` instead.
     x: f64,
-    /// From 0 to the world's height.
+    /// On Earth, the latitude. A request may name it `lat` instead.
     y: f64,
     /// The height; optional.
     z: Option<f64>,

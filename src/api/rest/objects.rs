@@ -315,6 +315,10 @@ fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastMo
     }
 }
 
+pub fn set_location(headers: &mut HeaderMap, id: &ObjectId) {
+    set(headers, header::LOCATION, location(id));
+}
+
 pub fn set_position_version(headers: &mut HeaderMap, version: Version) {
     set(headers, POSITION_VERSION, version.to_string());
 }
@@ -332,8 +336,8 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
         IdPath, WriteHeaders, IfMatch, IfNoneMatch, ExpiryHeaders,
         ("Nomad-Creation-Time" = Option<u64>, Header, description = "The creation time of a new object, in Unix seconds; 0 = now"),
         ("Nomad-Position" = Option<String>, Header, example = "0.5,0.25",
-         pattern = r"^[0-9.]+,[0-9.]+(,-?[0-9.]+)?$",
-         description = "The position: x,y or x,y,z. If absent, an existing object retains its position"),
+         pattern = r"^-?[0-9.]+,-?[0-9.]+(,-?[0-9.]+)?$",
+         description = "The position: x,y or x,y,z; on Earth, the longitude comes first. If absent, an existing object retains its position"),
         ("Nomad-Position-Detail" = Option<String>, Header, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$",
          description = "A payload attached to Nomad-Position: at most 64 bytes, in standard base64"),
     ),
@@ -374,7 +378,7 @@ pub fn written_response(id: &ObjectId, written: Written) -> Response {
             let mut response = response::empty(status);
             set(response.headers_mut(), header::ETAG, etag::from_version(version));
             if created {
-                set(response.headers_mut(), header::LOCATION, location(id));
+                set_location(response.headers_mut(), id);
             }
             response
         }

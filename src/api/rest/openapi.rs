@@ -1,15 +1,8 @@
-//! The OpenAPI document, generated from the handlers, and the Swagger UI.
+//! The OpenAPI document, generated from the handlers.
 //!
 //! A node serves the checked-in `openapi.json`, because the generator would be 5% of the binary. A
 //! test checks that the file matches the handlers.
 
-use std::{
-    io::Read as _,
-    sync::{Arc, LazyLock},
-};
-
-use flate2::read::GzDecoder;
-use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use utoipa::{
     Modify, OpenApi,
@@ -20,29 +13,21 @@ use utoipa::{
         security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme},
     },
 };
-use utoipa_swagger_ui::Config;
 use warp::reply::Response;
 
 use super::{
-    actors, adopt, batch, compat, conflicts, edits, groups,
-    json::shorten,
-    leave, listing, location, log_level, nearby, objects, positions, repair,
-    request::{RestRequest, RestResult},
+    actors, adopt, batch, compat, conflicts, edits, groups, leave, listing, location, log_level,
+    nearby, objects, positions, repair,
+    request::RestRequest,
     response::{self, Problem},
     route::RestRoute,
-    security, settings, status, trace, transaction, watch, world,
+    security, settings,
+    spatial_page::FeatureCollection,
+    status, trace, transaction, watch, world,
 };
-use crate::{
-    access::table::{self, Need},
-    error::{ApiError, ErrorCode},
-};
+use crate::access::table::{self, Need};
 
 pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
-pub static SWAGGER: RestRoute = RestRoute::get(&["GET /swagger/{file}"]).with_any_query();
-pub static SWAGGER_UI: RestRoute =
-    RestRoute::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
-pub static SWAGGER_BARE: RestRoute = RestRoute::get(&["GET /swagger"]).with_any_query();
-pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"]).with_any_query();
 
 #[derive(OpenApi)]
 #[openapi(
@@ -58,7 +43,7 @@ pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
         edits::increment, edits::patch, edits::touch, transaction::transaction,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
-        nearby::nearby, nearby::within_box, nearby::within, watch::watch,
+        nearby::nearby, nearby::within_box, nearby::within, watch::watch, watch::watch_area,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
         conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
         compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,
@@ -71,7 +56,7 @@ pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"
         actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
         security::whoami, security::revoke, security::list, document,
     ),
-    components(schemas(Problem)),
+    components(schemas(Problem, FeatureCollection)),
     modifiers(&DefaultErrorResponse, &Permissions),
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
@@ -207,56 +192,6 @@ pub fn json(page_size: usize) -> Value {
 pub async fn document(request: RestRequest) -> Response {
     let document = json(request.backend().config.limits.page_size);
     request.respond_untraced(Ok(response::ok(&document)))
-}
-
-/// Serves a file of the Swagger UI.
-pub async fn swagger(request: RestRequest) -> Response {
-    let result = file(&request);
-    request.respond_untraced(result)
-}
-
-fn file(request: &RestRequest) -> RestResult {
-    static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
-        Arc::new(Config::from("/nomad/openapi.json").validator_url("none").deep_linking(true))
-    });
-    let name = request.name()?;
-    let found = utoipa_swagger_ui::serve(&name, Arc::clone(&CONFIG));
-    let file = found.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
-    let file = file.ok_or_else(|| {
-        let detail = format!("the Swagger UI has no file {:?}", shorten(&name));
-        ApiError::new(ErrorCode::NotFound, detail)
-    })?;
-    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
-    let takes_gzip = accepted.is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"));
-    let mut response = match file.gzpipped && !takes_gzip {
-        true => Response::new(unpack(&file.bytes)?.into()),
-        false => Response::new(file.bytes.into_owned().into()),
-    };
-    let headers = response.headers_mut();
-    if let Ok(kind) = HeaderValue::try_from(file.content_type) {
-        headers.insert(header::CONTENT_TYPE, kind);
-    }
-    headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-    if file.gzpipped && takes_gzip {
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    Ok(response)
-}
-
-/// Decompresses an embedded file for a client that does not accept gzip.
-fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let mut bytes = Vec::new();
-    let read = GzDecoder::new(packed).read_to_end(&mut bytes);
-    read.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
-    Ok(bytes)
-}
-
-/// Redirects to the Swagger UI.
-pub async fn to_swagger(request: RestRequest) -> Response {
-    let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
-    let page = HeaderValue::from_static("/swagger/index.html");
-    response.headers_mut().insert(header::LOCATION, page);
-    request.respond_untraced(Ok(response))
 }
 
 #[cfg(test)]

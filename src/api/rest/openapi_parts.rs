@@ -49,6 +49,11 @@ pub struct WriteHeaders {
         pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
     )]
     request_id: Option<String>,
+    /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
+    /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
+    /// the object may have forgotten its key.
+    #[param(rename = "Nomad-Resend", pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
+    resend: Option<String>,
 }
 
 /// The idempotency key of an increment, a patch, a touch or a transaction, which is always safe.
@@ -64,6 +69,11 @@ pub struct EditHeaders {
         pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
     )]
     request_id: Option<String>,
+    /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
+    /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
+    /// the object may have forgotten its key.
+    #[param(rename = "Nomad-Resend", pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
+    resend: Option<String>,
 }
 
 /// The mode and idempotency key of a move.
@@ -84,6 +94,11 @@ pub struct MoveHeaders {
         pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
     )]
     request_id: Option<String>,
+    /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
+    /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
+    /// the object may have forgotten its key.
+    #[param(rename = "Nomad-Resend", pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
+    resend: Option<String>,
 }
 
 /// The precondition of a write.

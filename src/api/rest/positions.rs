@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use warp::reply::Response;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     compat::missing,
     json::{Members, array},
     object_json::{AsText, PointJson, read_spot},
-    objects::{new_expiry, set_position_version},
+    objects::{new_expiry, set_location, set_position_version},
     openapi_parts::{
         BadInput, ExpiryHeaders, IdPath, MediaType, Missing, MoveHeaders, ReadModeHeader,
         RequestIdReused, TooLarge, WriteHeaders,
@@ -45,13 +45,25 @@ pub static POSITION: RestRoute = RestRoute::new(
         "DELETE /nomad/v1/objects/{id}/position",
     ],
     BodyKind::SmallOrRaw,
-);
-pub static POSITIONS: RestRoute = RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
+)
+.with_query(&["upsert"]);
+pub static POSITIONS: RestRoute =
+    RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch).with_query(&["upsert"]);
 
 /// The members of a move in bulk. A single move has no id.
-const MOVE_MEMBERS: [&str; 6] = ["id", "x", "y", "z", "detail", "positionVersion"];
+const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "positionVersion"];
 
 const WARNING: HeaderName = HeaderName::from_static("nomad-warning");
+
+/// Whether a move may create its object.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+struct UpsertQuery {
+    /// Create a missing object, with an empty value; default false. That is a safe write in any
+    /// mode, and needs the grant `write`.
+    upsert: Option<bool>,
+}
 
 /// The position of an object.
 #[derive(Debug, Serialize, ToSchema)]
@@ -71,9 +83,9 @@ pub struct PositionDocument {
 #[derive(Debug, ToSchema)]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewPosition {
-    /// From 0 to the world's width.
+    /// On Earth, the longitude. A request may name it `lon` instead.
     x: f64,
-    /// From 0 to the world's height.
+    /// On Earth, the latitude. A request may name it `lat` instead.
     y: f64,
     /// The height; optional, and ignored in distances.
     z: Option<f64>,
@@ -90,9 +102,9 @@ pub struct NewMove {
     /// The object's id.
     #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     id: String,
-    /// From 0 to the world's width.
+    /// On Earth, the longitude. A request may name it `lon` instead.
     x: f64,
-    /// From 0 to the world's height.
+    /// On Earth, the latitude. A request may name it `lat` instead.
     y: f64,
     /// The height; optional.
     z: Option<f64>,
@@ -138,6 +150,10 @@ pub async fn position(request: RestRequest) -> Response {
         .respond_or_serve_object(async |call, request| {
             let result = match *request.method() {
                 Method::PUT => put(call, request).await,
+                _ if request.has_query("upsert") => {
+                    let detail = "upsert applies only to PUT; omit it";
+                    return (Err(ApiError::invalid("query", detail)), false);
+                }
                 Method::DELETE => delete(call, request).await,
                 _ => get(call, request).await,
             };
@@ -179,8 +195,9 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 /// of the same value, which gives it a new `ETag`.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
-    params(IdPath, MoveHeaders, ExpiryHeaders), request_body = NewPosition,
+    params(IdPath, MoveHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
+        (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
          ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
         BadInput, Missing, MediaType, TooLarge, RequestIdReused
@@ -221,6 +238,10 @@ fn is_live(request: &RestRequest) -> Result<bool, ApiError> {
     Ok(is_live)
 }
 
+fn is_upsert(request: &RestRequest) -> Result<bool, ApiError> {
+    Ok(request.query_flag("upsert")?.unwrap_or_default())
+}
+
 fn with_live_durability(mut response: Response) -> Response {
     response.headers_mut().insert(response::DURABILITY, HeaderValue::from_static(live::DURABILITY));
     response
@@ -228,19 +249,29 @@ fn with_live_durability(mut response: Response) -> Response {
 
 async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
     let mut response = response::empty(StatusCode::NO_CONTENT);
+    let is_upsert = is_upsert(request)?;
     if is_live(request)? {
         let spot = spot.ok_or_else(|| live::misuse("mode", "remove a position"))?;
-        let version = live::move_one(call, request.id()?, spot).await?;
+        let version = live::move_one(call, (request.id()?, spot), is_upsert).await?;
         set_position_version(response.headers_mut(), version);
         return Ok(with_live_durability(response));
     }
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let written = match new_expiry(request)? {
-        Some(expires_at) => call.move_with_expiry(&id, spot, expires_at).await?,
-        None => call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?,
+    let written = match (spot, new_expiry(request)?) {
+        (Some(spot), expiry) if is_upsert => {
+            Box::pin(call.move_or_create(&id, spot, expiry, mode)).await?
+        }
+        (spot, Some(expires_at)) => call.move_with_expiry(&id, spot, expires_at).await?,
+        (spot, None) => {
+            call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
+        }
     };
-    if let Written::Stored { version, .. } = written? {
+    if let Written::Stored { version, created } = written? {
         set_position_version(response.headers_mut(), version);
+        if created {
+            *response.status_mut() = StatusCode::CREATED;
+            set_location(response.headers_mut(), &id);
+        }
     }
     Ok(response)
 }
@@ -251,7 +282,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
-    params(MoveHeaders, ExpiryHeaders), request_body = Vec<NewMove>,
+    params(MoveHeaders, ExpiryHeaders, UpsertQuery), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
         BadInput, TooLarge, MediaType, RequestIdReused
@@ -271,12 +302,13 @@ fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError>
 fn read_operation(
     members: &Members<'_>,
     expiry: Option<Option<Expiry>>,
+    is_upsert: bool,
 ) -> Result<WarnedItem, ApiError> {
     let ((id, spot), warnings) = read_move(members)?;
-    let spot = Some(spot);
     let operation = match expiry {
-        Some(expires_at) => BatchOperation::MoveAndExpire(spot, expires_at),
-        None => BatchOperation::Change(Change::Move { spot, version: None }),
+        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
+        Some(expires_at) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
+        None => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
     };
     Ok(((id, operation), warnings))
 }
@@ -286,10 +318,10 @@ async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
         return move_many_live(call, request).await;
     }
     let (mode, body) = (request.storage_mode()?, request.body()?);
-    let use_ndjson = is_ndjson(request.headers());
+    let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
     let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, new_expiry(request)?);
     let (items, warnings) =
-        batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry)));
+        batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry, is_upsert)));
     let results = batch::run_all(call, items, mode).await?;
     let shown = results.iter().zip(warnings).map(|(result, warnings)| MoveResult {
         warnings,
@@ -306,7 +338,7 @@ async fn move_many_live(call: &mut Call, request: &RestRequest) -> RestResult {
     let (body, use_ndjson) = (request.body()?, is_ndjson(request.headers()));
     let moves = array(&body, use_ndjson, MOVES_MAX)?;
     let (items, warnings) = batch::split_warnings(moves.iter().map(read_move));
-    let results = live::move_all(call, items.into_iter()).await?;
+    let results = live::move_all(call, items.into_iter(), is_upsert(request)?).await?;
     let shown = results.iter().zip(warnings).map(|(result, warnings)| {
         let error = result.as_ref().err();
         MoveResult {

@@ -6,7 +6,10 @@ use bytes::{Buf, Bytes};
 use futures::Stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
+    time::timeout,
+};
 use warp::reply::Response;
 
 use super::{
@@ -118,6 +121,20 @@ impl RestRequest {
         let mut call = self.begin();
         let max_bytes = self.backend().config.node.storage.max_object_bytes;
         self.body = body::collect(kind, &self.head.headers, max_bytes, parts).await;
+        call.restart_deadline();
+        self.pending_call = Some(call);
+    }
+
+    /// Like [`read`](Self::read), for a session, whose body the listener does not limit in time.
+    pub async fn read_for_session<S, B>(&mut self, kind: BodyKind, parts: S)
+    where
+        S: Stream<Item = Result<B, warp::Error>> + Unpin,
+        B: Buf,
+    {
+        let (mut call, config) = (self.begin(), &self.shared.backend.config);
+        let (max_bytes, limit) = (config.node.storage.max_object_bytes, config.limits.body_timeout);
+        let collected = timeout(limit, body::collect(kind, &self.head.headers, max_bytes, parts));
+        self.body = collected.await.unwrap_or_else(|_| Err(ApiError::body_timeout(limit)));
         call.restart_deadline();
         self.pending_call = Some(call);
     }
@@ -276,6 +293,9 @@ impl RestRequest {
         let trace = request_id::trace(&self.head.headers);
         let mut call = Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None);
         call.set_caller(self.caller.clone());
+        if let Some((age, previous)) = request_id::resend(&self.head.headers) {
+            call.set_resend(age, previous);
+        }
         call
     }
 
@@ -336,6 +356,9 @@ impl RestRequest {
         // Only if present, since stored fingerprints of other requests must still match.
         if self.headers().contains_key("nomad-position") {
             parts.extend(["nomad-position", "nomad-position-detail"].map(header));
+        }
+        if self.has_query("upsert") {
+            parts.push(self.query.as_bytes());
         }
         call.set_fingerprint(&parts);
     }

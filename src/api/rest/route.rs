@@ -19,6 +19,8 @@ pub enum BodyKind {
     Object,
     /// Many operations, as JSON or NDJSON.
     Batch,
+    /// An area, as large as a value.
+    Area,
     /// A small JSON object.
     Small,
     /// The raw bytes of a value.

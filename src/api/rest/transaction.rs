@@ -12,6 +12,7 @@ use warp::reply::Response;
 use super::{
     batch::{self, NewPut, OldObject, PUT_MEMBERS, ShownResult},
     batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
+    coordinates::POINT_MEMBERS,
     json::Members,
     openapi_parts::{
         BadInput, EditHeaders, EditRefused, MediaType, Missing, PreconditionFailed,
@@ -83,7 +84,7 @@ fn read_operation(text: &RawValue) -> Result<TransactionItem, ApiError> {
         RawOperation::Put(members) => {
             members.refuse_unknown(&[&PUT_MEMBERS[..], &EXISTENCE].concat())?;
             if let Some(point) = members.object("position")? {
-                point.refuse_unknown(&["x", "y", "z"])?;
+                point.refuse_unknown(&POINT_MEMBERS)?;
             }
             (from_batch(batch::read_put(&members)?)?, members)
         }

@@ -5,6 +5,7 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
+    coordinates,
     json::Members,
     openapi_parts::{BadInput, MediaType, Unready},
     request::{RestRequest, RestResult},
@@ -130,14 +131,9 @@ pub async fn set_position(request: RestRequest) -> Response {
 async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let members = Members::read(&body)?;
-    let coordinate = |name| {
-        let missing = || {
-            ApiError::invalid(name, format!("{name} is missing; write {{\"x\": 1.5, \"y\": 2}}"))
-        };
-        members.float(name)?.ok_or_else(missing)
-    };
+    let at = coordinates::read(|name| members.float(name))?;
     let view = call.backend().service.view.load_full();
-    let position = view.world.position(coordinate("x")?, coordinate("y")?)?;
+    let position = view.world.position(at.x, at.y)?;
     let peer = view.this.node.to_string();
     call.control(ControlRequest::PositionOf { peer, position }).await??;
     Ok(response::ok(&PositionStatus::of(position)))

@@ -107,9 +107,7 @@ where
             let timeout = *timeout;
             let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
             ready!(timer.as_mut().poll(cx));
-            let detail = format!("the body did not arrive within {timeout:?} (limits.bodyTimeout)");
-            let error = ApiError::new(ErrorCode::RequestTimeout, detail);
-            return Poll::Ready(Some(Err(error.into())));
+            return Poll::Ready(Some(Err(ApiError::body_timeout(timeout).into())));
         };
         let frame = match frame {
             None => return Poll::Ready(None),

@@ -14,7 +14,7 @@ use crate::{
     live::{self, MOVES_MAX},
     server::session::SessionContext,
 };
-use nomad_core::model::object::Version;
+use nomad_core::{model::object::Version, world::Geometry};
 use nomad_proto::spatial::{
     Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
     watch_request::Request,
@@ -151,7 +151,7 @@ impl RequestHandler {
         if let Some(caller) = &caller {
             caller.check_watch_count(self.state.lock().watches.len())?;
         }
-        let spec = request::spec(start)?;
+        let spec = request::spec(self.geometry(), start).await?;
         // Before the start, because the first events may arrive before its result.
         let options = EventOptions { with_values: spec.with_values, with_versions };
         Arc::make_mut(&mut self.state.lock().watches).insert(watch, options);
@@ -161,7 +161,8 @@ impl RequestHandler {
 
     async fn update(&self, Update { watch, area }: Update) -> Result<(), ApiError> {
         let _handling = Handling::new(&self.state);
-        let (caller, selector) = (self.admit()?, request::area_selector(area)?);
+        let caller = self.admit()?;
+        let selector = request::area_selector(self.geometry(), area).await?;
         self.command(caller, |it| async move { it.update(watch, selector).await }).await
     }
 
@@ -170,6 +171,10 @@ impl RequestHandler {
         self.control.cancel(watch).await?;
         self.forget(watch);
         Ok(())
+    }
+
+    fn geometry(&self) -> Geometry {
+        self.backend.service.view.load().world.geometry
     }
 
     fn forget(&self, watch: u32) {
@@ -182,7 +187,7 @@ impl RequestHandler {
     /// The batch has too many moves, or a token that is refused; none was applied.
     pub(crate) async fn move_batch(
         &self,
-        PositionBatch { seq, moves, token }: PositionBatch,
+        PositionBatch { seq, moves, token, upsert }: PositionBatch,
         wants_ack: bool,
     ) -> Result<(), ApiError> {
         let _handling = Handling::new(&self.state);
@@ -194,7 +199,7 @@ impl RequestHandler {
         if !token.is_empty() {
             self.renew(&token).await?;
         }
-        let refused = match self.apply(&moves).await {
+        let refused = match self.apply(&moves, upsert).await {
             Ok(results) => refusals(moves, results.iter().map(|result| result.as_ref().err())),
             Err(error) => refusals(moves, std::iter::repeat(Some(&error))),
         };
@@ -207,12 +212,16 @@ impl RequestHandler {
     }
 
     /// Admits, executes and records a batch as one request.
-    async fn apply(&self, moves: &[Move]) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
+    async fn apply(
+        &self,
+        moves: &[Move],
+        is_upsert: bool,
+    ) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
         let mut call = Call::begin(&self.backend, self.frontend, BATCH_KIND, None, None);
         let results = match self.admit().and_then(|caller| Ok((caller, self.context.admit()?))) {
             Ok((caller, _permit)) => {
                 call.set_caller(caller);
-                live::move_all(&mut call, moves.iter().map(request::live_move)).await
+                live::move_all(&mut call, moves.iter().map(request::live_move), is_upsert).await
             }
             Err(error) => Err(error),
         };

@@ -25,7 +25,6 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 pub(crate) use self::{
     handler::RequestHandler,
-    request::shape,
     response::{EventView, ObjectView, Response},
     responses::Responses,
 };
@@ -38,8 +37,9 @@ use crate::{
 use nomad_proto::spatial::PositionAck;
 use nomad_service::Frontend;
 
-/// Maximum size of one message from a client.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of one message from a client: enough for GeoJSON of 100,000 vertices with all their
+/// digits.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number and size of the replies that wait for the client. A larger reply waits alone.
 const REPLIES_MAX: usize = 256;
@@ -89,7 +89,7 @@ type QueuedReply = (Reply, OwnedSemaphorePermit);
 pub(crate) fn too_large_error() -> ApiError {
     let detail = format!(
         "a message has more than the {MESSAGE_BYTES_MAX} bytes that a stream allows; send fewer \
-         moves in one batch"
+         moves in one batch, or GeoJSON without spaces"
     );
     ApiError::new(ErrorCode::TooLarge, detail)
 }

@@ -5,26 +5,32 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{error::ApiError, live::LiveMove};
+use crate::{
+    area::{AreaSource, id},
+    error::ApiError,
+    live::LiveMove,
+};
 use nomad_core::{
     model::{object::ObjectId, position::Spot},
     watch::{ObjectEventKind, ResumeToken, Ring, Selector, WatchSpec},
-    world::{self, Bounds, Circle, Position, Shape},
+    world::{Geometry, Position},
 };
-use nomad_proto::spatial::{Area, Around, Filter, Move, Start, area, event::Kind};
+use nomad_proto::spatial::{Area, Filter, Move, Start, event::Kind};
 use nomad_service::ServiceError;
 
 /// Converts a request for a watch. The service checks the ranges and the combinations.
-pub(super) fn spec(start: Start) -> Result<WatchSpec, ApiError> {
+pub(super) async fn spec(geometry: Geometry, start: Start) -> Result<WatchSpec, ApiError> {
     let Start {
         ids, filter, area, token, snapshot, max_hz, margin, dwell_ms, kinds, rings, ..
     } = start;
-    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial } = filter.unwrap_or_default();
-    if !cursor.is_empty() || refuse_partial.is_some() {
-        let detail = "filter.cursor and filter.refusePartial apply to queries only; omit them";
+    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count } =
+        filter.unwrap_or_default();
+    if !cursor.is_empty() || refuse_partial.is_some() || count {
+        let detail =
+            "filter.cursor, filter.refusePartial and filter.count apply to queries only; omit them";
         return Err(ApiError::invalid("filter", detail));
     }
-    let mut spec = WatchSpec::new(selector(&ids, area)?);
+    let mut spec = WatchSpec::new(selector(geometry, &ids, area).await?);
     spec.prefix = prefix;
     spec.heights = (min_z, max_z);
     spec.with_values = value;
@@ -44,10 +50,14 @@ pub(super) fn spec(start: Start) -> Result<WatchSpec, ApiError> {
     Ok(spec)
 }
 
-fn selector(ids: &[String], area: Option<Area>) -> Result<Selector, ApiError> {
+async fn selector(
+    geometry: Geometry,
+    ids: &[String],
+    area: Option<Area>,
+) -> Result<Selector, ApiError> {
     match (ids, area) {
         ([], None) => Ok(Selector::All),
-        ([], area) => area_selector(area),
+        ([], area) => area_selector(geometry, area).await,
         (ids, None) => {
             ids.iter().map(|text| id("ids", text)).collect::<Result<_, _>>().map(Selector::Ids)
         }
@@ -57,47 +67,20 @@ fn selector(ids: &[String], area: Option<Area>) -> Result<Selector, ApiError> {
     }
 }
 
-pub(super) fn area_selector(area: Option<Area>) -> Result<Selector, ApiError> {
-    match area.and_then(|area| area.shape) {
-        None => {
-            let detail = "the area is empty; set a box, a circle, a polygon or around";
-            Err(ApiError::invalid("area", detail))
-        }
-        Some(area::Shape::Around(Around { object_id, radius })) => {
-            Ok(Selector::Around { id: id("around", &object_id)?, radius })
-        }
-        Some(fixed) => world::Area::new(shape(fixed)?)
-            .map(Selector::Area)
-            .map_err(|error| ApiError::invalid("area", error.to_string())),
-    }
-}
-
-/// Converts a shape that does not follow an object.
-pub(crate) fn shape(shape: area::Shape) -> Result<Shape, ApiError> {
-    match shape {
-        area::Shape::Box(given) => Ok(Shape::Box(Bounds {
-            min: Position { x: given.min_x, y: given.min_y },
-            max: Position { x: given.max_x, y: given.max_y },
-        })),
-        area::Shape::Circle(given) => Ok(Shape::Circle(Circle {
-            centre: Position { x: given.x, y: given.y },
-            radius: given.radius,
-        })),
-        area::Shape::Polygon(given) => {
-            let corners = given.corners.into_iter();
-            Ok(Shape::Polygon(corners.map(|at| Position { x: at.x, y: at.y }).collect()))
-        }
-        area::Shape::Around(_) => {
-            let detail = "the area is `around`, which only a watch takes; get the object's \
-                          position and query a circle, or call Watch";
-            Err(ApiError::invalid("area", detail))
-        }
-    }
-}
-
-fn id(field: &'static str, text: &str) -> Result<ObjectId, ApiError> {
-    ObjectId::parse(text)
-        .map_err(|error| ApiError::invalid(field, format!("{field} is invalid: {error}")))
+pub(super) async fn area_selector(
+    geometry: Geometry,
+    area: Option<Area>,
+) -> Result<Selector, ApiError> {
+    let shape = area.and_then(|area| area.shape).ok_or_else(|| {
+        let detail =
+            "the area is empty; set a box, a circle, a polygon, geojson, geofence or around";
+        ApiError::invalid("area", detail)
+    })?;
+    Ok(match AreaSource::parse(geometry, shape).await? {
+        AreaSource::Fixed(area) => Selector::Area(area),
+        AreaSource::Geofence(id) => Selector::Geofence(id),
+        AreaSource::Around { id, radius } => Selector::Around { id, radius },
+    })
 }
 
 fn kind(number: i32) -> Result<ObjectEventKind, ApiError> {

@@ -348,3 +348,31 @@ async fn bound_hides_positions_outside_its_circle() {
     assert_eq!(seen, ["player:1", "zone:1", "zoo:10"]);
     fixture.node.stop().await;
 }
+
+#[tokio::test]
+async fn counts_origins_geofences_and_upserts_respect_the_grants() {
+    let (fixture, player) = start().await;
+    for (query, count) in [("within?bbox=0,0,9,9", 3), ("nearby?around=player:1&radius=9", 2)] {
+        let page = fixture.get(&player, &format!("/nomad/v1/{query}&count=true")).await;
+        assert_eq!(page.json()["count"], count, "{page:?}");
+    }
+    for id in ["player:10", "player:11"] {
+        for query in ["nearby?limit=1&around", "within?geofence"] {
+            let reply = fixture.get(&player, &format!("/nomad/v1/{query}={id}")).await;
+            reply.expect(403, &format!("read:{id}"));
+        }
+    }
+    let mover = fixture.sender("1", "move:player:*");
+    for sender in [mover.with("nomad-mode", "live"), mover] {
+        for (id, status) in [("player:1", 204), ("player:2", 403)] {
+            let call = format!("PUT /nomad/v1/objects/{id}/position?upsert=true");
+            assert_eq!(
+                fixture.send(&sender, &call, r#"{"x":1,"y":1}"#).await.status,
+                status,
+                "{id}"
+            );
+        }
+    }
+    assert_eq!(fixture.get(&fixture.admin, "/nomad/v1/objects/player:2").await.status, 404);
+    fixture.node.stop().await;
+}

@@ -329,7 +329,7 @@ fn advert(group: &str, key: u8, x: f64) -> GroupAdvert {
         is_published: false,
         epoch: 7,
         seq: 1,
-        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        world: nomad_core::world::World::plane(10.0, 10.0),
         extent: None,
     }
 }

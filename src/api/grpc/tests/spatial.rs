@@ -36,7 +36,7 @@ fn ids(response: &QueryResponse) -> Vec<&str> {
 }
 
 fn near(limit: u32) -> NearbyRequest {
-    NearbyRequest { x: 1.0, y: 1.0, radius: None, limit, filter: None }
+    NearbyRequest { x: 1.0, y: 1.0, limit, ..NearbyRequest::default() }
 }
 
 fn within(shape: Shape) -> WithinRequest {
@@ -67,8 +67,12 @@ async fn spatial_queries_find_objects_before_and_after_move() {
         call(&edge, NEARBY, &NearbyRequest { filter, ..near(2) }).await.unwrap();
     assert_eq!((ids(&rest), &*rest.next), (vec!["c"], ""));
 
-    let moved =
-        SetPositionRequest { id: "c".into(), position: at(1.0, 2.0), detail: vec![7].into() };
+    let moved = SetPositionRequest {
+        id: "c".into(),
+        position: at(1.0, 2.0),
+        detail: vec![7].into(),
+        upsert: false,
+    };
     let safe = [("nomad-mode", "safe")];
     let response = call_with::<SetPositionResponse>(&edge, MOVE, &safe, &moved).await.1.unwrap();
     assert!(response.result && !response.position_version.is_empty());
@@ -143,5 +147,45 @@ async fn invalid_spatial_query_is_rejected_with_field() {
     }
     let nothing = WithinRequest { area: None, limit: 0, filter: None };
     assert_eq!(refused(call(&edge, WITHIN, &nothing).await).0, "area");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn earth_takes_upserts_shapes_counts_and_queries_around_an_object() {
+    let node = TestNode::on_earth().await;
+    let (edge, _) = edges(&node);
+    let upsert = |id: &str, position| SetPositionRequest {
+        id: id.into(),
+        position,
+        upsert: true,
+        ..Default::default()
+    };
+    for (id, x, created) in [("a", 9.0, true), ("a", -1.0, false), ("b", -2.0, true)] {
+        let moved: SetPositionResponse = call(&edge, MOVE, &upsert(id, at(x, 0.0))).await.unwrap();
+        assert_eq!((moved.result, moved.created), (true, created), "{id}");
+    }
+    let nowhere: Result<SetPositionResponse, _> = call(&edge, MOVE, &upsert("c", None)).await;
+    assert_eq!(nowhere.unwrap_err().code(), Code::InvalidArgument);
+
+    let around = NearbyRequest { around: "a".into(), ..NearbyRequest::default() };
+    let found: QueryResponse = call(&edge, NEARBY, &around).await.unwrap();
+    assert_eq!((ids(&found), found.count), (vec!["b"], None));
+    assert_eq!(found.items[0].distance.map(f64::round), Some(111_195.0));
+    let both: Result<QueryResponse, _> =
+        call(&edge, NEARBY, &NearbyRequest { x: 1.0, ..around }).await;
+    assert_eq!(both.unwrap_err().code(), Code::InvalidArgument);
+
+    let shape = r#"{"type":"Polygon","coordinates":[[[-3,-1],[0,-1],[-2,2],[-3,-1]]]}"#;
+    let zone = GameObjectGrpc { id: "zone".into(), value: shape.into(), ..Default::default() };
+    let request = PutObjectRequest { object: Some(zone) };
+    let _: PutObjectResponse = call(&edge, &format!("{GROUP}/put"), &request).await.unwrap();
+    for shape in [Shape::Geojson(shape.into()), Shape::Geofence("zone".into())] {
+        let filter = Some(Filter { count: true, ..Filter::default() });
+        let found: QueryResponse =
+            call(&edge, WITHIN, &WithinRequest { filter, ..within(shape) }).await.unwrap();
+        assert_eq!((found.count, found.items.len(), found.complete), (Some(2), 0, true));
+    }
+    let world: World = call(&edge, WORLD, &GetWorldRequest {}).await.unwrap();
+    assert_eq!((&*world.kind, world.min_x, world.min_y), ("earth", -180.0, -90.0));
     node.stop().await;
 }

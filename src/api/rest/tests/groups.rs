@@ -139,7 +139,7 @@ async fn groups_lists_own_and_advertised_groups() {
         is_published: false,
         epoch: 11,
         seq: 1,
-        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        world: nomad_core::world::World::plane(10.0, 10.0),
         extent: None,
     };
     // The local view of the node's own group overrides its older advertisement.

@@ -3,6 +3,7 @@
 mod batch;
 mod byte_order_mark;
 mod cors;
+mod earth;
 mod edits;
 mod expiry;
 mod fingerprint;
@@ -18,7 +19,9 @@ mod read_only;
 mod salvage;
 mod slashed_ids;
 mod spatial;
+mod spatial_results;
 mod unknown_members;
+mod upsert;
 mod world;
 
 use bytes::Bytes;
@@ -104,6 +107,14 @@ impl TestResponse {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
+    /// Returns the ids of a page's items.
+    #[track_caller]
+    fn ids(&self) -> Vec<String> {
+        assert_eq!(self.status, 200, "{:?}", self.body);
+        let items = self.json()["items"].as_array().cloned().unwrap();
+        items.iter().map(|item| item["id"].as_str().unwrap().to_owned()).collect()
+    }
+
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -133,6 +144,19 @@ impl Client {
 
     async fn with(config: Config) -> Self {
         Self::of(TestNode::start_with(config).await)
+    }
+
+    async fn on_earth() -> Self {
+        Self::of(TestNode::on_earth().await)
+    }
+
+    /// Creates objects whose values are their ids.
+    async fn put_at(&self, objects: &[(&str, &str)]) {
+        for (id, at) in objects {
+            let call = format!("PUT /nomad/v1/objects/{id}");
+            let put = self.send(&call, &[("nomad-position", at)], id.to_string()).await;
+            assert!(put.status < 300, "{id}: {:?}", put.body);
+        }
     }
 
     fn of(node: TestNode) -> Self {

@@ -26,7 +26,10 @@ async fn world_lists_cells_and_their_nodes() {
     let far = ("group-far", EntryState::Active, group_info(9.0));
     client.node.join_network(&[far, ("group-small", EntryState::Active, small)]);
     let world = client.get("/nomad/v1/world").await.json();
-    assert_eq!(world["world"], json!({ "width": 10.0, "height": 10.0 }));
+    assert_eq!(
+        world["world"],
+        json!({ "kind": "plane", "minX": 0.0, "minY": 0.0, "width": 10.0, "height": 10.0 })
+    );
     let cells = world["cells"].as_array().unwrap();
     let of = |name: &serde_json::Value| cells.iter().find(|cell| cell["group"] == *name).unwrap();
     let (own, remote) = (of(&world["group"]), of(&json!("group-far")));

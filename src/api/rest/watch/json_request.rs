@@ -4,6 +4,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, de::Error as _};
+use serde_json::value::RawValue;
 
 use crate::{error::ApiError, rest::json::shorten};
 use nomad_core::{model::truncate::truncate, watch::ObjectEventKind};
@@ -61,16 +62,40 @@ struct Ring {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 enum Area {
-    Box { min_x: f64, min_y: f64, max_x: f64, max_y: f64 },
-    Circle { x: f64, y: f64, radius: f64 },
-    Polygon { corners: Vec<Corner> },
-    Around { object_id: String, radius: f64 },
+    Box {
+        #[serde(alias = "minLon")]
+        min_x: f64,
+        #[serde(alias = "minLat")]
+        min_y: f64,
+        #[serde(alias = "maxLon")]
+        max_x: f64,
+        #[serde(alias = "maxLat")]
+        max_y: f64,
+    },
+    Circle {
+        #[serde(alias = "lon")]
+        x: f64,
+        #[serde(alias = "lat")]
+        y: f64,
+        radius: f64,
+    },
+    Polygon {
+        corners: Vec<Corner>,
+    },
+    Around {
+        object_id: String,
+        radius: f64,
+    },
+    Geojson(Box<RawValue>),
+    Geofence(String),
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Corner {
+    #[serde(alias = "lon")]
     x: f64,
+    #[serde(alias = "lat")]
     y: f64,
 }
 
@@ -94,6 +119,7 @@ struct Cancel {
 struct Positions {
     seq: u64,
     moves: Vec<Move>,
+    upsert: bool,
 }
 
 #[derive(Deserialize)]
@@ -108,7 +134,9 @@ struct Move {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Point {
+    #[serde(alias = "lon")]
     x: f64,
+    #[serde(alias = "lat")]
     y: f64,
     z: Option<f64>,
 }
@@ -133,9 +161,9 @@ pub fn parse(text: &str) -> Result<WatchRequest, ApiError> {
         (None, None, Some(Cancel { watch }), None, None) => {
             Request::Cancel(proto::Cancel { watch })
         }
-        (None, None, None, Some(Positions { seq, moves }), None) => {
+        (None, None, None, Some(Positions { seq, moves, upsert }), None) => {
             let moves = moves.into_iter().map(Move::into_proto).collect();
-            Request::Positions(proto::PositionBatch { seq, moves, token: String::new() })
+            Request::Positions(proto::PositionBatch { seq, moves, token: String::new(), upsert })
         }
         (None, None, None, None, Some(token)) => Request::Token(token),
         _ => {
@@ -223,6 +251,8 @@ impl Area {
             Self::Around { object_id, radius } => {
                 Shape::Around(proto::Around { object_id, radius })
             }
+            Self::Geojson(text) => Shape::Geojson(Box::<str>::from(text).into()),
+            Self::Geofence(id) => Shape::Geofence(id),
         };
         proto::Area { shape: Some(shape) }
     }

@@ -6,21 +6,33 @@ mod query;
 mod sse;
 mod websocket;
 
-use http::{HeaderValue, header};
+use bytes::Buf;
+use futures::Stream;
+use http::{HeaderValue, Method, header};
 use warp::{Filter as _, reply::Response};
 
-use self::{json_response::EventJson, query::WatchQuery};
+use self::{
+    json_response::EventJson,
+    query::{OptionsQuery, SelectorQuery},
+};
 use super::{
     Routes,
-    openapi_parts::{BadInput, Forbidden, Unready},
+    area_json::AskedArea,
+    openapi_parts::{BadInput, Forbidden, MediaType, Missing, TooLarge, Unready},
     request::{RestContext, RestRequest},
-    route::{self, RestRoute},
+    route::{self, BodyKind, RestRoute},
 };
-use crate::{access::bearer::Fallback, server::session::SessionContext};
+use crate::{access::bearer::Fallback, area, server::session::SessionContext};
+use nomad_proto::spatial::area::Shape;
 
-pub static WATCH: RestRoute = RestRoute::get(&["GET /nomad/v1/watch"]).with_query(&[
-    "id", "bbox", "circle", "polygon", "around", "radius", "prefix", "minZ", "maxZ", "value",
-    "snapshot", "token", "maxHz", "margin", "dwellMs", "kinds", "rings", "versions",
+pub static WATCH: RestRoute = RestRoute::new(
+    "GET, HEAD, POST",
+    &["GET /nomad/v1/watch", "POST /nomad/v1/watch"],
+    BodyKind::Area,
+)
+.with_query(&[
+    "id", "bbox", "circle", "polygon", "around", "radius", "geofence", "prefix", "minZ", "maxZ",
+    "value", "snapshot", "token", "maxHz", "margin", "dwellMs", "kinds", "rings", "versions",
 ]);
 
 /// Builds the route. Unlike the others, its handler needs the connection.
@@ -30,18 +42,37 @@ pub fn route(shared: &RestContext) -> Routes {
         .and(route::match_method(&WATCH))
         .and(route::query())
         .and(warp::ext::optional::<SessionContext>())
-        .then(move |path, head, query: String, context| {
-            admit(RestRequest::new(shared.clone(), path, head, query), context)
+        .and(warp::body::stream())
+        .then(move |path, head, query: String, context, parts| {
+            admit(RestRequest::new(shared.clone(), path, head, query), context, parts)
         })
         .boxed()
 }
 
-async fn admit(mut request: RestRequest, context: Option<SessionContext>) -> Response {
+async fn admit<S, B>(
+    mut request: RestRequest,
+    context: Option<SessionContext>,
+    parts: S,
+) -> Response
+where
+    S: Stream<Item = Result<B, warp::Error>> + Unpin,
+    B: Buf,
+{
+    let is_post = *request.method() == Method::POST;
     let is_websocket = websocket::is_requested(request.headers());
-    let fallback = if is_websocket { Fallback::Subprotocol } else { Fallback::Cookie };
-    let accepts_cookie = !is_websocket && request.backend().guard.is_some();
+    let fallback = match (is_post, is_websocket) {
+        (true, _) => Fallback::None,
+        (false, true) => Fallback::Subprotocol,
+        (false, false) => Fallback::Cookie,
+    };
+    let accepts_cookie = !is_post && !is_websocket && request.backend().guard.is_some();
     let mut response = match request.admit(&WATCH, fallback).await {
-        Ok(()) => watch(request, context).await,
+        Ok(()) => {
+            if is_post {
+                request.read_for_session(WATCH.body, parts).await;
+            }
+            watch(request, context).await
+        }
         Err(refusal) => *refusal,
     };
     if accepts_cookie {
@@ -56,7 +87,7 @@ async fn admit(mut request: RestRequest, context: Option<SessionContext>) -> Res
 ///
 /// The response is an endless stream of server-sent events: a snapshot, `snapshotEnd`, then changes.
 /// Swagger UI cannot show it; use `curl -N` or an `EventSource`. Give one of `id`, `bbox`, `circle`,
-/// `polygon` and `around`, or only `prefix`.
+/// `polygon`, `geofence` and `around`, or only `prefix`.
 ///
 /// With `Upgrade: websocket` (subprotocol `nomad.watch.v1`), the connection takes any number of
 /// watches and live moves, as the messages of the gRPC method `Watch` in JSON or protobuf. The
@@ -67,19 +98,25 @@ async fn admit(mut request: RestRequest, context: Option<SessionContext>) -> Res
 #[utoipa::path(
     get, path = "/nomad/v1/watch", operation_id = "watch", tag = "objects",
     params(
-        WatchQuery,
+        SelectorQuery,
+        OptionsQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "Like `token`, which it overrides"),
     ),
     responses(
         (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
         (status = 101, description = "A WebSocket"),
-        BadInput, Forbidden, Unready
+        BadInput, Forbidden, Missing, Unready
     )
 )]
 pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Response {
     request
         .respond(async move |call, request| {
             let start = query::start(request)?;
+            let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
+            if let Some(Shape::Geofence(id)) = shape {
+                // A browser stops reconnecting after a refusal, but not after an `error` event.
+                call.geofence(&area::id("geofence", id)?, None).await?;
+            }
             if websocket::is_requested(request.headers()) {
                 return websocket::accept(request, context, start).await;
             }
@@ -88,3 +125,17 @@ pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Res
         })
         .await
 }
+
+/// Watches an area that is too large for a URL, such as a GeoJSON shape.
+///
+/// The response is the same endless stream of server-sent events as for GET.
+#[utoipa::path(
+    post, path = "/nomad/v1/watch", operation_id = "watchArea", tag = "objects",
+    params(OptionsQuery), request_body = AskedArea,
+    responses(
+        (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
+        BadInput, Forbidden, Missing, TooLarge, MediaType, Unready
+    )
+)]
+#[expect(dead_code, reason = "OpenAPI only: `watch` handles both methods")]
+pub fn watch_area() {}

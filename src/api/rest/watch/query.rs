@@ -1,26 +1,28 @@
 //! Parses a watch from the query of a URL.
 
+use http::Method;
 use utoipa::IntoParams;
 
 use super::{WATCH, json_request};
 use crate::{
     error::ApiError,
-    rest::{json::shorten, request::RestRequest},
+    rest::{area_json, json::shorten, request::RestRequest},
 };
 use nomad_proto::spatial::{
-    Area, Around, Box as Rectangle, Circle, Corner, Filter, Polygon, Ring, Start, area::Shape,
+    Area, Around, Circle, Corner, Filter, Polygon, Ring, Start, area::Shape,
 };
 
-/// The selector and the options of a watch.
+/// The selector of a watch.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query, rename_all = "camelCase")]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct WatchQuery {
+pub struct SelectorQuery {
     /// The objects with these ids, whether or not they exist yet; at most 1,000.
     id: Option<Vec<String>>,
-    /// The objects in a rectangle: minX,minY,maxX,maxY.
+    /// The objects in a rectangle: minX,minY,maxX,maxY. On Earth, it crosses the antimeridian if
+    /// minX is above maxX.
     bbox: Option<String>,
-    /// The objects in a circle: x,y,radius.
+    /// The objects in a circle: x,y,radius. On Earth: longitude, latitude and metres.
     circle: Option<String>,
     /// The objects in a polygon: x,y,x,y,...
     polygon: Option<String>,
@@ -28,6 +30,15 @@ pub struct WatchQuery {
     around: Option<String>,
     /// The radius for `around`.
     radius: Option<f64>,
+    /// The objects in the GeoJSON shape that is this object's value, which may change.
+    geofence: Option<String>,
+}
+
+/// The filters and the options of a watch.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query, rename_all = "camelCase")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct OptionsQuery {
     /// Only ids with this prefix. Without another selector, all such objects; it may be empty.
     prefix: Option<String>,
     /// Minimum height.
@@ -56,18 +67,20 @@ pub struct WatchQuery {
 }
 
 /// The parameters of which a watch has at most one.
-const SELECTORS: [&str; 5] = ["id", "bbox", "circle", "polygon", "around"];
+const SELECTORS: [&str; 6] = ["id", "bbox", "circle", "polygon", "around", "geofence"];
 
 pub fn no_selector_error() -> ApiError {
-    let detail = "the watch has no selector; give id, bbox, circle, polygon, around with radius, or \
-                  prefix, which may be empty to watch everything";
+    let detail = "the watch has no selector; give id, bbox, circle, polygon, geofence, around with \
+                  radius, or prefix, which may be empty to watch everything";
     ApiError::invalid("query", detail)
 }
 
-/// Returns the watch that the query describes; `None` if the query is empty.
+/// Returns the watch that the query and the body describe; `None` if there are neither.
 pub fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
     let is_given = |name: &&str| request.has_query(name);
-    let selectors: Vec<_> = SELECTORS.into_iter().filter(is_given).collect();
+    let body = (*request.method() == Method::POST).then_some("body");
+    let selectors: Vec<_> =
+        body.into_iter().chain(SELECTORS.into_iter().filter(is_given)).collect();
     if let [first, second, ..] = selectors[..] {
         let detail = format!("{first} and {second} are both given; a watch has one selector");
         return Err(ApiError::invalid(second, detail));
@@ -116,8 +129,7 @@ fn shape(request: &RestRequest) -> Result<Option<Shape>, ApiError> {
         }
     };
     let bbox = parse(request, "bbox", "four numbers: minX,minY,maxX,maxY", |text| {
-        let [min_x, min_y, max_x, max_y] = numbers(text, ',')?.try_into().ok()?;
-        Some(Shape::Box(Rectangle { min_x, min_y, max_x, max_y }))
+        numbers(text, ',')?.try_into().ok().map(area_json::rectangle)
     })?;
     let circle = parse(request, "circle", "three numbers: x,y,radius", |text| {
         let [x, y, radius] = numbers(text, ',')?.try_into().ok()?;
@@ -129,7 +141,10 @@ fn shape(request: &RestRequest) -> Result<Option<Shape>, ApiError> {
         let corners = pairs.iter().map(|&[x, y]| Corner { x, y }).collect();
         Some(Shape::Polygon(Polygon { corners }))
     })?;
-    Ok(around.or(bbox).or(circle).or(polygon))
+    if *request.method() == Method::POST {
+        return area_json::parse(&request.body()?).map(Some);
+    }
+    Ok(around.or(bbox).or(circle).or(polygon).or(request.query("geofence")?.map(Shape::Geofence)))
 }
 
 fn rings(request: &RestRequest) -> Result<Vec<Ring>, ApiError> {

@@ -28,7 +28,7 @@ async fn stream_positions(
     batches: Vec<Vec<Move>>,
 ) -> Vec<Result<PositionAck, Status>> {
     let batches =
-        (0..).zip(batches).map(|(seq, moves)| PositionBatch { seq, moves, token: String::new() });
+        (0..).zip(batches).map(|(seq, moves)| PositionBatch { seq, moves, ..Default::default() });
     let acks = fixture.client().await.stream_positions(stream::iter(batches)).await.unwrap();
     assert_eq!(acks.metadata().get("nomad-durability").unwrap(), "memory");
     within(acks.into_inner().collect()).await
@@ -72,7 +72,7 @@ async fn move_event_has_at_most_48_bytes_beside_id() {
     watch.expect(Kind::SnapshotEnd).await;
     let position = Some(Position { x: 2.1, y: 1.3, z: Some(0.7) });
     let moves = vec![Move { id: "player:1".into(), position, detail: Bytes::new() }];
-    watch.send(Request::Positions(PositionBatch { seq: 0, moves, token: String::new() })).await;
+    watch.send(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() })).await;
     let event = watch.expect(Kind::Move).await;
     assert!(event.distance.is_some() && event.object.as_ref().unwrap().position == position);
     let size_bytes = WatchResponse { events: vec![event], ..Default::default() }.encoded_len();
@@ -146,7 +146,7 @@ async fn oversized_batch_ends_position_stream_after_earlier_acks() {
     let fixture = Fixture::start().await;
     let too_many = vec![Move::default(); MOVES_MAX + 1];
     let too_large = vec![move_to(&"x".repeat(MESSAGE_BYTES_MAX), 1.0)];
-    for (moves, expected) in [(too_many, "10001 moves"), (too_large, "1048576 bytes")] {
+    for (moves, expected) in [(too_many, "10001 moves"), (too_large, "4194304 bytes")] {
         let results = stream_positions(&fixture, vec![Vec::new(), moves]).await;
         let [Ok(_), Err(status)] = &results[..] else { panic!("{results:?}") };
         assert_eq!(status.code(), Code::InvalidArgument);
@@ -184,7 +184,8 @@ async fn set_position_takes_mode_live_and_queries_refuse_around() {
     fixture.put("a", "1,1", "").await;
     let mut client = fixture.client().await;
     let live = |id: &str, position| {
-        let message = SetPositionRequest { id: id.into(), position, detail: Bytes::new() };
+        let message =
+            SetPositionRequest { id: id.into(), position, detail: Bytes::new(), upsert: false };
         let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("nomad-mode", "live".parse().unwrap());
         request

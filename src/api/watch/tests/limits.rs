@@ -61,7 +61,7 @@ async fn watch_outlives_body_and_idle_timeouts_but_empty_stream_does_not() {
     grpc.send(Request::Positions(PositionBatch {
         seq: 0,
         moves: vec![move_to("a", 2.0)],
-        token: String::new(),
+        ..Default::default()
     }))
     .await;
     socket.expect("move").await;
@@ -179,7 +179,7 @@ async fn client_that_does_not_read_can_move_and_does_not_block_drain() {
     socket.send(positions(1, "mover", 2.0)).await;
     assert_eq!(reader.expect("move").await["object"]["position"]["x"], 2.0);
     let moves = vec![move_to("mover", 3.0)];
-    grpc.send(Request::Positions(PositionBatch { seq: 1, moves, token: String::new() })).await;
+    grpc.send(Request::Positions(PositionBatch { seq: 1, moves, ..Default::default() })).await;
     assert_eq!(reader.expect("move").await["object"]["position"]["x"], 3.0);
     fixture.drain().await;
     assert_eq!(fixture.stats().stalls, 0, "the drain did not wait for the stall limit");

@@ -1,5 +1,6 @@
 //! Tests of watches and live moves over sockets, with the real listeners in front of a test node.
 
+mod earth;
 mod grpc;
 mod limits;
 mod security;
@@ -149,8 +150,7 @@ impl Fixture {
     async fn sse(&self, query: &str, headers: &[(&str, &str)]) -> EventSource {
         let response = self.send(&format!("GET /nomad/v1/watch?{query}"), headers, "").await;
         assert_eq!(response.status(), 200, "{query}");
-        assert_eq!(response.headers()["content-type"], "text/event-stream");
-        EventSource { body: response.into_body(), text: String::new(), last_id: None, retry: None }
+        EventSource::of(response)
     }
 
     async fn try_websocket(
@@ -202,6 +202,11 @@ struct EventSource {
 }
 
 impl EventSource {
+    fn of(response: Response<Incoming>) -> Self {
+        assert_eq!(response.headers()["content-type"], "text/event-stream");
+        Self { body: response.into_body(), text: String::new(), last_id: None, retry: None }
+    }
+
     /// Returns the next event; `None` at the end of the stream.
     async fn next(&mut self) -> Option<Value> {
         loop {

@@ -228,7 +228,7 @@ async fn revocation_ends_watches_and_moves_of_client_that_does_not_read() {
     }
     secure.revoke("1").await;
     let moves = vec![move_to("player:1", 3.0)];
-    let batch = Request::Positions(PositionBatch { seq: 1, moves, token: String::new() });
+    let batch = Request::Positions(PositionBatch { seq: 1, moves, ..Default::default() });
     let _ = grpc.requests.send(nomad_proto::spatial::WatchRequest { request: Some(batch) }).await;
     until(|| secure.fixture.stats().watches == 1).await;
     let stats = secure.fixture.stats();
@@ -266,15 +266,18 @@ async fn renewed_streams_outlast_their_first_token() {
     grpc.expect(Kind::SnapshotEnd).await;
     grpc.send(Request::Token(long.clone())).await;
     let moves = vec![move_to("player:1", 2.0)];
-    grpc.send(Request::Positions(PositionBatch { seq: 0, moves, token: String::new() })).await;
+    grpc.send(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() })).await;
     grpc.expect(Kind::Move).await;
-    batches.send(PositionBatch { seq: 1, moves: Vec::new(), token: long }).await.unwrap();
+    batches
+        .send(PositionBatch { seq: 1, moves: Vec::new(), token: long, upsert: false })
+        .await
+        .unwrap();
     within(acks.next()).await.unwrap().unwrap();
 
     secure.fixture.node.clock.advance_ms(MINUTE.as_millis() as u64 + 1_000);
     assert!(not_renewed.closed().await.1.contains("expired"));
     let moves = vec![move_to("player:1", 3.0)];
-    batches.send(PositionBatch { seq: 2, moves, token: String::new() }).await.unwrap();
+    batches.send(PositionBatch { seq: 2, moves, ..Default::default() }).await.unwrap();
     assert_eq!(within(acks.next()).await.unwrap().unwrap().refused, []);
     grpc.expect(Kind::Move).await;
     secure.put("item:1", "1,1", "").await;

@@ -63,7 +63,7 @@ async fn responses_are_protobuf_after_first_binary_frame() {
     fixture.put("a", "1,1", "").await;
     let mut client = fixture.websocket("id=a").await;
     assert!(client.expect("put").await.get("watch").is_none(), "the URL starts watch 0");
-    let batch = PositionBatch { seq: 3, moves: vec![move_to("a", 2.0)], token: String::new() };
+    let batch = PositionBatch { seq: 3, moves: vec![move_to("a", 2.0)], ..Default::default() };
     let request = WatchRequest { request: Some(Request::Positions(batch)) };
     client.socket.send(Message::binary(request.encode_to_vec())).await.unwrap();
     client.socket.send(Message::binary(&b"\x0a\x09"[..])).await.unwrap();
@@ -158,7 +158,7 @@ async fn oversized_message_or_ping_flood_closes_with_reason() {
     let mut client = fixture.websocket("").await;
     client.socket.send(Message::text(" ".repeat(MESSAGE_BYTES_MAX + 1))).await.unwrap();
     let (code, reason) = client.closed().await;
-    assert!(code == 1009 && reason.contains("1048576"), "{code} {reason}");
+    assert!(code == 1009 && reason.contains("4194304"), "{code} {reason}");
 
     let mut client = fixture.websocket("").await;
     for _ in 0..2_100 {

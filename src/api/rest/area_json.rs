@@ -1,0 +1,98 @@
+//! An area in a request's body.
+
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use crate::error::ApiError;
+use nomad_core::model::truncate::truncate;
+use nomad_proto::spatial::{Box as Rectangle, Circle, Corner, Polygon, area::Shape};
+
+/// Maximum length of the parser's message, which quotes the client's text.
+const ERROR_CHARS_MAX: usize = 400;
+
+/// An area. Set exactly one field.
+///
+/// The body may also be a bare GeoJSON object, which is the same as that object in `geojson`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AskedArea {
+    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y.
+    #[schema(min_items = 3, max_items = 1000)]
+    polygon: Option<Vec<[f64; 2]>>,
+    /// All points within a radius of a centre.
+    circle: Option<AskedCircle>,
+    /// A rectangle: minX, minY, maxX, maxY. On Earth, it crosses the antimeridian if minX is above
+    /// maxX.
+    bbox: Option<[f64; 4]>,
+    /// A GeoJSON Polygon, MultiPolygon, GeometryCollection, Feature or FeatureCollection, of at most
+    /// 100,000 vertices.
+    #[schema(value_type = Option<HashMap<String, Value>>)]
+    geojson: Option<Box<RawValue>>,
+    /// The id of an object whose value is such GeoJSON.
+    geofence: Option<String>,
+}
+
+/// A circle.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AskedCircle {
+    /// The x of its centre. It may be named `lon` instead.
+    #[serde(alias = "lon")]
+    x: f64,
+    /// The y of its centre. It may be named `lat` instead.
+    #[serde(alias = "lat")]
+    y: f64,
+    /// Its radius; on Earth, in metres.
+    #[schema(minimum = 0)]
+    radius: f64,
+}
+
+/// Every GeoJSON object has this member, and no [`AskedArea`] does.
+#[derive(Deserialize)]
+struct Typed {
+    r#type: Option<IgnoredAny>,
+}
+
+pub fn rectangle([min_x, min_y, max_x, max_y]: [f64; 4]) -> Shape {
+    Shape::Box(Rectangle { min_x, min_y, max_x, max_y })
+}
+
+pub fn parse(body: &[u8]) -> Result<Shape, ApiError> {
+    let error = match serde_json::from_slice::<AskedArea>(body) {
+        Ok(area) => return area.into_shape(),
+        Err(error) => error,
+    };
+    let error = match serde_json::from_slice(body) {
+        Ok(Typed { r#type: Some(_) }) => {
+            return Ok(Shape::Geojson(String::from_utf8_lossy(body).into_owned()));
+        }
+        Err(syntax) if !syntax.is_data() => syntax.to_string(),
+        _ => error.to_string(),
+    };
+    Err(refuse(&format!("the body is not a valid area: {}", truncate(&error, ERROR_CHARS_MAX))))
+}
+
+fn refuse(reason: &str) -> ApiError {
+    let forms = r#"{"polygon":[[x,y],..]}, {"circle":{"x":..,"y":..,"radius":..}}, {"bbox":[..]}"#;
+    ApiError::invalid("body", format!(r#"{reason}; send {forms}, {{"geofence":"ID"}} or GeoJSON"#))
+}
+
+impl AskedArea {
+    fn into_shape(self) -> Result<Shape, ApiError> {
+        let Self { polygon, circle, bbox, geojson, geofence } = self;
+        let corners = |all: Vec<[f64; 2]>| all.into_iter().map(|[x, y]| Corner { x, y }).collect();
+        let shapes = [
+            polygon.map(|all| Shape::Polygon(Polygon { corners: corners(all) })),
+            circle.map(|AskedCircle { x, y, radius }| Shape::Circle(Circle { x, y, radius })),
+            bbox.map(rectangle),
+            geojson.map(|text| Shape::Geojson(Box::<str>::from(text).into())),
+            geofence.map(Shape::Geofence),
+        ];
+        let mut given = shapes.into_iter().flatten();
+        match (given.next(), given.next()) {
+            (Some(shape), None) => Ok(shape),
+            _ => Err(refuse("the body must have exactly one area")),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The two names of each coordinate: `x` or `lon`, and `y` or `lat`.
+
+use crate::error::ApiError;
+use nomad_core::world::Position;
+
+/// The members of a point.
+pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
+
+/// Parses a point. `number` returns the member or query parameter of a name, if present.
+pub fn read(
+    number: impl Fn(&'static str) -> Result<Option<f64>, ApiError>,
+) -> Result<Position, ApiError> {
+    let (x, y, lon, lat) = (number("x")?, number("y")?, number("lon")?, number("lat")?);
+    let is_geographic = lon.or(lat).is_some();
+    let one = |(name, value), (alias, other)| match (value, other) {
+        (Some(value), None) | (None, Some(value)) => Ok(value),
+        (Some(_), Some(_)) => {
+            let detail = format!("{name} and {alias} are the same coordinate; give one of them");
+            Err(ApiError::invalid(alias, detail))
+        }
+        (None, None) => {
+            let name = if is_geographic { alias } else { name };
+            Err(ApiError::invalid(name, format!("{name} is missing; give x and y, or lon and lat")))
+        }
+    };
+    Ok(Position { x: one(("x", x), ("lon", lon))?, y: one(("y", y), ("lat", lat))? })
+}

@@ -1,0 +1,186 @@
+//! The result of a spatial query, as a page of items or as GeoJSON (RFC 7946).
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::object_json::{AsText, Base64, PointJson};
+use crate::spatial::{SpatialHit, SpatialHits};
+use nomad_core::model::object::Version;
+
+/// A page of spatial query results.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlacePage<'a> {
+    /// The objects: nearest first for `nearby`, by id for `within`.
+    items: Vec<PlaceItem<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<String>,
+    /// Whether all matching objects could be found. A complete result is exact while nothing moves.
+    complete: bool,
+    /// With `count=true`: the number of objects. If `next` is set, the node ran out of time; continue
+    /// with that cursor and add up the counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    /// The groups that were queried because they may have objects in the area.
+    groups: Vec<AskedGroup<'a>>,
+    /// Age in milliseconds of the oldest group advertisement, whose extent a fast query uses to
+    /// skip groups; 0 if there is none.
+    directory_age_ms: u64,
+    /// Probable errors in the query, such as an area outside the world.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// An object and its position.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlaceItem<'a> {
+    /// The object's id.
+    id: &'a str,
+    /// The version of its value.
+    #[schema(value_type = String)]
+    version: AsText<Version>,
+    /// Its position.
+    position: PointJson,
+    /// The version of its last move.
+    #[schema(value_type = String)]
+    position_version: AsText<Version>,
+    /// Its distance from the query point; on Earth, in metres.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    distance: Option<f64>,
+    /// Its home group.
+    #[schema(value_type = String)]
+    home: &'a str,
+    /// Its value in standard base64, if values were requested and the object still exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = Byte)]
+    value: Option<Base64<'a>>,
+}
+
+/// A group that was queried.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct AskedGroup<'a> {
+    /// The group's name.
+    name: &'a str,
+    /// `answered`, `partial` (too few of its members responded), `timeout` or `unreachable`.
+    state: &'static str,
+}
+
+/// A page of spatial query results as GeoJSON. All members but `type` and `features` are those of a
+/// `PlacePage`.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FeatureCollection<'a> {
+    /// `FeatureCollection`.
+    r#type: &'static str,
+    /// The objects: nearest first for `nearby`, by id for `within`.
+    features: Vec<Feature<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<String>,
+    /// Whether all matching objects could be found.
+    complete: bool,
+    /// With `count=true`: the number of objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    /// The groups that were queried.
+    groups: Vec<AskedGroup<'a>>,
+    /// Age in milliseconds of the oldest group advertisement.
+    directory_age_ms: u64,
+    /// Probable errors in the query.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// An object as a GeoJSON Feature.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Feature<'a> {
+    /// `Feature`.
+    r#type: &'static str,
+    /// The object's id.
+    id: &'a str,
+    /// Its position.
+    geometry: PointGeometry,
+    /// Its other attributes.
+    properties: FeatureProperties<'a>,
+}
+
+/// A GeoJSON Point.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PointGeometry {
+    /// `Point`.
+    r#type: &'static str,
+    /// x, y and, if the object has one, the height.
+    #[schema(min_items = 2, max_items = 3)]
+    coordinates: Vec<f64>,
+}
+
+/// The members of a `PlaceItem`, but for its position.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FeatureProperties<'a> {
+    /// The object's id again, for tools that show only properties.
+    id: &'a str,
+    /// The version of its value.
+    #[schema(value_type = String)]
+    version: AsText<Version>,
+    /// The version of its last move.
+    #[schema(value_type = String)]
+    position_version: AsText<Version>,
+    /// Its distance from the query point; on Earth, in metres.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    distance: Option<f64>,
+    /// Its home group.
+    home: &'a str,
+    /// Its value in standard base64, if values were requested and the object still exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = Byte)]
+    value: Option<Base64<'a>>,
+}
+
+impl<'a> PlacePage<'a> {
+    pub fn of(found: &'a SpatialHits) -> Self {
+        let item = |SpatialHit { object, distance, home, value }: &'a SpatialHit| PlaceItem {
+            id: object.id.as_str(),
+            version: AsText(object.version),
+            position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
+            position_version: AsText(object.moved),
+            distance: *distance,
+            home,
+            value: value.as_deref().map(Base64),
+        };
+        let group = |(name, state): &'a (Arc<str>, &'static str)| AskedGroup { name, state };
+        Self {
+            items: found.items.iter().map(item).collect(),
+            next: found.next.clone(),
+            complete: found.is_complete,
+            count: found.count,
+            groups: found.groups.iter().map(group).collect(),
+            directory_age_ms: found.directory_age_ms,
+            warnings: found.warnings.clone(),
+        }
+    }
+}
+
+impl<'a> From<PlacePage<'a>> for FeatureCollection<'a> {
+    fn from(page: PlacePage<'a>) -> Self {
+        let PlacePage { items, next, complete, count, groups, directory_age_ms, warnings } = page;
+        let (r#type, features) =
+            ("FeatureCollection", items.into_iter().map(Feature::from).collect());
+        Self { r#type, features, next, complete, count, groups, directory_age_ms, warnings }
+    }
+}
+
+impl<'a> From<PlaceItem<'a>> for Feature<'a> {
+    fn from(item: PlaceItem<'a>) -> Self {
+        let PlaceItem { id, version, position, position_version, distance, home, value } = item;
+        let coordinates = [position.x, position.y].into_iter().chain(position.z).collect();
+        Self {
+            r#type: "Feature",
+            id,
+            geometry: PointGeometry { r#type: "Point", coordinates },
+            properties: FeatureProperties { id, version, position_version, distance, home, value },
+        }
+    }
+}
