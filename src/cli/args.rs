@@ -15,10 +15,10 @@ use super::{
     edits::{IncrementArgs, PatchArgs, TouchArgs},
     files::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
     help,
+    point::{LonLatArgs, PointArg},
     security::{NetworkCommand, TokenCommand},
     transaction::TransactionArgs,
     watch::args::WatchArgs,
-    world::PointArg,
 };
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
@@ -168,6 +168,12 @@ pub(super) enum Command {
         /// Shell to generate the script for
         shell: Shell,
     },
+    /// Write the man pages into a directory
+    #[command(after_help = super::manual::HELP)]
+    Manual {
+        /// Directory for the pages; created if missing
+        dir: PathBuf,
+    },
 }
 
 /// `nomad start`.
@@ -176,6 +182,9 @@ pub(super) struct StartArgs {
     /// The node's role in its group
     #[arg(short = 't', long = "type", value_enum, default_value_t)]
     pub role: RoleArg,
+    /// Start as a super-peer if node.name is NAME, for nodes that share one command line
+    #[arg(long, value_name = "NAME", conflicts_with = "role")]
+    pub super_peer_named: Option<String>,
     #[command(flatten)]
     pub config: ConfigFile,
     /// Directory for the node's identity and objects [default: the first free nomad-data/node-N]
@@ -201,6 +210,9 @@ pub(super) struct DevArgs {
     /// Run three groups of three with 300 moving objects, on the ports from 8080 where they are free
     #[arg(long, conflicts_with_all = ["peers", "super_peers"])]
     pub demo: bool,
+    /// Make the world the Earth: positions are longitude,latitude, and distances are in metres
+    #[arg(long)]
+    pub earth: bool,
     /// Number of peers
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=100))]
     pub peers: u32,
@@ -280,8 +292,10 @@ pub(super) struct ContentArgs {
     #[arg(long, value_name = "TYPE", value_parser = header_value)]
     pub content_type: Option<HeaderValue>,
     /// Position of the object: X,Y or X,Y,Z [default: its current position, if any]
-    #[arg(long, value_name = "X,Y", allow_hyphen_values = true)]
+    #[arg(id = "point", long = "at", value_name = "X,Y", allow_hyphen_values = true)]
     pub at: Option<Spot>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
     /// When the write is acknowledged [default: safe; for put --replace, the node's setting]
     #[arg(long, value_parser = storage_mode())]
     pub mode: Option<StorageMode>,
@@ -293,6 +307,9 @@ pub(super) struct SpatialArgs {
     /// Maximum number of objects to list
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
+    /// Print only the number of objects
+    #[arg(long, conflicts_with = "limit")]
+    pub count: bool,
     /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
@@ -301,7 +318,7 @@ pub(super) struct SpatialArgs {
     pub mode: Option<RetrievalMode>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    pub output: Output,
+    pub output: SpatialOutput,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -310,10 +327,15 @@ pub(super) struct SpatialArgs {
 #[derive(Debug, Args)]
 pub(super) struct NearbyArgs {
     /// Center of the search
-    #[arg(value_name = "X,Y", allow_hyphen_values = true)]
-    pub from: PointArg,
-    /// Only objects within this distance
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true, required_unless_present_any = ["lon", "lat", "around"])]
+    pub from: Option<PointArg>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
+    /// Search from the position of this object instead, and leave it out
+    #[arg(long, value_name = "ID", conflicts_with_all = ["point", "lon", "lat"], value_parser = NonEmptyStringValueParser::new())]
+    pub around: Option<String>,
+    /// Only objects within this distance; on Earth, in metres
+    #[arg(long, allow_hyphen_values = true, required_if_eq("count", "true"))]
     pub radius: Option<f64>,
     #[command(flatten)]
     pub spatial: SpatialArgs,
@@ -323,12 +345,18 @@ pub(super) struct NearbyArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("area").required(true)))]
 pub(super) struct WithinArgs {
-    /// Bounding box
+    /// Bounding box; on Earth west,south,east,north, which may cross the antimeridian
     #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", group = "area", allow_hyphen_values = true)]
     pub bbox: Option<String>,
     /// JSON file with the corners of a polygon, at most 1 MiB: [[x,y],..]
     #[arg(long, value_name = "FILE", group = "area")]
     pub polygon: Option<PathBuf>,
+    /// GeoJSON file with polygons of up to 100,000 vertices in all
+    #[arg(long, value_name = "FILE", group = "area")]
+    pub geojson: Option<PathBuf>,
+    /// The object whose value is such GeoJSON
+    #[arg(long, value_name = "ID", group = "area", value_parser = NonEmptyStringValueParser::new())]
+    pub geofence: Option<String>,
     #[command(flatten)]
     pub spatial: SpatialArgs,
 }
@@ -340,8 +368,13 @@ pub(super) struct MoveArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
     /// New position: X,Y or X,Y,Z
-    #[arg(value_name = "X,Y", allow_hyphen_values = true)]
-    pub to: Spot,
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true, required_unless_present_any = ["lon", "lat"])]
+    pub to: Option<Spot>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
+    /// Create the object, with an empty value, if it does not exist
+    #[arg(long)]
+    pub upsert: bool,
     /// When the move is acknowledged [default: the node's setting]
     #[arg(long, value_parser = move_mode())]
     pub mode: Option<HeaderValue>,
@@ -568,8 +601,10 @@ pub(super) struct LeaveArgs {
 #[derive(Debug, Args)]
 pub(super) struct PositionArgs {
     /// New position of the node, inside the world's bounds
-    #[arg(value_name = "X,Y", allow_hyphen_values = true)]
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true)]
     pub to: Option<PointArg>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -690,6 +725,15 @@ pub(super) enum Output {
     #[default]
     Text,
     Json,
+}
+
+/// Output format of a spatial query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub(super) enum SpatialOutput {
+    #[default]
+    Text,
+    Json,
+    Geojson,
 }
 
 /// Output format of `nomad get`.

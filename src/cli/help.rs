@@ -45,10 +45,10 @@ const SECTIONS: [(&str, &[&str]); 5] = [
         ],
     ),
     ("Secure a network", &["network", "token"]),
-    ("More", &["import", "export", "snapshot", "restore", "bench", "completions"]),
+    ("More", &["import", "export", "snapshot", "restore", "bench", "completions", "manual"]),
 ];
 
-const EXAMPLES: &str = "\
+pub(super) const EXAMPLES: &str = "\
 Examples:
   nomad dev                             run a network of four nodes, to try things out
   nomad start                           run a node, with its data in ./nomad-data/node-0
@@ -79,6 +79,7 @@ pub(super) const DEV: &str = "\
 Examples:
   nomad dev
   nomad dev --demo                      a populated world; prints the address of its map
+  nomad dev --demo --earth              the same in London, in longitude and latitude
   nomad dev --peers 8 --super-peers 2
   nomad dev --data-dir dev-data         persist objects and groups across runs
 
@@ -106,6 +107,7 @@ Examples:
   nomad put item:99 '{\"x\":1}' --content-type application/json
   nomad put map:7 --file map.bin --ttl 1h
   nomad put player:3 ada --at 0.5,0.25
+  nomad put cafe:1 Zoë --lon -0.12 --lat 51.5
   date | nomad put now --replace
 
 Fails if the object exists, unless --replace is given. Put values that begin with a dash
@@ -214,21 +216,26 @@ pub(super) const NEARBY: &str = "\
 Examples:
   nomad nearby 0.5,0.3 --radius 0.1
   nomad nearby 0.5,0.3 --limit 10 --prefix player:
+  nomad nearby -0.12,51.5 --radius 2000 --output geojson
+  nomad nearby --around bus:7 --radius 500 --count
 
-Distance is measured in the plane; height is ignored.";
+On Earth, X,Y is longitude,latitude, and distances are metres on the great circle. Height is ignored.";
 
 pub(super) const WITHIN: &str = "\
 Examples:
   nomad within --bbox 0,0,0.5,0.5
   echo '[[0,0],[0.5,0],[0,0.5]]' > corner.json && nomad within --polygon corner.json
+  nomad within --geojson borough.geojson --count
+  nomad put zone:1 --file borough.geojson && nomad within --geofence zone:1
 
-An area includes its border.";
+An area includes its border. GeoJSON is a Polygon, a MultiPolygon, or a Feature or collection of them.";
 
 pub(super) const WATCH: &str = "\
 Examples:
   nomad watch --id item:99 --value
   nomad watch --prefix player: --output json
   nomad watch --bbox 0,0,5,5 --kinds enter,exit
+  nomad watch --geofence zone:1 --prefix bus: --kinds enter,exit
   nomad watch --around player:3 --radius 2 --max-hz 1
   nomad watch --id job:7 --no-snapshot --count 1      wait for the next change
   nomad watch --prefix item: --resume \"$TOKEN\"
@@ -244,9 +251,10 @@ Examples:
   nomad move player:3 0.5,0.3
   nomad move bird:1 0.1,0.2,35 --mode safe
   nomad move player:3 0.5,0.4 --mode live
+  nomad move bus:7 --lon -0.12 --lat 51.5 --upsert
 
-The world spans 0,0 to node.world.width,node.world.height; the third number is the height. A move changes
-neither the value nor its version.";
+nomad world shows the world's bounds. On Earth, X,Y is longitude,latitude. The third number is the height.
+A move changes neither the value nor its version.";
 
 pub(super) const MOVE_HOME: &str = "\
 Examples:

@@ -6,6 +6,7 @@
 
 mod actors;
 mod adopt;
+mod area_file;
 mod args;
 pub mod bench;
 mod client;
@@ -23,10 +24,12 @@ mod list;
 mod location;
 mod log_level;
 mod lost;
+mod manual;
 mod nearby;
 mod node_address;
 mod objects;
 mod output;
+mod point;
 mod progress;
 mod repair;
 mod security;
@@ -108,11 +111,8 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Start(args) => return start::run(args),
         Command::Dev(args) => return dev::run(args),
         Command::Config { command: ConfigCommand::Check(file) } => check(file)?,
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut help::command(), "nomad", &mut script);
-            output::write(&script)?;
-        }
+        Command::Completions { shell } => manual::print_completions(shell)?,
+        Command::Manual { dir } => manual::write_pages(&dir)?,
         Command::Put(args) => {
             objects::check(args.content.value.as_deref(), args.content.file.as_deref())?;
             run_and_print(&args.connection, async |client| objects::put(&client, &args).await)?;

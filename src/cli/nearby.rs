@@ -1,32 +1,47 @@
 //! `nomad nearby` and `nomad within`: spatial queries.
 
-use std::{collections::BTreeSet, fmt, fs, io::Read as _, path::Path};
+use std::{collections::BTreeSet, fmt};
 
-use http::{HeaderValue, Method, header};
+use http::HeaderValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    args::{NearbyArgs, Output, SpatialArgs, WithinArgs},
+    area_file,
+    args::{NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{one_line, print_status},
     objects::{MODE, pretty},
 };
-use nomad_core::model::byte_order_mark;
 
-/// Maximum size of a polygon file.
-const AREA_BYTES_MAX: u64 = 1 << 20;
 /// The default of `limits.pageSize`.
 const PAGE_SIZE_MAX: usize = 1_000;
+const INCOMPLETE: &str = "some members or groups did not respond: the result may be incomplete";
 
 #[derive(Debug, Deserialize)]
 struct FoundPage {
-    items: Vec<FoundItem>,
+    #[serde(alias = "features")]
+    items: Vec<Value>,
     next: Option<String>,
     complete: bool,
     #[serde(default)]
     warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct CountPage {
+    count: u64,
+    next: Option<String>,
+    complete: bool,
+    groups: Vec<AskedGroup>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct AskedGroup {
+    state: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -50,57 +65,86 @@ impl fmt::Display for FoundPoint {
     }
 }
 
-/// Lists the objects near a point.
+/// Lists or counts the objects near a point.
 pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<u8>, CliError> {
-    let make_request = || {
-        CliRequest::get("/nomad/v1/nearby", "run the nearby query").query([
-            ("x", Some(args.from.x.to_string())),
-            ("y", Some(args.from.y.to_string())),
-            ("radius", args.radius.map(|radius| radius.to_string())),
-        ])
-    };
-    fetch_all(client, &args.spatial, make_request).await
+    let from = args.lon_lat.or_point(args.from);
+    let request = CliRequest::get("/nomad/v1/nearby", "run the nearby query").query([
+        ("x", from.map(|from| from.x.to_string())),
+        ("y", from.map(|from| from.y.to_string())),
+        ("around", args.around.clone()),
+        ("radius", args.radius.map(|radius| radius.to_string())),
+    ]);
+    run(client, &args.spatial, request).await
 }
 
-/// Lists the objects in an area.
+/// Lists or counts the objects in an area.
 pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
-    let what = "run the within query";
-    if let Some(file) = &args.polygon {
-        let body = json!({ "polygon": read_polygon(file)? }).to_string();
-        let make_request = || {
-            CliRequest::new(Method::POST, "/nomad/v1/within", what)
-                .body(body.clone())
-                .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
+    let (path, action) = ("/nomad/v1/within", "run the within query");
+    let request = match (&args.polygon, &args.geojson) {
+        (Some(file), _) => area_file::post_polygon(path, action, file)?,
+        (None, Some(file)) => area_file::post_geojson(path, action, file)?,
+        (None, None) => CliRequest::get(path, action)
+            .query([("bbox", args.bbox.clone()), ("geofence", args.geofence.clone())]),
+    };
+    run(client, &args.spatial, request).await
+}
+
+async fn run(
+    client: &ApiClient,
+    args: &SpatialArgs,
+    request: CliRequest,
+) -> Result<Vec<u8>, CliError> {
+    let mut request = request.query([("prefix", args.prefix.clone())]);
+    if let Some(mode) = args.mode {
+        request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
+    }
+    match args.count {
+        true => count(client, args.output, &request).await,
+        false => list(client, args, &request).await,
+    }
+}
+
+/// Adds up the counts of all pages.
+async fn count(
+    client: &ApiClient,
+    output: SpatialOutput,
+    request: &CliRequest,
+) -> Result<Vec<u8>, CliError> {
+    let (mut cursor, mut count) = (None, 0);
+    let (mut is_complete, mut warnings) = (true, BTreeSet::new());
+    loop {
+        let request = request.clone().query([("count", Some("true".into())), ("cursor", cursor)]);
+        let page: CountPage = client.send(request).await?.json()?;
+        count += page.count;
+        warnings.extend(page.warnings);
+        // A page with a cursor is never complete by itself.
+        is_complete &= match page.next {
+            Some(_) => page.groups.iter().all(|group| group.state == "answered"),
+            None => page.complete,
         };
-        return fetch_all(client, &args.spatial, make_request).await;
+        cursor = page.next;
+        if cursor.is_none() {
+            break;
+        }
     }
-    let make_request =
-        || CliRequest::get("/nomad/v1/within", what).query([("bbox", args.bbox.clone())]);
-    fetch_all(client, &args.spatial, make_request).await
-}
-
-/// Reads the corners of a polygon from a JSON file.
-pub(super) fn read_polygon(file: &Path) -> Result<Vec<[f64; 2]>, CliError> {
-    let name = || one_line(&file.display().to_string());
-    read_corners(file).map_err(|reason| CliError::BadPolygon { file: name(), reason })
-}
-
-fn read_corners(file: &Path) -> Result<Vec<[f64; 2]>, String> {
-    let mut bytes = Vec::new();
-    let read =
-        fs::File::open(file).and_then(|it| it.take(AREA_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| error.to_string())? as u64 > AREA_BYTES_MAX {
-        return Err(format!("it has more than {AREA_BYTES_MAX} bytes"));
+    warnings.iter().for_each(|warning| print_status(&one_line(warning)));
+    if !is_complete {
+        print_status(INCOMPLETE);
     }
-    let text = byte_order_mark::strip(&bytes).map_err(|error| error.to_string())?;
-    serde_json::from_slice(text).map_err(|error| format!("{error}; write [[x,y],..]"))
+    Ok(match output {
+        SpatialOutput::Text => format!("{count}\n").into_bytes(),
+        SpatialOutput::Json => pretty(&json!({ "count": count, "complete": is_complete })),
+        SpatialOutput::Geojson => pretty(&json!({
+            "type": "FeatureCollection", "features": [], "count": count, "complete": is_complete,
+        })),
+    })
 }
 
 /// Fetches pages until the limit is reached, and says so if there are more objects.
-async fn fetch_all(
+async fn list(
     client: &ApiClient,
     args: &SpatialArgs,
-    request: impl Fn() -> CliRequest,
+    request: &CliRequest,
 ) -> Result<Vec<u8>, CliError> {
     let (mut cursor, mut shown) = (None::<String>, Vec::new());
     let (limit, mut page_size) = (args.limit as usize, PAGE_SIZE_MAX);
@@ -108,14 +152,11 @@ async fn fetch_all(
     loop {
         // Only one more object proves that there are more.
         let wanted = (limit + 1 - shown.len()).min(page_size);
-        let mut request = request().query([
+        let request = request.clone().query([
             ("limit", Some(wanted.to_string())),
-            ("prefix", args.prefix.clone()),
             ("cursor", cursor.clone()),
+            ("format", (args.output == SpatialOutput::Geojson).then(|| "geojson".to_owned())),
         ]);
-        if let Some(mode) = args.mode {
-            request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
-        }
         let response = match client.send(request).await {
             // The node's `limits.pageSize` is smaller.
             Err(CliError::Refused { refused, .. })
@@ -129,14 +170,14 @@ async fn fetch_all(
         let page: FoundPage = response.json()?;
         warnings.extend(page.warnings);
         is_complete &= page.complete;
-        match args.output {
-            Output::Json => {
-                let mut items: Value = response.json()?;
-                if let Some(Value::Array(items)) = items.get_mut("items").map(Value::take) {
-                    shown.extend(items);
+        for item in page.items {
+            shown.push(match args.output {
+                SpatialOutput::Text => {
+                    let item = FoundItem::deserialize(item);
+                    Value::String(line(&item.map_err(|error| client.unexpected(error))?))
                 }
-            }
-            Output::Text => shown.extend(page.items.iter().map(|item| Value::String(line(item)))),
+                SpatialOutput::Json | SpatialOutput::Geojson => item,
+            });
         }
         cursor = page.next;
         if cursor.is_none() || shown.len() > limit {
@@ -149,15 +190,23 @@ async fn fetch_all(
         print_status(&format!("there are more than these {limit} objects; --limit N shows more"));
     }
     if !is_complete {
-        print_status("some members or groups did not respond: the result may be incomplete");
+        print_status(INCOMPLETE);
     }
     Ok(match args.output {
-        Output::Json => pretty(&Value::Array(shown)),
-        Output::Text => {
+        SpatialOutput::Json => pretty(&Value::Array(shown)),
+        SpatialOutput::Geojson => feature_collection(&shown),
+        SpatialOutput::Text => {
             let lines = shown.iter().filter_map(Value::as_str);
             lines.flat_map(|line| [line, "\n"]).collect::<String>().into_bytes()
         }
     })
+}
+
+/// Writes one feature per line, and the type first: some tools detect the format from the start.
+fn feature_collection(features: &[Value]) -> Vec<u8> {
+    let lines: Vec<_> = features.iter().map(|feature| format!("\n{feature}")).collect();
+    format!("{{\"type\":\"FeatureCollection\",\"features\":[{}\n]}}\n", lines.join(","))
+        .into_bytes()
 }
 
 fn line(FoundItem { id, position, distance }: &FoundItem) -> String {

@@ -59,22 +59,26 @@ pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<
 }
 
 pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
-    let MoveArgs { id, to, mode, output, .. } = args;
+    let MoveArgs { id, mode, output, upsert, .. } = args;
+    let to = args.lon_lat.required_spot(args.to.as_ref())?;
     let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z }).to_string();
     let path = format!("{}/position", path(id));
     let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
+        .query([("upsert", upsert.then(|| "true".to_owned()))])
         .body(body)
         .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some(mode) = mode {
         request = request.header(MODE, mode.clone());
     }
     let response = client.send(request).await?;
+    let is_created = response.headers.contains_key(header::LOCATION);
+    let (result, preposition) = if is_created { ("created", "at") } else { ("moved", "to") };
     let (moved, durability) =
         (response.header("nomad-position-version"), response.header("nomad-durability"));
     Ok(match output {
         Output::Json => pretty(&json!({
             "id": id,
-            "result": "moved",
+            "result": result,
             "position": { "x": to.at.x, "y": to.at.y, "z": to.z },
             "positionVersion": moved,
             "durability": durability,
@@ -82,7 +86,7 @@ pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u
         })),
         Output::Text => {
             let durability = durability.unwrap_or("unknown");
-            format!("moved {id} to {to}, durable: {durability}\n").into_bytes()
+            format!("{result} {id} {preposition} {to}, durable: {durability}\n").into_bytes()
         }
     })
 }
@@ -186,7 +190,7 @@ fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     let body = value(content.value.as_deref(), content.file.as_deref())?;
     let request = CliRequest::new(Method::PUT, path(&content.id), what).body(body);
     let mut request = with_expiry(request, content.ttl, content.expires);
-    if let Some(at) = &content.at {
+    if let Some(at) = content.lon_lat.or_spot(content.at.as_ref()) {
         request = request.header(POSITION, header_value(&at.to_string())?);
     }
     if let Some(kind) = &content.content_type {

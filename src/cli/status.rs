@@ -13,6 +13,7 @@ use super::{
     lost::{self, LostPage},
     objects::pretty,
     security::SecurityJson,
+    world::WorldJson,
 };
 
 /// The displayed fields of the status document. Missing fields default to empty, so that nodes of
@@ -36,6 +37,7 @@ pub(super) struct StatusPage {
     pub members: Vec<MemberJson>,
     change: Option<ChangeJson>,
     capacity: u64,
+    world: Option<WorldJson>,
     position: PositionJson,
     away: Option<AwayJson>,
     settings: SettingsJson,
@@ -231,6 +233,9 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     for SilentAddress { address, since, reason } in &status.silent_bootstrap {
         let age = duration(status.at.saturating_sub(*since) / 1000);
         row("bootstrap", format!("no node answers at {address}, for {age}: {reason}"));
+    }
+    if let Some(world) = &status.world {
+        row("world", world.to_string());
     }
     let away = status.away.as_ref().map(|AwayJson { cell, full }| {
         let then = if *full { "which is full: the node stays" } else { "where the node is to go" };

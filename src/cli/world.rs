@@ -1,9 +1,9 @@
 //! `nomad world` and `nomad position`: the groups' cells and nodes, and a node's position.
 
-use std::str::FromStr;
+use std::fmt;
 
 use http::{HeaderValue, Method, header};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::{
     args::{Output, PositionArgs, ShowArgs},
@@ -14,33 +14,47 @@ use super::{
     objects::pretty,
     status::PositionJson,
 };
+use nomad_core::world::{Bounds, Geometry, Position, World};
 
 const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];
 
-/// An `X,Y` argument.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(super) struct PointArg {
-    pub x: f64,
-    pub y: f64,
+/// The kind and the dimensions of a node's world. An older node reports only the last two.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct WorldJson {
+    kind: String,
+    min_x: f64,
+    min_y: f64,
+    width: f64,
+    height: f64,
 }
 
-impl FromStr for PointArg {
-    type Err = String;
+impl WorldJson {
+    pub(super) fn to_world(&self) -> World {
+        let (min, width, height) =
+            (Position { x: self.min_x, y: self.min_y }, self.width, self.height);
+        World { geometry: self.kind.parse().unwrap_or(Geometry::Plane), min, width, height }
+    }
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let number =
-            |text: &str| text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
-        let point = text.split_once(',').and_then(|(x, y)| Some((number(x)?, number(y)?)));
-        let (x, y) =
-            point.ok_or("it must be two numbers with a comma between them, such as 2.5,4")?;
-        Ok(Self { x, y })
+impl fmt::Display for WorldJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let world = self.to_world();
+        let Bounds { min, max } = world.bounds();
+        match world.geometry {
+            Geometry::Earth => f.write_str("earth: longitude and latitude, distances in metres"),
+            Geometry::Plane => {
+                write!(f, "plane from ({}, {}) to ({}, {})", min.x, min.y, max.x, max.y)
+            }
+        }
     }
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct WorldPage {
+    world: WorldJson,
     cells: Vec<CellJson>,
     groups: Vec<GroupJson>,
 }
@@ -79,11 +93,11 @@ pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, 
 /// Sets the node's position if one is given, and returns the current position.
 pub(super) async fn position(client: &ApiClient, args: &PositionArgs) -> Result<Vec<u8>, CliError> {
     const PATH: &str = "/nomad/v1/position";
-    let request = match &args.to {
+    let request = match args.lon_lat.or_point(args.to) {
         None => CliRequest::get(PATH, "get the position"),
         Some(to) => CliRequest::new(Method::PUT, PATH, "set the position")
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .body(serde_json::json!(to).to_string()),
+            .body(serde_json::json!({ "x": to.x, "y": to.y }).to_string()),
     };
     let position: PositionJson = client.send(request).await?.json()?;
     Ok(format!("{position}\n").into_bytes())
@@ -111,6 +125,7 @@ fn page(world: &WorldPage) -> String {
     if world.groups.len() > 1 {
         lines.extend(["\n".to_owned(), groups::table(&world.groups)]);
     }
+    lines.push(format!("\nworld: {}\n", world.world));
     lines.concat()
 }
 
@@ -119,16 +134,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn point_parses_two_finite_numbers() {
-        assert_eq!("2.5, 4".parse(), Ok(PointArg { x: 2.5, y: 4.0 }));
-        for wrong in ["", "1", "1,", "a,b", "1,2,3", "nan,1", "1,inf"] {
-            assert!(wrong.parse::<PointArg>().is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
     fn world_renders_table_of_groups_and_nodes() {
-        let document = serde_json::json!({ "cells": [
+        let document = serde_json::json!({ "world": { "minX": -5, "width": 15, "height": 4 }, "cells": [
             { "group": "group-a", "members": 2, "capacity": 5, "site": { "x": 1.0, "y": 2.0 }, "nodes": [
                 { "nodeId": "n1", "name": "one", "role": "super-peer", "state": "alive", "position": { "x": 1.0, "y": 2.0 } },
                 { "nodeId": "n2", "role": "peer", "state": "dead", "position": { "x": 9.0, "y": 2.5 }, "cell": "group-b" },
@@ -150,6 +157,8 @@ group-c  (8, 2), no cell  1 of 5   not reported
 group    state   slots  members  answers
 group-a  active  9      2        yes
 group-b  active  7      1        not since 1970-01-01T00:00:00.000Z
+
+world: plane from (-5, 0) to (10, 4)
 ";
         assert_eq!(shown, expected);
     }

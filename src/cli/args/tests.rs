@@ -46,6 +46,44 @@ fn ids_and_values_may_contain_dashes_and_spaces() {
 }
 
 #[test]
+fn coordinates_may_be_negative_and_named() {
+    let parse = |line: &str| parse(&Vec::from_iter(line.split(' ')));
+    for point in ["-0.12,-51.5", "--lon -0.12 --lat -51.5", "--lat=-5.15e1 --lon -.12"] {
+        let at = if point.starts_with("--") { point.to_owned() } else { format!("--at {point}") };
+        let lines = [format!("nearby {point} --radius 9"), format!("move a {point} --upsert")];
+        for line in lines.into_iter().chain([format!("position {point}"), format!("put a {at} b")])
+        {
+            let position = match parse(&line).unwrap() {
+                Command::Nearby(it) => it.lon_lat.or_point(it.from),
+                Command::Position(it) => it.lon_lat.or_point(it.to),
+                Command::Move(it) => it.lon_lat.or_spot(it.to.as_ref()).map(|spot| spot.at),
+                Command::Put(PutArgs { content: it, .. }) => {
+                    it.lon_lat.or_spot(it.at.as_ref()).map(|spot| spot.at)
+                }
+                other => panic!("{other:?}"),
+            };
+            assert_eq!(position.map(|at| (at.x, at.y)), Some((-0.12, -51.5)), "{line}");
+        }
+    }
+    for (line, named) in [
+        ("nearby", "X,Y"),
+        ("nearby --lon 1", "--lat"),
+        ("nearby --lon 1 --lat nan", "must be a number"),
+        ("nearby 1,1 --lon 1 --lat 1", "cannot be used with"),
+        ("nearby 1,1 --around a", "--around"),
+        ("nearby 1,1 --count", "--radius"),
+        ("move a", "X,Y"),
+        ("put a b --at 1,1 --lon 1 --lat 1", "--at"),
+        ("within --geofence a --count --limit 1", "--limit"),
+        ("within --geofence a --geojson f", "--geojson"),
+        ("watch --geofence a --geojson f", "--geojson"),
+    ] {
+        let error = parse(line).map(|command| panic!("{line} is {command:?}")).unwrap_err();
+        assert!(error.contains(named), "{line}: {error}");
+    }
+}
+
+#[test]
 fn trace_parses_filters_and_capture_subcommand() {
     let Ok(Command::Trace(trace)) = parse(&["trace"]) else { panic!() };
     assert_eq!((trace.limit, trace.follow, trace.only), (50, false, TraceFilter::default()));

@@ -8,20 +8,20 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use super::{
     demo::{GROUPS, NODES, SITES},
     node::DevNode,
+    region::Region,
 };
-use nomad_config::Position;
 use nomad_core::model::{change::Condition, object::ObjectId, position::Spot};
 use nomad_node::WriteOptions;
 
 pub(super) const WALKERS: usize = 300;
 pub(super) const STEP_INTERVAL: Duration = Duration::from_millis(100);
-/// The length of a step, as a fraction of the world's size.
+/// The length of a step, as a fraction of the region's size.
 const STEP_LENGTH: f64 = 0.0012;
 /// The largest turn per step, in radians.
 const TURN_MAX: f64 = 0.15;
 const CREATES_IN_FLIGHT_MAX: usize = 32;
 
-/// An object on a random walk. Its coordinates are fractions of the world's size.
+/// An object on a random walk. Its coordinates are fractions of the region's size.
 struct Walker {
     id: ObjectId,
     x: f64,
@@ -48,36 +48,37 @@ impl Walker {
     }
 
     /// Returns the index of the super-peer whose site is nearest.
-    fn nearest_site(&self) -> usize {
-        let distances = SITES.iter().map(|(x, y)| (x - self.x).hypot(y - self.y)).enumerate();
+    fn nearest_site(&self, region: Region) -> usize {
+        let at = region.at(self.x, self.y);
+        let distance = |&(x, y): &(f64, f64)| region.geometry.distance(region.at(x, y), at);
+        let distances = SITES.iter().map(distance).enumerate();
         distances.min_by(|a, b| a.1.total_cmp(&b.1)).map_or(0, |(index, _)| index)
     }
 
     /// Returns the node that takes this walker's moves, as a game would connect its players: the
     /// first ready one of the nearest group, else of any group.
-    fn node(&self, is_ready: &[bool; NODES]) -> Option<usize> {
-        let mut candidates = (self.nearest_site()..NODES).step_by(GROUPS).chain(0..NODES);
+    fn node(&self, region: Region, is_ready: &[bool; NODES]) -> Option<usize> {
+        let mut candidates = (self.nearest_site(region)..NODES).step_by(GROUPS).chain(0..NODES);
         candidates.find(|index| is_ready.get(*index) == Some(&true))
     }
 
-    fn spot(&self, corner: Position) -> Spot {
-        Spot::of(Position { x: self.x * corner.x, y: self.y * corner.y })
+    fn spot(&self, region: Region) -> Spot {
+        Spot::of(region.at(self.x, self.y))
     }
 }
 
 /// All walkers of the demo.
 pub(super) struct Crowd {
     walkers: Vec<Walker>,
-    corner: Position,
+    region: Region,
     rng: SmallRng,
 }
 
 impl Crowd {
-    /// Places the walkers in a world that reaches to `corner`.
-    pub(super) fn new(corner: Position) -> Self {
+    pub(super) fn new(region: Region) -> Self {
         let mut rng = SmallRng::seed_from_u64(0);
         let walkers = (0..WALKERS).filter_map(|number| Walker::new(number, &mut rng)).collect();
-        Self { walkers, corner, rng }
+        Self { walkers, region, rng }
     }
 
     /// Creates or replaces the walkers' objects, each at the nearest super-peer.
@@ -86,9 +87,9 @@ impl Crowd {
     /// Names the first walker that could not be written, and the reason.
     pub(super) async fn create(&self, nodes: &[&DevNode]) -> Result<(), String> {
         let puts = self.walkers.iter().map(async |walker| {
-            let (spot, condition) = (Some(walker.spot(self.corner)), Some(Condition::Any));
+            let (spot, condition) = (Some(walker.spot(self.region)), Some(Condition::Any));
             let options = WriteOptions { spot, condition, ..WriteOptions::safe() };
-            let (id, dev) = (walker.id.as_str(), nodes.get(walker.nearest_site())?);
+            let (id, dev) = (walker.id.as_str(), nodes.get(walker.nearest_site(self.region))?);
             let put = dev.enter(dev.node.put(id, r#"{"gold":100}"#, options)).await;
             put.err().map(|error| format!("{id} was not created: {error}"))
         });
@@ -106,25 +107,27 @@ impl Crowd {
 
     /// Returns the positions of the walkers that use the node `index`.
     pub(super) fn moves(&self, index: usize, is_ready: &[bool; NODES]) -> Vec<(ObjectId, Spot)> {
-        let own = self.walkers.iter().filter(|walker| walker.node(is_ready) == Some(index));
-        own.map(|walker| (walker.id.clone(), walker.spot(self.corner))).collect()
+        let own =
+            self.walkers.iter().filter(|walker| walker.node(self.region, is_ready) == Some(index));
+        own.map(|walker| (walker.id.clone(), walker.spot(self.region))).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nomad_core::world::World;
 
     #[test]
     fn walkers_stay_inside_world_and_cross_cells() {
-        let Crowd { mut walkers, mut rng, .. } = Crowd::new(Position { x: 1.0, y: 1.0 });
+        let Crowd { mut walkers, mut rng, region } = Crowd::new(Region::of(World::EARTH));
         let mut crossings = 0;
         for _ in 0..2_000 {
             for walker in &mut walkers {
-                let site = walker.nearest_site();
+                let site = walker.nearest_site(region);
                 walker.step(&mut rng);
                 assert!((0.0..=1.0).contains(&walker.x) && (0.0..=1.0).contains(&walker.y));
-                crossings += usize::from(walker.nearest_site() != site);
+                crossings += usize::from(walker.nearest_site(region) != site);
             }
         }
         assert!(crossings > WALKERS / 2, "{crossings}");
@@ -132,7 +135,7 @@ mod tests {
 
     #[test]
     fn every_walker_uses_one_ready_node() {
-        let crowd = Crowd::new(Position { x: 1.0, y: 1.0 });
+        let crowd = Crowd::new(Region::of(World::plane(1.0, 1.0)));
         let users = |killed: &[usize]| {
             let is_ready = std::array::from_fn(|index| !killed.contains(&index));
             let counts: Vec<_> = (0..NODES).map(|it| crowd.moves(it, &is_ready).len()).collect();

@@ -20,13 +20,15 @@ use super::{
     DevPlan,
     crowd::{Crowd, STEP_INTERVAL, WALKERS},
     node::DevNode,
+    region::Region,
 };
 use crate::format::print_status;
 use nomad_api::demo::{Demo, DemoFile, DemoNode, DemoState};
 use nomad_config::{Config, PortsConfig, Position};
+use nomad_core::world::Geometry;
 use nomad_node::{Node, NodeAddresses};
 
-/// The groups' sites, as fractions of the world's width and height.
+/// The groups' sites, as fractions of the region's width and height.
 pub(super) const SITES: [(f64, f64); 3] = [(0.25, 0.28), (0.75, 0.28), (0.5, 0.75)];
 pub(super) const GROUPS: usize = SITES.len();
 const GROUP_SIZE: usize = 3;
@@ -37,16 +39,25 @@ const FIRST_STORAGE_PORT: u16 = 5001;
 /// How long a node's next moves wait for a walker whose home does not respond.
 const MOVES_TIMEOUT: Duration = Duration::from_millis(500);
 
-static GAME: [DemoFile; 2] = [
+#[cfg(not(feature = "web"))]
+static GAME: [DemoFile; 0] = [];
+/// `game/` is a link to `examples/game/`, which `cargo package` replaces with the files.
+#[cfg(feature = "web")]
+static GAME: [DemoFile; 3] = [
     DemoFile {
         name: "game",
         content_type: "text/html; charset=utf-8",
-        text: include_str!("../../../examples/game/index.html"),
+        text: include_str!("game/index.html"),
     },
     DemoFile {
         name: "game.js",
         content_type: "text/javascript; charset=utf-8",
-        text: include_str!("../../../examples/game/game.js"),
+        text: include_str!("game/game.js"),
+    },
+    DemoFile {
+        name: "nomad-store.js",
+        content_type: "text/javascript; charset=utf-8",
+        text: include_str!("game/nomad-store.js"),
     },
 ];
 
@@ -73,16 +84,16 @@ pub(super) fn prepare(config: &mut Config) -> Vec<PortsConfig> {
     ports.collect()
 }
 
-/// Returns a node's position in a world that reaches to `corner`. The first [`GROUPS`] nodes are at
-/// the sites, and the others beside them in turn.
-pub(super) fn node_position(index: usize, corner: Position) -> Position {
+/// Returns a node's position. The first [`GROUPS`] nodes are at the sites, and the others beside
+/// them in turn.
+pub(super) fn node_position(index: usize, region: Region) -> Position {
     let (x, y) = SITES.get(index % GROUPS).copied().unwrap_or_default();
     let (dx, dy) = match index / GROUPS {
         0 => (0.0, 0.0),
         1 => (-0.09, 0.08),
         _ => (0.09, 0.08),
     };
-    Position { x: (x + dx) * corner.x, y: (y + dy) * corner.y }
+    region.at(x + dx, y + dy)
 }
 
 fn running(node: &Node) -> DemoNode {
@@ -112,12 +123,14 @@ impl<'a> DemoRunner<'a> {
     /// Enables the demo's endpoints on the nodes, and creates the walkers.
     pub(super) async fn new(plan: &'a DevPlan, dir: &'a Path, nodes: &[&DevNode]) -> Self {
         let listed = nodes.iter().map(|dev| running(&dev.node)).collect();
-        let demo = Arc::new(Demo { nodes: watch::Sender::new(listed), files: &GAME });
+        // The game needs a plane.
+        let files: &[_] = if plan.region().geometry == Geometry::Plane { &GAME } else { &[] };
+        let demo = Arc::new(Demo { nodes: watch::Sender::new(listed), files });
         for dev in nodes {
             dev.node.backend().demo.get_or_init(|| Arc::clone(&demo));
         }
         print_status(&format!("creating {WALKERS} walkers"));
-        let crowd = Crowd::new(plan.corner());
+        let crowd = Crowd::new(plan.region());
         crowd.create(nodes).await.unwrap_or_else(|reason| print_status(&reason));
         let (crowd, is_ready) = (watch::Sender::new(crowd), Cell::new([true; NODES]));
         Self { plan, dir, demo, crowd, is_ready }

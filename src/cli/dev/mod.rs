@@ -6,6 +6,7 @@
 mod crowd;
 mod demo;
 mod node;
+mod region;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use std::{
 
 use futures::future::{join_all, select_all};
 
-use self::{demo::DemoRunner, node::DevNode};
+use self::{demo::DemoRunner, node::DevNode, region::Region};
 use super::{
     args::DevArgs,
     error::CliError,
@@ -31,6 +32,7 @@ use super::{
     start,
 };
 use nomad_config::{Config, Loaded, Origin, PortsConfig, Position};
+use nomad_core::world::{Geometry, World};
 use nomad_node::{Node, StartOptions};
 
 /// Time to wait for the groups to converge before the network is shown anyway.
@@ -42,6 +44,9 @@ const NODES_MAX: u32 = 100;
 
 /// Runs a network until a signal arrives or one of its nodes fails.
 pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
+    if args.demo && cfg!(not(feature = "web")) {
+        return Err(CliError::NoWebPages);
+    }
     let (count, super_peers) = match args.demo {
         true => (demo::NODES as u32, demo::GROUPS as u32),
         false => (args.super_peers + args.peers, args.super_peers),
@@ -51,7 +56,8 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
         count if count > NODES_MAX => return Err(CliError::TooManyNodes { count, max: NODES_MAX }),
         _ => {}
     }
-    let mut loaded = load_config(args.config, Vec::new())?;
+    let earth = args.earth.then(|| ("node.world.kind".to_owned(), "earth".to_owned(), "--earth"));
+    let mut loaded = load_config(args.config, Vec::from_iter(earth))?;
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
     let ports = if args.demo { demo::prepare(&mut loaded.config) } else { Vec::new() };
@@ -136,16 +142,15 @@ impl DevPlan {
         config.node.name = Some(name);
         config.node.ports = self.ports.get(index).cloned().unwrap_or_default();
         config.node.position = match self.is_demo {
-            true => demo::node_position(index, self.corner()),
-            false => spiral_position(index, self.count, &config),
+            true => demo::node_position(index, self.region()),
+            false => spiral_position(index, self.count, config.node.world.to_world()),
         };
         config.bootstrap.peers.extend(peer);
         StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
     }
 
-    /// The corner of the world that is opposite the origin.
-    fn corner(&self) -> Position {
-        Position { x: self.config.node.world.width, y: self.config.node.world.height }
+    fn region(&self) -> Region {
+        Region::of(self.config.node.world.to_world())
     }
 
     /// Minimum number of groups: one per super-peer, and enough to hold all nodes.
@@ -155,8 +160,8 @@ impl DevPlan {
 }
 
 /// Positions nodes on a spiral from the center of the world to its border, so that no two coincide.
-fn spiral_position(index: usize, count: usize, config: &Config) -> Position {
-    let (world, middle) = (&config.node.world, config.node.world.centre());
+fn spiral_position(index: usize, count: usize, world: World) -> Position {
+    let middle = world.centre();
     let golden = PI * (3.0 - 5.0_f64.sqrt());
     let (angle, radius) = (index as f64 * golden, (index as f64 / count.max(1) as f64).sqrt());
     Position {
@@ -203,7 +208,7 @@ async fn run_nodes(
         true => Some(DemoRunner::new(plan, dir, &Vec::from_iter(nodes.iter().flatten())).await),
         false => None,
     };
-    output::write(page(&running(nodes), plan.is_demo, link.is_some()).as_bytes())?;
+    output::write(page(&running(nodes), plan, link.is_some()).as_bytes())?;
     Ok(match demo {
         Some(demo) => demo.run(nodes).await,
         None => first_exit(nodes).await,
@@ -317,7 +322,7 @@ async fn first_exit(nodes: &mut [Option<DevNode>]) -> String {
 
 /// Renders the nodes' addresses and example commands. `is_linked` says whether other commands find
 /// the network by themselves.
-fn page(nodes: &[&Node], is_demo: bool, is_linked: bool) -> String {
+fn page(nodes: &[&Node], plan: &DevPlan, is_linked: bool) -> String {
     const HEADINGS: [&str; 7] = ["node", "state", "group", "REST", "peer", "storage", "overlay"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
     let mut groups = BTreeSet::new();
@@ -339,12 +344,16 @@ fn page(nodes: &[&Node], is_demo: bool, is_linked: bool) -> String {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return table };
     let (first, last) = (first.addresses().rest, last.addresses().rest);
     let url = if is_linked { String::new() } else { format!(" --url http://{last}") };
-    let (map, walkers) = match is_demo {
+    let (game, centre) = match (plan.region().geometry, plan.region().at(0.5, 0.5)) {
+        (Geometry::Earth, at) => (String::new(), format!("{:.2},{:.2}", at.x, at.y)),
+        (_, at) => {
+            (format!("A game: http://{first}/nomad/demo/game\n"), format!("{},{}", at.x, at.y))
+        }
+    };
+    let (map, walkers) = match plan.is_demo {
         true => (
-            format!(
-                "The map: http://{first}/nomad/world\nA game: http://{first}/nomad/demo/game\n\n"
-            ),
-            format!("  nomad get walker:7{url}\n  nomad nearby 5,5 --limit 5{url}\n"),
+            format!("The map: http://{first}/nomad/world\n{game}\n"),
+            format!("  nomad get walker:7{url}\n  nomad nearby {centre} --limit 5{url}\n"),
         ),
         false => Default::default(),
     };
@@ -366,14 +375,15 @@ mod tests {
 
     #[test]
     fn node_positions_are_distinct_and_inside_world() {
-        let mut config = Config::default();
-        config.node.world.width = 3.0;
         let count = NODES_MAX as usize;
-        let positions: Vec<_> =
-            (0..count).map(|index| spiral_position(index, count, &config)).collect();
-        for (index, at) in positions.iter().enumerate() {
-            assert!((0.0..=3.0).contains(&at.x) && (0.0..=10.0).contains(&at.y), "{index}: {at:?}");
-            assert!(!positions.iter().skip(index + 1).any(|other| other == at), "{index}");
+        let shifted = World { min: Position { x: -7.0, y: 5.0 }, ..World::plane(3.0, 10.0) };
+        for world in [World::plane(3.0, 10.0), shifted, World::EARTH] {
+            let positions: Vec<_> =
+                (0..count).map(|index| spiral_position(index, count, world)).collect();
+            for (index, at) in positions.iter().enumerate() {
+                assert!(world.bounds().contains(*at), "{index}: {at:?}");
+                assert!(!positions.iter().skip(index + 1).any(|other| other == at), "{index}");
+            }
         }
     }
 

@@ -36,6 +36,7 @@ use crate::{
     format::{one_line, pluralize, print_status},
     output, runtime,
     snapshot::send_with_retry,
+    world::WorldJson,
 };
 use nomad_core::{model::truncate::truncate, world::World};
 
@@ -109,10 +110,10 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
 async fn world(client: &ApiClient) -> Result<World, CliError> {
     #[derive(Deserialize)]
     struct WorldPage {
-        world: World,
+        world: WorldJson,
     }
     let request = || CliRequest::get("/nomad/v1/world", "get the size of the world");
-    Ok(send_with_retry(client, request).await?.json::<WorldPage>()?.world)
+    Ok(send_with_retry(client, request).await?.json::<WorldPage>()?.world.to_world())
 }
 
 /// A file or standard input, which counts the bytes read from it.

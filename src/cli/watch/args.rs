@@ -5,10 +5,10 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 
 use crate::{
+    area_file::{post_geojson, read_polygon},
     args::{ConnectionArgs, Output, duration},
     client::CliRequest,
     error::CliError,
-    nearby::read_polygon,
 };
 
 const PATH: &str = "/nomad/v1/watch";
@@ -20,7 +20,7 @@ const EVENTS: &str = "Events";
 #[command(group(ArgGroup::new("selector")))]
 #[command(group(
     ArgGroup::new("selection")
-        .args(["ids", "prefix", "bbox", "circle", "polygon", "around"])
+        .args(["ids", "prefix", "bbox", "circle", "polygon", "geojson", "geofence", "around"])
         .multiple(true)
         .required(true)
 ))]
@@ -40,11 +40,17 @@ pub(crate) struct WatchArgs {
     /// The objects in a polygon, given as a JSON file with its corners: [[x,y],..]
     #[arg(long, value_name = "FILE", group = "selector", help_heading = SELECTION)]
     polygon: Option<PathBuf>,
+    /// The objects in the polygons of a GeoJSON file
+    #[arg(long, value_name = "FILE", group = "selector", help_heading = SELECTION)]
+    geojson: Option<PathBuf>,
+    /// The objects in the GeoJSON shape that is this object's value, whenever that changes
+    #[arg(long, value_name = "ID", group = "selector", value_parser = NonEmptyStringValueParser::new(), help_heading = SELECTION)]
+    geofence: Option<String>,
     /// The objects within --radius of this one, wherever it moves
     #[arg(long, value_name = "ID", group = "selector", requires = "radius", value_parser = NonEmptyStringValueParser::new(), help_heading = SELECTION)]
     around: Option<String>,
-    /// The distance for --around
-    #[arg(long, requires = "around", conflicts_with_all = ["ids", "bbox", "circle", "polygon"], allow_hyphen_values = true, help_heading = SELECTION)]
+    /// The distance for --around; on Earth, in metres
+    #[arg(long, requires = "around", conflicts_with_all = ["ids", "bbox", "circle", "polygon", "geojson", "geofence"], allow_hyphen_values = true, help_heading = SELECTION)]
     radius: Option<f64>,
     /// In an area: only objects at or above this height
     #[arg(long, value_name = "Z", allow_hyphen_values = true, help_heading = SELECTION)]
@@ -100,20 +106,23 @@ pub(crate) struct WatchArgs {
 impl WatchArgs {
     /// Returns the request without a token.
     pub(super) fn request(&self) -> Result<CliRequest, CliError> {
-        let path = match &self.polygon {
+        let request = match (&self.polygon, &self.geojson) {
             // The commas are not encoded, so that more corners fit into `limits.headerBytes`.
-            Some(file) => {
+            (Some(file), _) => {
                 let numbers = read_polygon(file)?.into_iter().flatten().map(|it| it.to_string());
-                format!("{PATH}?polygon={}", numbers.collect::<Vec<_>>().join(","))
+                let corners = numbers.collect::<Vec<_>>().join(",");
+                CliRequest::get(format!("{PATH}?polygon={corners}"), "watch")
             }
-            None => PATH.to_owned(),
+            (None, Some(file)) => post_geojson(PATH, "watch", file)?,
+            (None, None) => CliRequest::get(PATH, "watch"),
         };
         let number = |number: Option<f64>| number.map(|number| number.to_string());
         let ids = self.ids.iter().map(|id| ("id", Some(id.clone())));
-        Ok(CliRequest::get(path, "watch").query(ids).query([
+        Ok(request.query(ids).query([
             ("prefix", self.prefix.clone()),
             ("bbox", self.bbox.clone()),
             ("circle", self.circle.clone()),
+            ("geofence", self.geofence.clone()),
             ("around", self.around.clone()),
             ("radius", number(self.radius)),
             ("minZ", number(self.min_z)),
