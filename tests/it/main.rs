@@ -52,6 +52,7 @@ mod groups_founding;
 mod hostile;
 mod lagging_replica;
 mod metrics;
+mod netns;
 mod network;
 mod network_copies;
 mod network_fixture;

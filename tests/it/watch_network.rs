@@ -19,7 +19,7 @@ use crate::{
         eventually,
         grpc::with_mode,
         http::Http,
-        instant_now, percentile, report,
+        instant_now, percentile, report, saturate_processor,
         watch::{
             Mirror, Mover, Point, Watcher, around, on_area, on_prefix, open, rectangle,
             spatial_client,
@@ -316,6 +316,7 @@ async fn long_watchers_converge_after_each_of_nine_nodes_is_killed() {
     if crate::support::skip_long() {
         return;
     }
+    let _processor = saturate_processor().await;
     let mut network = Network::start(&[3, 3, 3], 3).await;
     network.cluster.stop_watching();
     resume_in_another_group(&network).await;

@@ -124,7 +124,7 @@ pub fn fault_time(seconds: u64) -> Duration {
 
 /// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or
 /// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`. In `tests/it` its name
-/// also begins with `long_`, by which `.ci/run` selects it.
+/// also begins with `long_`.
 pub fn skip_long() -> bool {
     let is_skipped = std::env::var_os("NOMAD_LONG").is_none() && !soak();
     if is_skipped {
@@ -132,6 +132,13 @@ pub fn skip_long() -> bool {
         report(&format!("{test} is SKIPPED without NOMAD_LONG=1"));
     }
     is_skipped
+}
+
+/// Waits until no other test saturates the processor. A test that does so holds the guard: beside
+/// another one, its requests time out on a small machine.
+pub async fn saturate_processor() -> tokio::sync::MutexGuard<'static, ()> {
+    static PROCESSOR: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    PROCESSOR.lock().await
 }
 
 /// Prints a line even if the test passes: a measurement, or the reason for a skip.

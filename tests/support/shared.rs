@@ -32,6 +32,8 @@ impl SharedCluster {
                         .unwrap();
                     let runtime: &'static _ = Box::leak(Box::new(runtime));
                     let cluster: &'static Cluster = Box::leak(Box::new(runtime.block_on(start())));
+                    // Polling would go on beside all later tests, and no test reads this history.
+                    cluster.stop_watching();
                     remove_on_exit(cluster.dir());
                     cluster
                 });

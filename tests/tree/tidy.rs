@@ -161,7 +161,7 @@ fn actors_spawn_no_unsupervised_tasks() {
     assert!(wrong.is_empty(), "use `cx.tasks` in place of `tokio::spawn` in {wrong:?}");
 }
 
-/// `.ci/run` selects the long tests of `tests/it` by name, so one with another name would never run.
+/// The filter `long_` selects the long tests of `tests/it`, and would miss one with another name.
 #[test]
 fn skipped_tests_are_named_long() {
     let mut count = 0;

@@ -27,7 +27,7 @@ use crate::{
         cluster::Cluster,
         fault_time, instant_now,
         netns::{Host, Lab},
-        report, seed,
+        report, saturate_processor, seed,
     },
 };
 
@@ -97,10 +97,6 @@ async fn inject_faults(
     }
 }
 
-/// Held by the tests that saturate the machine. Beside each other, fewer transactions on one object
-/// fit into a request's timeout than there are clients.
-static MACHINE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 /// Goal: transfers between accounts in three groups are atomic, isolated and executed exactly once,
 /// while nodes are killed, paused and partitioned and the accounts change their homes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +105,7 @@ async fn long_bank_retains_its_total_under_faults() {
         return;
     }
     let Some(lab) = Lab::new("long_bank_retains_its_total_under_faults") else { return };
-    let _machine = MACHINE.lock().await;
+    let _processor = saturate_processor().await;
     let mut rng = SmallRng::seed_from_u64(seed());
     let switch = lab.switch("sw");
     let hosts: Vec<_> = (1..=NODES as u8).map(|number| lab.host(&switch, number)).collect();

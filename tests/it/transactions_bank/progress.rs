@@ -14,7 +14,7 @@ use crate::{
     network_fixture::{Network, wait_for_value},
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster},
-        eventually, instant_now, report,
+        eventually, instant_now, report, saturate_processor,
     },
 };
 
@@ -41,7 +41,7 @@ async fn long_contending_clients_all_make_progress() {
     }
     const CLIENTS: usize = 32;
     const COMMITS_MIN: u64 = 3;
-    let _machine = super::MACHINE.lock().await;
+    let _processor = saturate_processor().await;
     let network = start_with_counters(&[("left", 0), ("right", 1)]).await;
     let nodes = network.cluster.len();
     let commits: [Cell<u64>; CLIENTS] = Default::default();

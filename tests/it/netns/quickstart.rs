@@ -108,11 +108,11 @@ impl Drop for Machine {
 }
 
 #[test]
-fn quickstart_commands_behave_as_documented() {
+fn long_quickstart_commands_behave_as_documented() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "quickstart_commands_behave_as_documented";
+    let test = "long_quickstart_commands_behave_as_documented";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
     let mut machine = Machine::new(lab.host(&switch, 1).netns);
@@ -120,7 +120,7 @@ fn quickstart_commands_behave_as_documented() {
     if !has_curl {
         report(&format!("{test}: there is no curl here, its commands are left out"));
     }
-    let commands = commands(include_str!("../../docs/use/quickstart.md"));
+    let commands = commands(include_str!("../../../docs/use/quickstart.md"));
     assert!(commands.len() > 15, "{commands:?}");
     for DocumentedCommand { command, comment } in commands {
         if command.starts_with("nomad start") {

@@ -45,11 +45,11 @@ async fn start_group(hosts: &[Host], cluster: Cluster) -> (Cluster, View) {
 }
 
 #[tokio::test]
-async fn four_lan_hosts_form_one_group() {
+async fn long_four_lan_hosts_form_one_group() {
     if crate::support::skip_long() {
         return;
     }
-    let Some(lab) = Lab::new("four_lan_hosts_form_one_group") else { return };
+    let Some(lab) = Lab::new("long_four_lan_hosts_form_one_group") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
     let start = instant_now();
@@ -83,31 +83,31 @@ async fn start_four_local_nodes(netns: &NetNamespace) {
 }
 
 #[tokio::test]
-async fn four_nodes_on_one_host_form_one_group() {
+async fn long_four_nodes_on_one_host_form_one_group() {
     if crate::support::skip_long() {
         return;
     }
-    let Some(lab) = Lab::new("four_nodes_on_one_host_form_one_group") else { return };
+    let Some(lab) = Lab::new("long_four_nodes_on_one_host_form_one_group") else { return };
     start_four_local_nodes(&lab.host(&lab.switch("sw"), 1).netns).await;
 }
 
 #[tokio::test]
-async fn four_nodes_on_loopback_form_one_group() {
+async fn long_four_nodes_on_loopback_form_one_group() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "four_nodes_on_loopback_form_one_group";
+    let test = "long_four_nodes_on_loopback_form_one_group";
     let Some(lab) = Lab::new(test) else { return };
     start_four_local_nodes(&lab.isolated_host("alone")).await;
 }
 
 /// Discovery without multicast: one DNS name resolves to all nodes, and its records change.
 #[tokio::test]
-async fn nodes_bootstrap_by_dns_name() {
+async fn long_nodes_bootstrap_by_dns_name() {
     if crate::support::skip_long() {
         return;
     }
-    let Some(lab) = Lab::new("nodes_bootstrap_by_dns_name") else { return };
+    let Some(lab) = Lab::new("long_nodes_bootstrap_by_dns_name") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
     let server = lab.host(&switch, 53);
@@ -148,11 +148,11 @@ async fn nodes_bootstrap_by_dns_name() {
 /// returns.
 /// Method: cut the trunk between two switches, so that no host sees its own link go down.
 #[tokio::test]
-async fn partitioned_group_has_one_history() {
+async fn long_partitioned_group_has_one_history() {
     if crate::support::skip_long() {
         return;
     }
-    let Some(lab) = Lab::new("partitioned_group_has_one_history") else { return };
+    let Some(lab) = Lab::new("long_partitioned_group_has_one_history") else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
     let trunk = lab.trunk(&left, &right);
     // Nodes 0 and 1 are the minority; node 0 leads at the first partition.
@@ -289,11 +289,11 @@ async fn long_partition_forces_change_and_loses_nothing() {
 /// A disconnected node is detected as failed. Once reconnected it is the same member again, without
 /// an operator.
 #[tokio::test]
-async fn disconnected_node_recovers_automatically() {
+async fn long_disconnected_node_recovers_automatically() {
     if crate::support::skip_long() {
         return;
     }
-    let Some(lab) = Lab::new("disconnected_node_recovers_automatically") else { return };
+    let Some(lab) = Lab::new("long_disconnected_node_recovers_automatically") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
     let (cluster, before) = start_group(&hosts, Cluster::new()).await;
@@ -330,11 +330,11 @@ async fn disconnected_node_recovers_automatically() {
 /// Goal: a node that starts while the super-peer is disconnected joins the existing group instead
 /// of founding one. After reconnection all form one group.
 #[tokio::test]
-async fn new_node_joins_group_of_disconnected_super_peer() {
+async fn long_new_node_joins_group_of_disconnected_super_peer() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "new_node_joins_group_of_disconnected_super_peer";
+    let test = "long_new_node_joins_group_of_disconnected_super_peer";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
@@ -352,11 +352,11 @@ async fn new_node_joins_group_of_disconnected_super_peer() {
 
 /// Two members cannot reach each other, but the super-peer reaches both. Both stay members, and the super-peer reports the fault.
 #[tokio::test]
-async fn pairwise_partition_removes_no_member() {
+async fn long_pairwise_partition_removes_no_member() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "pairwise_partition_removes_no_member";
+    let test = "long_pairwise_partition_removes_no_member";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
@@ -397,17 +397,17 @@ fn cpu_ticks(pid: u32) -> u64 {
 
 /// Measures the cost of an idle member in a group of five, with the default timings.
 #[tokio::test]
-async fn idle_member_uses_few_resources() {
+async fn long_idle_member_uses_few_resources() {
     if crate::support::skip_long() {
         return;
     }
     if !soak() {
         report(
-            "idle_member_uses_few_resources is SKIPPED without NOMAD_SOAK: it takes a minute of silence",
+            "long_idle_member_uses_few_resources is SKIPPED without NOMAD_SOAK: it takes a minute of silence",
         );
         return;
     }
-    let Some(lab) = Lab::new("idle_member_uses_few_resources") else { return };
+    let Some(lab) = Lab::new("long_idle_member_uses_few_resources") else { return };
     let switch = lab.switch("sw");
     let hosts = [1, 2, 3, 4, 5].map(|number| lab.host(&switch, number));
     let cluster = Cluster::new()
@@ -446,11 +446,11 @@ async fn idle_member_uses_few_resources() {
 /// Method: three nodes on each side of a trunk, in groups of three. Each connection detects the
 /// packet loss after its own timeout, so the cut lasts until all have.
 #[tokio::test]
-async fn partitioned_halves_never_create_same_object() {
+async fn long_partitioned_halves_never_create_same_object() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "partitioned_halves_never_create_same_object";
+    let test = "long_partitioned_halves_never_create_same_object";
     let Some(lab) = Lab::new(test) else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
     let trunk = lab.trunk(&left, &right);
