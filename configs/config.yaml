@@ -35,8 +35,11 @@ node:
     superPeerServer: ""
     groupStorageServer: ""
   world:
-    height: 10.0
+    kind: plane                 # or earth: x is the longitude (lon), y the latitude (lat), distances are metres
+    height: 10.0                # these four apply to a plane
     width: 10.0
+    minX: 0.0
+    minY: 0.0
   position:                     # must be inside the world; default: its centre
     # x: 5.0
     # y: 5.0

@@ -222,7 +222,7 @@ mod tests {
         table.apply(&TableCommand::Federate { floor: HomeEpoch::NONE });
         let (scanned, mut scans) = mpsc::channel(64);
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
-        let world = World { width: 10.0, height: 10.0 };
+        let world = World::plane(10.0, 10.0);
         let cells = Arc::new(Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]));
         let args = SettlerArgs {
             options: SettlerOptions::new(0.1, 5_000_000, 200),

@@ -19,6 +19,7 @@ use nomad_core::{
         ConnectionId, FoundObject, ScopePage, Topology, WatchCommand, WatchError, WatchEvent,
         Watcher, WatcherEffect, WatcherEnv, WatcherEvent, WatcherOptions, WatcherStats,
     },
+    world::Area,
 };
 use nomad_runtime::{
     ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
@@ -74,6 +75,7 @@ impl Traceable for WatcherCompletion {
         match self.0 {
             WatcherEvent::Queried { .. } => "Queried",
             WatcherEvent::Read { .. } => "Read",
+            WatcherEvent::GeofenceLoaded { .. } => "GeofenceLoaded",
             _ => "Responded",
         }
     }
@@ -124,6 +126,9 @@ pub trait WatchSources: Send + Sync + 'static {
 
     /// Executes [`WatcherEffect::Read`].
     fn read(&self, id: ObjectId) -> BoxFuture<'static, Option<FoundObject>>;
+
+    /// Executes [`WatcherEffect::LoadGeofence`].
+    fn load_geofence(&self, id: ObjectId) -> BoxFuture<'static, Option<Result<Area, String>>>;
 }
 
 #[derive(Clone)]
@@ -270,6 +275,13 @@ impl WatcherActor {
             }
             WatcherEffect::Read { ticket, id } => {
                 self.spawn(cx, sources.read(id), move |found| WatcherEvent::Read { ticket, found });
+            }
+            WatcherEffect::LoadGeofence { ticket, id } => {
+                let loaded = sources.load_geofence(id);
+                self.spawn(cx, loaded, move |loaded| WatcherEvent::GeofenceLoaded {
+                    ticket,
+                    loaded,
+                });
             }
             WatcherEffect::Deliver { connection, events } => {
                 // There is capacity, so this fails only if the client has gone.

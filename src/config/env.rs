@@ -66,7 +66,9 @@ pub(super) fn read(env: &dyn Env, layers: &mut Layers) {
 }
 
 fn find_key(name: &str) -> Option<&'static ConfigKey> {
-    Config::keys().iter().find(|key| key.env_name().eq_ignore_ascii_case(name))
+    let is_named = |(alias, _): &(&str, &str)| alias.replace('.', "_").eq_ignore_ascii_case(name);
+    let aliased = || keys::find(keys::ALIASES.into_iter().find(is_named)?.1);
+    Config::keys().iter().find(|key| key.env_name().eq_ignore_ascii_case(name)).or_else(aliased)
 }
 
 /// Returns a warning if an unknown variable looks meant for nomad: it is in one of its sections or

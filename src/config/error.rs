@@ -191,6 +191,14 @@ pub enum ConfigProblem {
         /// `node.world.width` or `.height`.
         side: Setting,
     },
+    /// The node's position is negative on a plane from (0, 0), or outside any other world.
+    #[error("{coordinate}: {reason}; correct it, or `node.world`")]
+    Position {
+        /// `node.position.x` or `.y`.
+        coordinate: Setting,
+        /// The valid range, and the likely cause.
+        reason: String,
+    },
     /// A key of the section `security` lacks or contradicts another, or a role is invalid.
     #[error("{setting}: {reason}")]
     Security {

@@ -78,8 +78,13 @@ pub fn key_table_markdown() -> String {
     table
 }
 
-/// Returns the key with this exact path.
+/// Other paths of keys.
+pub(super) const ALIASES: [(&str, &str); 2] =
+    [("node.position.lon", "node.position.x"), ("node.position.lat", "node.position.y")];
+
+/// Returns the key with this exact path or alias.
 pub(super) fn find(path: &str) -> Option<&'static ConfigKey> {
+    let path = ALIASES.iter().find(|(alias, _)| *alias == path).map_or(path, |(_, key)| key);
     KEYS.iter().find(|key| key.path == path)
 }
 
@@ -146,7 +151,8 @@ const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const PORT: ValueType = count(0, 65_535);
 const WORLD_SIDE: ValueType = ValueType::Real { min: 0.0, min_exclusive: true, max: 1e9 };
-const COORDINATE: ValueType = ValueType::Real { min: 0.0, min_exclusive: false, max: 1e9 };
+const WORLD_ORIGIN: ValueType = ValueType::Real { min: -1e9, min_exclusive: false, max: 1e9 };
+const COORDINATE: ValueType = ValueType::Real { min: -1e9, min_exclusive: false, max: 2e9 };
 const RATIO: ValueType = ValueType::Real { min: 0.0, min_exclusive: false, max: 1.0 };
 const GRACE_PERIOD: ValueType =
     ValueType::Duration { min: Duration::from_secs(1), max: Duration::from_secs(30 * DAY) };
@@ -178,10 +184,13 @@ const KEYS: &[ConfigKey] = &[
     key("node.networkHostnames.overlayHostname", HOST, "advertised address of the overlay listener; empty = the one bound"),
     key("node.networkHostnames.superPeerServer", HOST, "advertised address of a super-peer's peer listener; empty = the one bound"),
     key("node.networkHostnames.groupStorageServer", HOST, "advertised address of the storage listener, group tier; empty = the one bound"),
-    key("node.world.height", WORLD_SIDE, "height (y) of the virtual world"),
-    key("node.world.width", WORLD_SIDE, "width (x) of the virtual world"),
-    derived("node.position.x", COORDINATE, "the middle", "position of the node; must be inside the world"),
-    derived("node.position.y", COORDINATE, "the middle", "position of the node; must be inside the world"),
+    key("node.world.kind", ValueType::Choice(&["plane", "earth"]), "on earth, x is the longitude, y the latitude, and distances are metres; fixed when the network is founded"),
+    key("node.world.height", WORLD_SIDE, "height (y) of a plane"),
+    key("node.world.width", WORLD_SIDE, "width (x) of a plane"),
+    key("node.world.minX", WORLD_ORIGIN, "lowest x of a plane"),
+    key("node.world.minY", WORLD_ORIGIN, "lowest y of a plane"),
+    derived("node.position.x", COORDINATE, "the middle", "position of the node; must be inside the world; also named `node.position.lon`"),
+    derived("node.position.y", COORDINATE, "the middle", "position of the node; must be inside the world; also named `node.position.lat`"),
     key("network.name", ValueType::Text(Syntax::Name), "nodes talk only to nodes of the same network"),
     key("schedule.healthCheck", up_to(30 * DAY), "peer health check"),
     key("schedule.dhtBootstrap", up_to(30 * DAY), "DHT re-bootstrap"),

@@ -12,7 +12,7 @@ use std::{
 use config::{Value, ValueKind};
 
 use super::{
-    Config, WorldConfig,
+    Config,
     env::{self, Env},
     error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion},
     file,
@@ -85,17 +85,10 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
 }
 
 fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::ConfigError> {
-    // The default position is the centre of the configured world.
-    let centre = WorldConfig::default().centre();
-    for (coordinate, side, middle) in [
-        ("node.position.x", "node.world.width", centre.x),
-        ("node.position.y", "node.world.height", centre.y),
-    ] {
-        let middle = match values.get(side) {
-            Some(ValueKind::Float(side)) => side / 2.0,
-            _ => middle,
-        };
-        values.entry(coordinate).or_insert(ValueKind::Float(middle));
+    let has_position = ["node.position.x", "node.position.y"].map(|key| values.contains_key(key));
+    // A position needs both coordinates. Those that are not given are replaced below.
+    for coordinate in ["node.position.x", "node.position.y"] {
+        values.entry(coordinate).or_insert(ValueKind::Float(0.0));
     }
     // Only remote clients need time to notice that the node is stopping.
     let is_local = match values.get("node.listen") {
@@ -108,7 +101,12 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
     for (path, value) in values {
         builder = builder.set_override(path, Value::new(None, value))?;
     }
-    builder.build()?.try_deserialize()
+    let mut config: Config = builder.build()?.try_deserialize()?;
+    let ([has_x, has_y], centre) = (has_position, config.node.world.centre());
+    let position = &mut config.node.position;
+    position.x = if has_x { position.x } else { centre.x };
+    position.y = if has_y { position.y } else { centre.y };
+    Ok(config)
 }
 
 fn read_flags(flags: Vec<(String, String, &'static str)>, layers: &mut Layers) {

@@ -8,9 +8,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::unit::{self, Durability};
+use nomad_core::world::World;
 pub use nomad_core::{
     group::{RetrievalMode, StorageMode},
-    world::Position,
+    world::{Geometry, Position},
 };
 
 /// Section `node`.
@@ -166,25 +167,40 @@ pub struct HostnamesConfig {
     pub group_storage_server: Option<String>,
 }
 
-/// Section `node.world`: a rectangle with one corner at (0, 0).
+/// Section `node.world`: a rectangle on a plane, or the Earth.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct WorldConfig {
+    /// On Earth, the other fields have no effect.
+    pub kind: Geometry,
     /// Extent along y, above 0 and at most 1e9.
     pub height: f64,
     /// Extent along x, above 0 and at most 1e9.
     pub width: f64,
+    /// The lowest x, from -1e9 to 1e9.
+    pub min_x: f64,
+    /// The lowest y, from -1e9 to 1e9.
+    pub min_y: f64,
 }
 
 impl Default for WorldConfig {
     fn default() -> Self {
-        Self { height: 10.0, width: 10.0 }
+        Self { kind: Geometry::Plane, height: 10.0, width: 10.0, min_x: 0.0, min_y: 0.0 }
     }
 }
 
 impl WorldConfig {
     /// Returns the centre of the world.
     pub fn centre(&self) -> Position {
-        Position { x: self.width / 2.0, y: self.height / 2.0 }
+        self.to_world().centre()
+    }
+
+    #[doc(hidden)]
+    pub fn to_world(&self) -> World {
+        let min = Position { x: self.min_x, y: self.min_y };
+        match self.kind {
+            Geometry::Plane => World { min, ..World::plane(self.width, self.height) },
+            Geometry::Earth => World::EARTH,
+        }
     }
 }

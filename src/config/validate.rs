@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use config::ValueKind;
 use serde_yaml_ng::Value;
 
+use nomad_core::world::World;
+
 use super::{
     Config,
     error::{ConfigErrors, ConfigProblem, Origins, Setting},
@@ -125,6 +127,26 @@ impl<'a> Validator<'a> {
 
     fn position_is_inside(&mut self) {
         let (position, world) = (self.config.node.position, &self.config.node.world);
+        let (world, keys) =
+            (world.to_world(), ["node.world.kind", "node.world.minX", "node.world.minY"]);
+        if !self.are_valid(&keys) {
+            return;
+        }
+        let is_negative = position.x < 0.0 || position.y < 0.0;
+        if world != World::plane(world.width, world.height) || is_negative {
+            let keys =
+                ["node.position.x", "node.position.y", "node.world.width", "node.world.height"];
+            if let Err(error) = world.position(position.x, position.y)
+                && self.are_valid(&keys)
+            {
+                let is_x_valid = world.position(position.x, world.centre().y).is_ok();
+                let coordinate =
+                    self.setting(if is_x_valid { "node.position.y" } else { "node.position.x" });
+                let problem = ConfigProblem::Position { coordinate, reason: error.to_string() };
+                self.findings.problems.push(problem);
+            }
+            return;
+        }
         for (coordinate, at, side, extent) in [
             ("node.position.x", position.x, "node.world.width", world.width),
             ("node.position.y", position.y, "node.world.height", world.height),

@@ -28,13 +28,13 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, Strin
 
 /// Decodes a value from disk, accepting older table layouts.
 ///
-/// A table at the end of a record may lack up to four trailing fields (`unreachable`,
-/// `is_published`, `world`, `draining_into`). They are padded with zero bytes, which decode as
-/// empty, `false` and `None`.
+/// A table at the end of a record may lack up to five trailing fields (`unreachable`,
+/// `is_published`, `plane_size`, `draining_into`, `world`). They are padded with zero bytes, which
+/// decode as empty, `false` and `None`.
 pub fn decode_persisted<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let lacking = |count| decode(DISK, &[bytes, &vec![0; count]].concat());
     decode(DISK, bytes).or_else(|why| {
-        let mut known = (1..=4).map(lacking);
+        let mut known = (1..=5).map(lacking);
         known.find(Result::is_ok).unwrap_or(Err(why))
     })
 }

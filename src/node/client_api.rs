@@ -7,12 +7,13 @@ use super::Node;
 use nomad_api::{backend::NodePhase, status::NodeStatus};
 use nomad_core::{
     model::{
-        change::{Change, Condition, Content, Written},
+        change::{Change, Condition, Content, WriteRefusal, Written},
         object::{Object, ObjectId, Tier, Version},
         position::Spot,
     },
     read::listing::ListingPage,
     spatial::SpatialQuery,
+    world::Area,
 };
 use nomad_runtime::Outcome;
 use nomad_service::{
@@ -109,6 +110,23 @@ impl Node {
         self.write("move", id, Change::Move { spot, version: None }, &options).await
     }
 
+    /// Moves an object, or creates it there with an empty value. The create is always safe.
+    ///
+    /// # Errors
+    /// The same as for [`move_to`](Self::move_to), but never [`ErrorKind::Missing`].
+    pub async fn move_or_create(
+        &self,
+        id: &str,
+        spot: Spot,
+        options: WriteOptions,
+    ) -> Result<WriteReceipt, ServiceError> {
+        let id = ObjectId::parse(id)?;
+        let mut call = self.begin("move", options.timeout);
+        let written =
+            call.move_or_create(&id, spot, options.expires_at.map(Some), options.mode).await;
+        Ok(end_write(call, written)?.1)
+    }
+
     /// Deletes an object.
     ///
     /// # Errors
@@ -186,6 +204,17 @@ impl Node {
         end(call, found)
     }
 
+    /// Reads the area of a geofence, an object whose value is a GeoJSON shape.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Missing`] if there is no such object, and [`ErrorKind::Invalid`] if its value is
+    /// no shape.
+    pub async fn geofence(&self, id: &str, options: ReadOptions) -> Result<Area, ServiceError> {
+        let (id, call) = (ObjectId::parse(id)?, self.begin("get", options.timeout));
+        let area = call.geofence(&id, options.mode).await;
+        end(call, area)
+    }
+
     /// Former name of [`find_spatial`](Self::find_spatial).
     #[deprecated(since = "0.2.0", note = "renamed to `find_spatial`")]
     pub async fn find_places(
@@ -249,17 +278,24 @@ impl Node {
             (Change::Move { spot, .. }, at @ Some(_)) => call.move_with_expiry(&id, spot, at).await,
             (change, _) => call.write(Tier::Group, &id, change, mode).await,
         };
-        let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
-        let written = match written {
-            Ok(Ok(written)) => {
-                let (version, created) = (written.version(), written.is_created());
-                Ok((written, WriteReceipt { version, created, assurance, replicas }))
-            }
-            Ok(Err(refusal)) => Err(refusal.into()),
-            Err(error) => Err(error),
-        };
-        end(call, written)
+        end_write(call, written)
     }
+}
+
+fn end_write(
+    call: ServiceCall,
+    written: Result<Result<Written, WriteRefusal>, ServiceError>,
+) -> Result<(Written, WriteReceipt), ServiceError> {
+    let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
+    let written = match written {
+        Ok(Ok(written)) => {
+            let (version, created) = (written.version(), written.is_created());
+            Ok((written, WriteReceipt { version, created, assurance, replicas }))
+        }
+        Ok(Err(refusal)) => Err(refusal.into()),
+        Err(error) => Err(error),
+    };
+    end(call, written)
 }
 
 /// Ends a call and records its outcome in the trace.

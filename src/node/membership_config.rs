@@ -9,7 +9,6 @@ use nomad_core::{
     group::{Member, Settings, view::Founder},
     membership::MembershipConfig,
     model::address::HostPort,
-    world::World,
 };
 use nomad_ports::overlay::OverlaySources;
 
@@ -37,7 +36,7 @@ pub fn founder(
             storage: advertise(hosts.group_storage_server.as_deref(), sockets.storage_address),
             position: config.node.position,
         },
-        world: World { width: config.node.world.width, height: config.node.world.height },
+        world: config.node.world.to_world(),
         settings: Settings {
             storage_mode: config.node.storage.storage_mode,
             retrieval_mode: config.node.storage.retrieval_mode,
@@ -78,7 +77,7 @@ pub fn membership_config(
         health_check_us: us(config.schedule.health_check),
         remove_after_us: us(config.group.remove_after),
         quorum_loss_grace_us: us(config.group.quorum_loss_grace),
-        world: World { width: config.node.world.width, height: config.node.world.height },
+        world: config.node.world.to_world(),
         migration_cooldown_us: us(config.group.migration_cooldown),
         ..MembershipConfig::new(config.node.max_peers as u32, settings)
     }

@@ -104,7 +104,8 @@ impl ServiceCall {
         let centre = self.read_current(&bound.centre, Some(RetrievalMode::Fast)).await?.0;
         let centre = centre.as_ref().and_then(position_of);
         let circle = centre.map(|centre| Circle { centre, radius: bound.radius });
-        Ok(circle.and_then(|circle| Area::new(Shape::Circle(circle)).ok()))
+        let geometry = self.service.view.load().world.geometry;
+        Ok(circle.and_then(|circle| Area::with_geometry(geometry, Shape::Circle(circle)).ok()))
     }
 
     /// Lists the granted ranges one after another.

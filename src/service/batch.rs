@@ -46,6 +46,8 @@ pub enum BatchOperation {
     Change(Change),
     /// Moves the object and replaces its expiry. That is a new version of its value.
     MoveAndExpire(Option<Spot>, Option<Expiry>),
+    /// See [`ServiceCall::move_or_create`].
+    MoveOrCreate(Spot, Option<Option<Expiry>>),
 }
 
 /// The output of a successful operation.
@@ -149,6 +151,7 @@ impl ServiceCall {
                 BatchOperation::Get => self.check(Verb::Read, &id),
                 BatchOperation::Change(change) => self.check_change(&id, change),
                 BatchOperation::MoveAndExpire(..) => self.check_expiring_move(&id),
+                BatchOperation::MoveOrCreate(_, expiry) => self.check_upsert(&id, *expiry),
             };
             if let Err(denied) = checked {
                 done.push((index, Err(denied), DurabilityScope::Local));
@@ -166,6 +169,9 @@ impl ServiceCall {
                 }
                 BatchOperation::MoveAndExpire(spot, expires_at) => {
                     Box::pin(self.move_and_expire(cx, &id, spot, expires_at)).await.map(written)
+                }
+                BatchOperation::MoveOrCreate(spot, expiry) => {
+                    Box::pin(self.upsert(cx, &id, spot, expiry, mode)).await.map(written)
                 }
             };
             let (result, scope) =

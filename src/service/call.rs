@@ -26,8 +26,8 @@ use nomad_core::{
     model::{
         change::{Change, ContentError, WriteRefusal, Written},
         object::{Object, ObjectId, Tier},
-        time::MonotonicUs,
-        trace::{IdempotencyKey, SpanId, TraceContext, TraceId},
+        time::{MonotonicUs, UnixMs},
+        trace::{IdempotencyKey, Resend, SpanId, TraceContext, TraceId},
     },
     read::listing::{ListingPage, ListingQuery},
     register::error,
@@ -179,7 +179,20 @@ impl ServiceCall {
     pub fn set_fingerprint(&mut self, parts: &[&[u8]]) {
         if let Some(key) = &mut self.cx.trace.idempotency_key {
             let parts = [&[self.kind.as_bytes()], parts].concat();
-            *key = IdempotencyKey::new(self.cx.trace.trace, &parts);
+            key.digest = IdempotencyKey::new(self.cx.trace.trace, &parts).digest;
+        }
+    }
+
+    /// Marks a request that has just begun as a resend. Its first attempt was sent `age` ago, after
+    /// the request `previous` had succeeded.
+    pub fn set_resend(&mut self, age: Duration, previous: Option<TraceId>) {
+        let clock = &self.service.system.clock;
+        if let Some(key) = &mut self.cx.trace.idempotency_key {
+            let age_ms = (age.as_millis() as u64).saturating_add(2 * clock.skew().max_ms);
+            key.resend = Some(Resend {
+                not_before: UnixMs(clock.wall().0.saturating_sub(age_ms)),
+                previous: previous.map(|id| IdempotencyKey::new(id, &[]).id_hash()),
+            });
         }
     }
 
@@ -362,6 +375,9 @@ impl ServiceCall {
         };
         let written = service.in_any_group(cx, write).await;
         service.latencies.on_write(mode, system.clock.monotonic().since(start));
+        if let Ok((Err(late @ WriteRefusal::LateResend), _)) = written {
+            return Err(late.into());
+        }
         let is_quorum = mode == StorageMode::Safe;
         Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }

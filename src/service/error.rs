@@ -23,7 +23,7 @@ use nomad_core::{
     revocation::RevocationError,
     transaction::TransactionError,
     watch::WatchError,
-    world::PositionError,
+    world::{AreaError, PositionError},
 };
 use nomad_ports::object_store::StoreError;
 use nomad_runtime::AskError;
@@ -148,6 +148,17 @@ pub enum ServiceError {
     /// The node takes no live moves, because its clock is not trusted.
     #[error("{0}. Until then this node refuses live moves; send them to another member")]
     LiveClock(ClockFault),
+    /// The query's area is not valid in this world.
+    #[error(transparent)]
+    Area(#[from] AreaError),
+    /// An object cannot serve as a geofence.
+    #[error("the geofence {:?} {}", .id.as_str(), geofence_problem(.reason.as_deref()))]
+    Geofence {
+        /// The object.
+        id: ObjectId,
+        /// What is wrong with its value; `None` if it does not exist.
+        reason: Option<Box<AreaError>>,
+    },
     /// Another node did not respond in time.
     #[error("{0} did not respond within the deadline")]
     Silent(SocketAddr),
@@ -186,6 +197,8 @@ impl ServiceError {
             Self::Id(_)
             | Self::Position(_)
             | Self::Spot(_)
+            | Self::Area(_)
+            | Self::Geofence { reason: Some(_), .. }
             | Self::Content(ContentError::ExpiryPassed { .. })
             | Self::Edit(_)
             | Self::Denied(_)
@@ -196,6 +209,7 @@ impl ServiceError {
                 WriteRefusal::Missing => Kind::Missing,
                 WriteRefusal::VersionMismatch { .. } | WriteRefusal::Edit(_) => Kind::Unmet,
                 WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
+                WriteRefusal::LateResend => Kind::OutcomeUnknown,
             },
             Self::NotDone(error) => match error {
                 ReplicationError::NoGroup { .. }
@@ -241,6 +255,7 @@ impl ServiceError {
                 NetworkError::Reachable { .. } | NetworkError::Full { .. } => Kind::Unmet,
                 NetworkError::OutcomeUnknown => Kind::OutcomeUnknown,
                 NetworkError::Malformed => Kind::Defect,
+                NetworkError::OtherGeometry { .. } => Kind::Unavailable,
             },
             Self::Outbox(refused) => match refused {
                 OutboxRefusal::Condition(refusal) => Self::Refused(refusal.clone()).kind(),
@@ -271,6 +286,7 @@ impl ServiceError {
             | Self::Interrupted { .. }
             | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
+            Self::Geofence { reason: None, .. } => Kind::Missing,
             Self::LiveFull { .. } => Kind::Busy,
             Self::Operation { cause, .. } => cause.kind(),
             Self::Transaction(error) => match error {
@@ -287,9 +303,9 @@ impl ServiceError {
             },
             Self::Watch(error) => match error {
                 WatchError::Invalid { .. } | WatchError::Denied(_) => Kind::Invalid,
-                WatchError::TooManyGroups { .. } | WatchError::TooManyObjects { .. } => {
-                    Kind::TooLarge
-                }
+                WatchError::TooManyGroups { .. }
+                | WatchError::TooManyObjects { .. }
+                | WatchError::TooManyVertices { .. } => Kind::TooLarge,
                 WatchError::NodeFull { .. }
                 | WatchError::ConnectionFull { .. }
                 | WatchError::Stalled { .. } => Kind::Busy,
@@ -323,6 +339,8 @@ impl ServiceError {
     pub fn field(&self) -> Option<&'static str> {
         match self {
             Self::Id(_) => Some("id"),
+            Self::Area(_) => Some("area"),
+            Self::Geofence { .. } => Some("geofence"),
             Self::Operation { cause, .. } => cause.field(),
             Self::Transaction(TransactionError::Count { .. }) => Some("operations"),
             Self::Edit(error) => Some(error.field),
@@ -338,6 +356,13 @@ impl ServiceError {
             }
             _ => None,
         }
+    }
+}
+
+fn geofence_problem(reason: Option<&AreaError>) -> String {
+    match reason {
+        Some(reason) => format!("has an invalid value: {reason}"),
+        None => "does not exist; put a GeoJSON polygon under that id".to_owned(),
     }
 }
 

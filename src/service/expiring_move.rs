@@ -39,12 +39,14 @@ impl ServiceCall {
         spot: Option<Spot>,
         expires_at: Option<Expiry>,
     ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
+        // Only the register knows whether a resend was executed at another node.
+        let is_resend = cx.trace.idempotency_key.is_some_and(|key| key.resend.is_some());
         for _ in 0..ATTEMPTS_MAX {
             // Mode fast could write a lagging replica's value back. But a fast write of this node
             // that is not replicated yet exists only in its outbox.
             let (read_mode, mode) = match self.service.reads.store.outbox_entry(id)? {
-                Some(_) => (RetrievalMode::Fast, StorageMode::Fast),
-                None => (RetrievalMode::Safe, StorageMode::Safe),
+                Some(_) if !is_resend => (RetrievalMode::Fast, StorageMode::Fast),
+                _ => (RetrievalMode::Safe, StorageMode::Safe),
             };
             let ((object, provenance), scope) =
                 self.fetch(Tier::Group, id, Some(read_mode)).await?;

@@ -69,7 +69,7 @@ impl IdempotencyCache {
     pub fn register(&self, key: IdempotencyKey, now: UnixMs) -> Result<(), WriteRefusal> {
         let mut writes = self.0.lock();
         match writes.get(&key.id_hash()) {
-            Some(known) if known.key != key => {
+            Some(known) if known.key.digest != key.digest => {
                 return Err(WriteRefusal::IdempotencyKeyReused { first: known.first_seen });
             }
             Some(_) => {}

@@ -35,6 +35,7 @@ mod spatial;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod upsert;
 mod wiring;
 mod writes;
 

@@ -125,8 +125,10 @@ impl From<TransactionFailure> for ServiceError {
             TransactionFailure::Whole(error) => return error.into(),
             TransactionFailure::Unavailable { index, id, error } => (index, id, None, error.into()),
             TransactionFailure::Refused { index, id, current, cause } => match cause {
-                RefusalCause::Write(reused @ WriteRefusal::IdempotencyKeyReused { .. }) => {
-                    return reused.into();
+                RefusalCause::Write(
+                    whole @ (WriteRefusal::IdempotencyKeyReused { .. } | WriteRefusal::LateResend),
+                ) => {
+                    return whole.into();
                 }
                 RefusalCause::Write(refusal) => (index, id, current, refusal.into()),
                 RefusalCause::TooLarge { len_bytes } => {

@@ -22,7 +22,7 @@ pub fn group_info(x: f64) -> GroupInfo {
     };
     GroupInfo {
         site: Position { x, y: 0.0 },
-        world: World { width: 10.0, height: 10.0 },
+        world: World::plane(10.0, 10.0),
         contacts: vec![contact],
         member_count: 3,
         replication_factor: 3,

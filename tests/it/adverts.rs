@@ -32,7 +32,7 @@ fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
         is_published: false,
         epoch: 1,
         seq: 0,
-        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        world: nomad_core::world::World::plane(10.0, 10.0),
         extent: None,
     }
 }

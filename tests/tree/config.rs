@@ -131,6 +131,17 @@ fn defaults_are_valid_and_position_is_centred() {
     assert_eq!(config.node.position, Position { x: 5.0, y: 5.0 });
     let wide = load_all("node: { world: { width: 100 }, position: { y: 1 } }", &[], &[]).unwrap();
     assert_eq!(wide.config.node.position, Position { x: 50.0, y: 1.0 });
+    let shifted = load_all("node: { world: { minX: -20 } }", &[], &[]).unwrap();
+    assert_eq!(shifted.config.node.position, Position { x: -15.0, y: 5.0 });
+}
+
+#[test]
+fn position_on_earth_takes_lon_and_lat_and_reports_a_swap() {
+    let yaml = "node: { world: { kind: earth }, position: { lon: -0.12 } }";
+    let loaded = load_all(yaml, &[("NODE_POSITION_LAT", "51.5")], &[]).unwrap();
+    assert_eq!(loaded.config.node.position, Position { x: -0.12, y: 51.5 });
+    let errors = load_all(yaml, &[("NODE_POSITION_LAT", "139.7")], &[]).unwrap_err().to_string();
+    assert!(errors.contains("NODE_POSITION_LAT") && errors.contains("swapped"), "{errors}");
 }
 
 #[test]

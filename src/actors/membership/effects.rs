@@ -85,13 +85,13 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::WorldMismatch { group, node } => {
             warn!(
                 %group, %node,
-                "`node.world` differs from the group's world size, which takes precedence; correct it"
+                "`node.world` differs from the group's world, which takes precedence; correct it"
             );
         }
         MembershipReport::NeighborWorldMismatch { group, theirs, own } => {
             warn!(
                 group, %theirs, %own,
-                "another group in this network has a different world size; give both the same `node.world`, or use another `network.name`"
+                "another group in this network has a different world; give both the same `node.world`, or use another `network.name`"
             );
         }
         MembershipReport::Migrated { group } => {

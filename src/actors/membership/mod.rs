@@ -450,7 +450,7 @@ impl MembershipActor {
     fn world(&self) -> World {
         let has_group = self.driver.machine().hard_state().group.is_some();
         let table = self.log.table.as_ref().filter(|_| has_group);
-        table.and_then(|table| table.world).unwrap_or(self.args.config.world)
+        table.and_then(|table| table.world()).unwrap_or(self.args.config.world)
     }
 
     fn publish_view(&self, cx: &MembershipCx<'_>) {

@@ -58,7 +58,9 @@ impl Environment {
         if self.advertised_at.is_none_or(|at| now.since(at) >= ADVERTS_TTL_US) {
             let adverts = args.overlay.adverts().into_iter().map(|received| received.advert);
             let others = adverts.filter(|advert| {
-                *advert.group != *self.group && advert.super_peer != self.view.this.node
+                *advert.group != *self.group
+                    && advert.super_peer != self.view.this.node
+                    && advert.world.geometry == self.facts.info.world.geometry
             });
             self.advertised =
                 others.map(|it| (it.group.as_str().into(), !it.is_published)).collect();
@@ -80,7 +82,7 @@ fn facts(view: &View) -> Option<GroupFacts> {
     Some(GroupFacts {
         info: GroupInfo {
             site: table.site,
-            world: table.world.unwrap_or(view.world),
+            world: table.world().unwrap_or(view.world),
             contacts: contacts.collect(),
             member_count: table.count(),
             replication_factor: configuration.replication_factor,

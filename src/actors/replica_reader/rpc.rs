@@ -15,14 +15,16 @@ use nomad_core::{
     },
     read::listing::{LISTED_MAX, ListingQuery, ListingRequest, ListingResponse},
     spatial::{SPATIAL_PAGE_MAX, SpatialQuery},
+    world::AREA_BYTES_MAX,
 };
 use nomad_ports::PeerHandler;
 use nomad_runtime::{ActorSystem, Address, RequestContext};
 
 /// Deadline of a request; its sender waits no longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum request size: the maximum number of ids of maximum length, plus framing.
-const BODY_BYTES_MAX: usize = LISTED_MAX * (ObjectId::BYTES_MAX + 8);
+/// Maximum request size: the largest area with a prefix and a cursor. A list of ids is smaller.
+const BODY_BYTES_MAX: usize = AREA_BYTES_MAX + 4 * ObjectId::BYTES_MAX;
+const _: () = assert!(BODY_BYTES_MAX >= LISTED_MAX * (ObjectId::BYTES_MAX + 8));
 
 /// Decodes requests, passes them to `replica_reader`, and encodes the responses.
 pub struct ListingRpcHandler {

@@ -208,11 +208,13 @@ impl Access {
         match &spec.selector {
             Selector::Ids(ids) => return ids.iter().try_for_each(|id| self.check(Verb::Read, id)),
             Selector::All => return self.check_prefix(Verb::Read, &spec.prefix),
-            Selector::Area(_) | Selector::Around { .. } => {}
+            Selector::Area(_) | Selector::Around { .. } | Selector::Geofence(_) => {}
         }
         self.check_prefix(Verb::Read, &spec.prefix)?;
         match (&self.bound, &spec.selector) {
-            (None, Selector::Around { id, .. }) => self.check(Verb::Read, id),
+            (None, Selector::Around { id, .. } | Selector::Geofence(id)) => {
+                self.check(Verb::Read, id)
+            }
             (None, _) => Ok(()),
             // During the dwell time, an object that has left is still reported.
             (Some(bound), Selector::Around { id, radius })

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::advert_signature::AdvertSignature;
 use crate::{
     model::{address, node_id::NodeId, time::UnixSecs, truncate::truncate},
-    world::{Extent, Position, World},
+    world::{Extent, Position, SIDE_MAX, World},
 };
 
 /// Maximum adverts per response. A node knows all groups, up to
@@ -20,8 +20,6 @@ pub const GROUP_NAME_MAX: usize = 64;
 
 /// A DNS name of 253 characters, brackets, a colon and a port.
 const ADDRESS_MAX: usize = 262;
-/// Maximum width or height of a world.
-const SIDE_MAX: f64 = 1e9;
 
 /// A group, as advertised by its super-peer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -64,7 +62,7 @@ pub enum AdvertError {
     Address { given: String },
     #[error("the position ({x}, {y}) is outside every valid world")]
     Site { x: f64, y: f64 },
-    #[error("the world size {0} is invalid")]
+    #[error("the world {0} is invalid")]
     World(World),
     #[error(
         "invalid group size {members} or capacity {capacity}: the range is 1 to {CAPACITY_MAX}"
@@ -84,6 +82,11 @@ impl GroupAdvert {
         self.capacity.saturating_sub(self.members)
     }
 
+    /// Returns the squared distance of the group's site from a position, as measured in its world.
+    pub fn distance_squared(&self, from: Position) -> f64 {
+        self.world.geometry.distance_squared(from, self.site)
+    }
+
     /// Returns whether the group is draining, and so accepts neither members nor objects.
     pub fn is_draining(&self) -> bool {
         self.capacity == 0
@@ -100,11 +103,10 @@ impl GroupAdvert {
             return Err(AdvertError::Address { given: truncated(&self.peer) });
         }
         let Position { x, y } = self.site;
-        if !(0.0..=SIDE_MAX).contains(&x) || !(0.0..=SIDE_MAX).contains(&y) {
+        if ![x, y].iter().all(|at| (-SIDE_MAX..=2.0 * SIDE_MAX).contains(at)) {
             return Err(AdvertError::Site { x, y });
         }
-        let World { width, height } = self.world;
-        if ![width, height].into_iter().all(|side| side > 0.0 && side <= SIDE_MAX) {
+        if !self.world.is_valid() {
             return Err(AdvertError::World(self.world));
         }
         let Self { members, capacity, .. } = *self;
@@ -214,7 +216,7 @@ mod tests {
             is_published: false,
             epoch: 3,
             seq: 1,
-            world: crate::world::World { width: 10.0, height: 10.0 },
+            world: crate::world::World::plane(10.0, 10.0),
             extent: None,
         };
         assert_eq!(good.check(), Ok(()));
@@ -231,7 +233,7 @@ mod tests {
             |advert| advert.peer = format!("{}:80", "a".repeat(300)),
             |advert| advert.site.x = f64::NAN,
             |advert| advert.site.y = f64::INFINITY,
-            |advert| advert.site.y = -1.0,
+            |advert| advert.site.y = -2e9,
             |advert| advert.world.width = 0.0,
             |advert| advert.world.height = f64::NAN,
             |advert| advert.members = 0,

@@ -262,7 +262,7 @@ pub fn merged<T: AsRef<GroupAdvert>>(
         }
     }
     let mut adverts: Vec<_> = newest.into_values().collect();
-    let distance = |advert: &GroupAdvert| (advert.site.x - near.x).hypot(advert.site.y - near.y);
+    let distance = |advert: &GroupAdvert| advert.distance_squared(near);
     // Stable sort: ties stay in name order.
     adverts.sort_by(|(a_verified, a), (b_verified, b)| {
         b_verified.cmp(a_verified).then(distance(a.as_ref()).total_cmp(&distance(b.as_ref())))
@@ -291,7 +291,7 @@ mod tests {
             is_published: false,
             epoch,
             seq,
-            world: crate::world::World { width: 10.0, height: 10.0 },
+            world: crate::world::World::plane(10.0, 10.0),
             extent: None,
         }
     }

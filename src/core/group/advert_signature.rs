@@ -173,6 +173,9 @@ fn statement(advert: &GroupAdvert, boot: u64, lifetime_s: u32) -> Vec<u8> {
         *seq,
         boot,
         lifetime_s.into(),
+        world.geometry as u64,
+        world.min.x.to_bits(),
+        world.min.y.to_bits(),
         world.width.to_bits(),
         world.height.to_bits(),
     ];
@@ -226,7 +229,7 @@ mod tests {
                 is_published: false,
                 epoch: 3,
                 seq: 1,
-                world: crate::world::World { width: 10.0, height: 10.0 },
+                world: crate::world::World::plane(10.0, 10.0),
                 extent: None,
             };
             SignedAdvert::new(advert, 7, 60, credentials, |text| Some(self.0.sign(text)))

@@ -67,6 +67,7 @@ impl From<ReleasedTable> for GroupTable {
             dissolved: table.dissolved,
             unreachable: BTreeMap::new(),
             is_published: false,
+            plane_size: None,
             world: None,
             draining_into: None,
         }

@@ -148,10 +148,12 @@ pub struct GroupTable {
     /// Whether all the group's objects are published to their holders. Until then it may be the
     /// home of any object.
     pub is_published: bool,
-    /// The members' world; `None` in tables written by earlier versions.
-    pub world: Option<World>,
+    /// The width and height of a plane from (0, 0), in tables of release d81b4b0.
+    pub(super) plane_size: Option<(f64, f64)>,
     /// The successor group that receives the objects while this one drains (home rule 19).
     pub draining_into: Option<String>,
+    /// See [`world`](Self::world).
+    pub(super) world: Option<World>,
 }
 
 /// Record of a group's dissolution.
@@ -463,6 +465,7 @@ impl GroupTable {
             dissolved: None,
             unreachable: BTreeMap::new(),
             is_published: false,
+            plane_size: None,
             world: None,
             draining_into: None,
         }
@@ -486,6 +489,11 @@ impl GroupTable {
     pub fn with_world(mut self, world: World) -> Self {
         self.world = Some(world);
         self
+    }
+
+    /// Returns the members' world; `None` in tables of release af6396f.
+    pub fn world(&self) -> Option<World> {
+        self.world.or(self.plane_size.map(|(width, height)| World::plane(width, height)))
     }
 
     /// Returns the current configuration. The chain is never empty; the fallback is the empty

@@ -166,7 +166,7 @@ impl Founder {
             permanent: false,
             incarnation: 1,
             capacity: 5,
-            world: World { width: 10.0, height: 10.0 },
+            world: World::plane(10.0, 10.0),
             settings: Settings {
                 storage_mode: StorageMode::Fast,
                 retrieval_mode: RetrievalMode::Fast,
@@ -399,7 +399,7 @@ pub struct NearestGroup {
 /// Returns the nearest of this node's group and the known groups, or `None` if there are none. Ties
 /// go to this node's group, then by name.
 pub fn nearest(view: &View, known: &[GroupAdvert], to: Position) -> Option<NearestGroup> {
-    let square = |site: Position| (site.x - to.x).powi(2) + (site.y - to.y).powi(2);
+    let square = |site: Position| view.world.geometry.distance_squared(to, site);
     let own = view.group().map(|table| {
         let super_peer = view.super_peer.unwrap_or(table.super_peer);
         (square(table.site), None, NearestGroup { group: table.name.clone(), super_peer })
@@ -542,7 +542,7 @@ mod tests {
             is_published: false,
             epoch: 1,
             seq: 1,
-            world: crate::world::World { width: 10.0, height: 10.0 },
+            world: crate::world::World::plane(10.0, 10.0),
             extent: None,
         };
         let known =

@@ -269,7 +269,7 @@ impl Settler {
             self.recent_extent = RecentExtent::default();
         }
         let extent = self.recent_extent.observe(now, extent);
-        let reported = Some((Arc::clone(&group), extent));
+        let reported = Some((Arc::clone(&group), extent.clone()));
         let is_changed = self.reported != reported;
         self.reported = reported;
         is_changed.then_some(SettlerEffect::ReportExtent { group, extent })
@@ -344,7 +344,7 @@ mod tests {
 
     fn env(group: Option<&str>) -> SettlerEnv {
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
-        let world = World { width: 10.0, height: 10.0 };
+        let world = World::plane(10.0, 10.0);
         let cells = Arc::new(Cells::new(world, [site("own", 0.0), site("far", 10.0)]));
         SettlerEnv { group: group.map(Into::into), cells }
     }
@@ -443,7 +443,7 @@ mod tests {
     fn extent_is_reported_only_on_change() {
         let extent = |x| {
             let at = Position { x, y: 0.0 };
-            let world = World { width: 10.0, height: 10.0 };
+            let world = World::plane(10.0, 10.0);
             Extent::around(world, &Bounds { min: at, max: at })
         };
         let (mut scan, group) = (Scan::new(), GroupName::from("own"));

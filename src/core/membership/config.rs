@@ -144,7 +144,7 @@ impl MembershipConfig {
             quorum_silent_us: 3 * S,
             suspect_after_us: 5 * S,
             rejoin_ban_us: 600 * S,
-            world: World { width: 10.0, height: 10.0 },
+            world: World::plane(10.0, 10.0),
             migration_cooldown_us: 60 * S,
             gather_us: 100_000,
             #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Aggregates the group's extent, and reports world size mismatches.
+//! Aggregates the group's extent, and reports groups with another world.
 //!
 //! Each member reports the area that its replicas occupy, and the super-peer advertises the union,
 //! so that other groups send only spatial queries that may match.
@@ -30,7 +30,7 @@ impl Membership {
     /// Returns the local extent for the current group, if known.
     pub(super) fn own_extent(&self) -> Option<Extent> {
         let (group, extent) = self.local_extent.as_ref()?;
-        (self.hard_state.group.as_ref() == Some(group)).then_some(*extent)
+        (self.hard_state.group.as_ref() == Some(group)).then(|| extent.clone())
     }
 
     /// Records a member's extent. A restarted member reports `None` at first; its previous extent
@@ -44,20 +44,20 @@ impl Membership {
     /// Returns the group's extent, or `None` until the reports cover every replica set.
     pub(super) fn extent(&self, table: &GroupTable) -> Option<Extent> {
         let of_others = self.lead.iter().flat_map(|lead| &lead.extents);
-        let of_others = of_others.map(|(node, extent)| (*node, *extent));
+        let of_others = of_others.map(|(node, extent)| (*node, extent.clone()));
         let own = self.own_extent().map(|extent| (self.node(), extent));
         let reported: BTreeMap<_, _> =
             of_others.chain(own).filter(|(node, _)| table.entries.contains_key(node)).collect();
         let is_all = covers(table.configuration(), &reported.keys().copied().collect());
-        is_all.then(|| reported.values().fold(Extent::default(), Extent::union))
+        is_all.then(|| reported.values().fold(Extent::default(), Extent::union).coarsened())
     }
 
     /// Returns the group's world, or the configured one if there is none.
     pub(super) fn world(&self) -> World {
-        self.table().and_then(|table| table.world).unwrap_or(self.config.world)
+        self.table().and_then(|table| table.world()).unwrap_or(self.config.world)
     }
 
-    /// Reports newly seen groups with a different world size.
+    /// Reports newly seen groups with a different world.
     pub(super) fn watch_worlds(&mut self, adverts: &[GroupAdvert]) {
         let own = self.world();
         let others = adverts.iter().filter(|advert| advert.world != own);
@@ -86,13 +86,13 @@ mod tests {
 
     fn at(x: f64) -> Extent {
         let point = Position { x, y: 0.1 };
-        let world = World { width: 10.0, height: 10.0 };
+        let world = World::plane(10.0, 10.0);
         Extent::around(world, &Bounds { min: point, max: point })
     }
 
     fn announced_extent(effects: &[MembershipEffect]) -> Option<Option<Extent>> {
         effects.iter().rev().find_map(|effect| match effect {
-            MembershipEffect::Announce(Some(advert)) => Some(advert.extent),
+            MembershipEffect::Announce(Some(advert)) => Some(advert.extent.clone()),
             _ => None,
         })
     }
@@ -115,7 +115,7 @@ mod tests {
             "three of five have not reported"
         );
         let all = at(1.1).union(&at(2.1)).union(&at(3.1));
-        assert_eq!(report_health(&mut harness, 3, Some(at(3.1))), Some(Some(all)));
+        assert_eq!(report_health(&mut harness, 3, Some(at(3.1))), Some(Some(all.clone())));
         assert_eq!(report_health(&mut harness, 3, None), None, "the member restarted");
         let more = all.union(&at(9.1));
         assert_eq!(
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn world_mismatch_is_reported_once() {
         let mut harness = Harness::new(1, &[1, 2]);
-        let theirs = World { width: 20.0, height: 5.0 };
+        let theirs = World::plane(20.0, 5.0);
         let received =
             MembershipEvent::AdvertsReceived(vec![GroupAdvert { world: theirs, ..advert() }]);
         let reports = |effects: Vec<MembershipEffect>| {

@@ -21,7 +21,7 @@ pub(super) fn choose<'a>(
         return joinable.next();
     }
     joinable.min_by(|a, b| {
-        let order = a.site.distance_squared(near).total_cmp(&b.site.distance_squared(near));
+        let order = a.distance_squared(near).total_cmp(&b.distance_squared(near));
         order.then_with(|| a.group.cmp(&b.group))
     })
 }
@@ -48,7 +48,7 @@ pub(super) fn merge_target<'a>(
             && (!strict || rank(advert) > rank(mine))
     };
     let best = |a: &&GroupAdvert, b: &&GroupAdvert| rank(a).cmp(&rank(b));
-    let distance = |advert: &GroupAdvert| advert.site.distance_squared(mine.site);
+    let distance = |advert: &GroupAdvert| advert.distance_squared(mine.site);
     let fit = adverts.into_iter().filter(fits);
     match nearest {
         true => fit.min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| best(b, a))),

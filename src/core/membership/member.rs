@@ -156,7 +156,7 @@ impl Membership {
         self.refused = None;
         self.on_joined();
         let node = self.config.world;
-        let world = self.table().and_then(|table| table.world).filter(|world| *world != node);
+        let world = self.table().and_then(|table| table.world()).filter(|world| *world != node);
         if let Some(group) = world {
             self.report(MembershipReport::WorldMismatch { group, node });
         }

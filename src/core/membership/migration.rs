@@ -57,6 +57,7 @@ impl Membership {
             is_same_world: advert.world == self.world(),
         });
         Some(Surroundings {
+            geometry: self.world().geometry,
             position: self.this.position,
             group: table.name.clone(),
             site: table.site,
@@ -392,7 +393,7 @@ mod tests {
     #[test]
     fn world_mismatch_refusal_names_both_sizes() {
         let mut harness = Harness::new(1, &[1, 2]);
-        let world = crate::world::World { width: 20.0, height: 5.0 };
+        let world = crate::world::World::plane(20.0, 5.0);
         let join =
             |world| MembershipRequest::Join { group: GROUP.into(), entry: member_entry(9), world };
         let effects = harness.receive(9, join(world));

@@ -136,7 +136,7 @@ impl Membership {
     ) {
         match self.check_leader_and_member(from, group, entry.incarnation) {
             None | Some(MembershipResponse::NoMember { .. }) => {
-                let world = self.table().and_then(|table| table.world);
+                let world = self.table().and_then(|table| table.world());
                 match world.filter(|world| *world != node) {
                     Some(group) => {
                         let refusal = MembershipRefusal::OtherWorld { group, node };

@@ -156,6 +156,12 @@ pub enum WriteRefusal {
     /// The edit does not apply to the object's value.
     #[error(transparent)]
     Edit(#[from] EditRefusal),
+    /// The object may have forgotten the first attempt of a resent write.
+    #[error(
+        "the object has had too many writes since the first attempt to tell whether that was \
+         executed, so it was not executed again; read the object to find out"
+    )]
+    LateResend,
 }
 
 /// Reason why content is invalid.

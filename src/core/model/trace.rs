@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use super::time::UnixMs;
 use const_hex::Buffer;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -34,25 +35,54 @@ pub struct TraceContext {
 /// Hash of a client's request id combined with a hash of the request's content. A retry has the
 /// same key; a different request under the same id does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdempotencyKey(u128);
+pub struct KeyDigest(u128);
+
+/// The idempotency key of a request in flight.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdempotencyKey {
+    pub digest: KeyDigest,
+    /// Set if the client says that an earlier attempt may have been executed.
+    pub resend: Option<Resend>,
+}
+
+/// What shows that an idempotency record is older than a request's first attempt (rule 6).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resend {
+    /// No correct clock showed an earlier time when that attempt was sent.
+    pub not_before: UnixMs,
+    /// The [`id_hash`](KeyDigest::id_hash) of a request that had succeeded by then.
+    pub previous: Option<u64>,
+}
+
+impl KeyDigest {
+    /// Returns the half that all keys with the same request id share.
+    pub fn id_hash(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+}
 
 impl IdempotencyKey {
     /// Derives the key from the request id and the parts of the request's content.
     pub fn new(request_id: TraceId, content: &[&[u8]]) -> Self {
         let content = content.iter().fold(0, |sum, part| xxh3_64_with_seed(part, sum));
-        Self(u128::from(xxh3_64(&request_id.0.to_be_bytes())) << 64 | u128::from(content))
+        let id_hash = xxh3_64(&request_id.0.to_be_bytes());
+        Self { digest: KeyDigest(u128::from(id_hash) << 64 | u128::from(content)), resend: None }
     }
 
     /// Derives the key for the part of the request at `index`.
     #[must_use]
     pub fn part(self, index: usize) -> Self {
-        let id_hash = xxh3_64_with_seed(&(index as u64).to_be_bytes(), self.id_hash());
-        Self(u128::from(id_hash) << 64 | u128::from(self.0 as u64))
+        let of_part = |id_hash| xxh3_64_with_seed(&(index as u64).to_be_bytes(), id_hash);
+        let content = self.digest.0 as u64;
+        Self {
+            digest: KeyDigest(u128::from(of_part(self.id_hash())) << 64 | u128::from(content)),
+            resend: self.resend.map(|it| Resend { previous: it.previous.map(of_part), ..it }),
+        }
     }
 
     /// Returns the half that all keys with the same request id share.
     pub fn id_hash(self) -> u64 {
-        (self.0 >> 64) as u64
+        self.digest.id_hash()
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
         TableHeader,
     },
 };
-use crate::{group::advert::is_group_name, home::GroupName, model::time::UnixMs};
+use crate::{group::advert::is_group_name, home::GroupName, model::time::UnixMs, world::Geometry};
 
 /// Maximum length of a listener's address.
 const ADDRESS_BYTES_MAX: usize = 262;
@@ -189,6 +189,7 @@ impl<'a> TableDraft<'a> {
         if !is_valid_info(info) || former.iter().any(|(group, _)| !is_group_name(group)) {
             return Err(NetworkError::Malformed);
         }
+        self.check_geometry(Some(info.world.geometry))?;
         let is_named = |(_, state): &&(_, FormerState)| *state == FormerState::Named;
         let named = former.iter().filter(is_named).map(|(group, _)| group);
         self.check_capacity(named.chain([from]), former.len())?;
@@ -221,6 +222,14 @@ impl<'a> TableDraft<'a> {
 
     fn insert(&mut self, group: &GroupName, state: EntryState) {
         self.groups.insert(group.clone(), GroupEntry::new(state, None));
+    }
+
+    /// Checks that a group's kind of world is the network's (network rule 12).
+    fn check_geometry(&self, given: Option<Geometry>) -> Result<(), NetworkError> {
+        match self.before.geometry().filter(|own| given.is_some_and(|given| given != *own)) {
+            Some(network) => Err(NetworkError::OtherGeometry { network }),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the table can list `live` groups, and `others` more entries.
@@ -337,6 +346,7 @@ impl<'a> TableDraft<'a> {
         if !is_lower || !other.groups().iter().all(is_valid) {
             return Err(NetworkError::Malformed);
         }
+        self.check_geometry(other.geometry())?;
         self.check_capacity(other.live_groups().map(|(group, _)| group), other.groups().len())?;
         let importing = EntryState::Importing { since: self.header.version };
         for (group, theirs) in other.groups() {
@@ -360,8 +370,8 @@ impl<'a> TableDraft<'a> {
 
 fn is_valid_info(info: &GroupInfo) -> bool {
     let mut addresses = info.contacts.iter().flat_map(|it| [&it.peer, &it.rest, &it.storage]);
-    let numbers = [info.site.x, info.site.y, info.world.width, info.world.height];
     info.contacts.len() <= CONTACTS_MAX
         && addresses.all(|address| address.len() <= ADDRESS_BYTES_MAX)
-        && numbers.into_iter().all(f64::is_finite)
+        && [info.site.x, info.site.y].into_iter().all(f64::is_finite)
+        && info.world.is_valid()
 }

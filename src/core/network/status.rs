@@ -47,4 +47,10 @@ pub enum NetworkError {
     /// The request was invalid. Nothing was changed.
     #[error("the request to change the network table is malformed")]
     Malformed,
+    /// The group is in another kind of world than the network. Nothing was changed.
+    #[error(
+        "this network's world is of the kind {network}; set that `node.world.kind` with an empty \
+         data directory, or use another `network.name`"
+    )]
+    OtherGeometry { network: crate::world::Geometry },
 }

@@ -15,7 +15,7 @@ use super::{NetworkId, TableVersion, slot::SlotRange};
 use crate::{
     home::GroupName,
     model::{node_id::NodeId, time::UnixMs},
-    world::{Position, World},
+    world::{Geometry, Position, World},
 };
 
 /// Maximum number of live groups in a network.
@@ -239,6 +239,11 @@ impl NetworkTable {
 
     pub fn root(&self) -> &GroupName {
         &self.header.root
+    }
+
+    /// Returns the kind of world of all its groups (network rule 12).
+    pub fn geometry(&self) -> Option<Geometry> {
+        self.live_groups().find_map(|(_, entry)| Some(entry.info.as_ref()?.world.geometry))
     }
 
     /// Returns all entries, including those of ended and lost groups.

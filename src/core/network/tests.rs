@@ -23,7 +23,7 @@ use crate::{
 fn info(member_count: u32) -> GroupInfo {
     GroupInfo {
         site: Position::default(),
-        world: World { width: 10.0, height: 10.0 },
+        world: World::plane(10.0, 10.0),
         contacts: Vec::new(),
         member_count,
         replication_factor: 3,
@@ -223,4 +223,20 @@ proptest! {
             prop_assert_eq!(SignedTable::decode(&signed(&table).encode()), Some(signed(&table)));
         }
     }
+}
+
+#[test]
+fn table_refuses_another_kind_of_world() {
+    let on_earth = GroupInfo { world: World::EARTH, ..info(3) };
+    let mut table = NetworkTable::found(NetworkId(2), name(0), on_earth.clone());
+    let (before, refusal) =
+        (table.clone(), NetworkError::OtherGeometry { network: World::EARTH.geometry });
+    let mut plane = NetworkTable::found(NetworkId(1), name(1), info(3));
+    plane.header.is_yielding = true;
+    for command in [describe(info(3)), NetworkCommand::Absorb(Box::new(plane))] {
+        assert_eq!(try_apply(&mut table, 1, &command), Err(refusal.clone()));
+        assert_eq!(table, before);
+    }
+    apply(&mut table, 1, &describe(on_earth));
+    assert!(table.is_live("g1"));
 }

@@ -14,7 +14,7 @@ mod tests;
 use crate::{
     model::{node_id::NodeId, time::MonotonicUs},
     state_machine::{Now, StateMachine},
-    world::Position,
+    world::{Geometry, Position},
 };
 
 /// The distance from its group's site beyond which a super-peer is displaced, as a fraction of the
@@ -36,6 +36,7 @@ pub struct PositionOptions {
 /// A member's position, its group, and the groups around it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Surroundings {
+    pub geometry: Geometry,
     pub position: Position,
     pub group: String,
     pub site: Position,
@@ -52,7 +53,7 @@ pub struct OtherGroup {
     pub super_peer: NodeId,
     pub site: Position,
     pub is_full: bool,
-    /// Whether its world has the same size. A node never migrates to another world.
+    /// Whether its world is the same. A node never migrates to another world.
     pub is_same_world: bool,
 }
 
@@ -162,16 +163,19 @@ impl StateMachine for PositionUpdater {
 impl Surroundings {
     /// Returns the nearest group whose site is nearer to the node than its own by `margin`.
     fn nearer_group(&self, margin: f64) -> Option<&OtherGroup> {
-        let distance = |other: &OtherGroup| other.site.distance_squared(self.position);
+        let distance =
+            |other: &OtherGroup| self.geometry.distance_squared(self.position, other.site);
         let nearer = self.others.iter().filter(|other| {
-            other.is_same_world && self.position.is_nearer_by_margin(other.site, self.site, margin)
+            other.is_same_world
+                && self.geometry.is_nearer_by_margin(self.position, (other.site, self.site), margin)
         });
         nearer.min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| a.name.cmp(&b.name)))
     }
 
     fn is_displaced(&self) -> bool {
-        let distances = self.others.iter().map(|other| other.site.distance_squared(self.site));
+        let distance = |to| self.geometry.distance_squared(self.site, to);
+        let distances = self.others.iter().map(|other| distance(other.site));
         let nearest = distances.min_by(f64::total_cmp).unwrap_or(0.0);
-        self.position.distance_squared(self.site) > SITE_MARGIN.powi(2) * nearest
+        distance(self.position) > SITE_MARGIN.powi(2) * nearest
     }
 }

@@ -22,6 +22,7 @@ fn other() -> OtherGroup {
 /// A member at `x` of a group at 0, beside a group at 10.
 fn member_at(x: f64) -> Surroundings {
     Surroundings {
+        geometry: Geometry::Plane,
         position: at(x),
         group: "west".into(),
         site: at(0.0),

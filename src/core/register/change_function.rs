@@ -82,7 +82,7 @@ impl Evaluation {
             .copied();
         let IdempotencyRecord { key: known, version, effect } =
             here.or_else(|| history.find(key))?;
-        if known != key {
+        if known != key.digest {
             let first = version.map(hlc::to_wall).unwrap_or_default();
             return Some(RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { first }));
         }
@@ -218,6 +218,12 @@ impl Registers {
                     continue;
                 }
             };
+            if key.is_some_and(|key| {
+                history.may_have_evicted(key, RecordedEffect::new(false, number))
+            }) {
+                evaluation.results.push((*op, RegisterOutcome::Refused(WriteRefusal::LateResend)));
+                continue;
+            }
             // A new home's versions must be above those of the previous home, and above its own
             // home epoch.
             let new_ownership = self.ownership_on_create((value, history), create_epoch);
@@ -242,7 +248,11 @@ impl Registers {
                 }
             };
             let effect = RecordedEffect::new(created, number);
-            let record = key.map(|key| IdempotencyRecord { key, version: Some(version), effect });
+            let record = key.map(|key| IdempotencyRecord {
+                key: key.digest,
+                version: Some(version),
+                effect,
+            });
             evaluation.idempotency_records.extend(record);
             evaluation.results.push((*op, effect.outcome(written)));
         }

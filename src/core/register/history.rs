@@ -15,7 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::{Ballot, GroupVersionVector, RegisterOutcome, Value};
 use crate::{
     home::Ownership,
-    model::{object::Version, trace::IdempotencyKey},
+    model::{
+        hlc,
+        object::Version,
+        trace::{IdempotencyKey, KeyDigest},
+    },
     transaction::Intent,
 };
 
@@ -61,7 +65,7 @@ enum Extension {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
     /// The key, with a hash of the request.
-    pub key: IdempotencyKey,
+    pub key: KeyDigest,
     /// The version written, also that of a tombstone; `None` = a deletion recorded by an older
     /// build.
     pub version: Option<Version>,
@@ -172,6 +176,26 @@ impl History {
             .iter()
             .find(|record| record.key.id_hash() == key.id_hash())
             .copied()
+    }
+
+    /// Returns whether a key that has no record may have had one of this kind, which was evicted.
+    /// Records are evicted in order, so one that is older than the first attempt shows that it was not.
+    pub(crate) fn may_have_evicted(&self, key: IdempotencyKey, kind: RecordedEffect) -> bool {
+        let Some(resend) = key.resend else { return false };
+        let is_older = |record: &IdempotencyRecord| {
+            // The version of a read is that of an earlier write.
+            let is_read =
+                matches!(record.effect, RecordedEffect::Transaction { is_change: false, .. });
+            // A fast move is recorded some time after it has succeeded.
+            if !is_read && record.version.is_some_and(hlc::HybridClock::is_fast) {
+                return false;
+            }
+            Some(record.key.id_hash()) == resend.previous
+                || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
+        };
+        let mut records =
+            self.idempotency_records.iter().filter(|it| it.effect.limit() == kind.limit());
+        records.clone().count() >= kind.limit() && !records.any(is_older)
     }
 
     /// Returns the versions merged from former groups.
@@ -353,7 +377,7 @@ mod tests {
         let (mut history, key) = (History::default(), |key| IdempotencyKey::new(TraceId(key), &[]));
         let record = |n: u128| {
             let effect = RecordedEffect::new(false, (!n.is_multiple_of(2)).then_some(1));
-            IdempotencyRecord { key: key(n), version: None, effect }
+            IdempotencyRecord { key: key(n).digest, version: None, effect }
         };
         history.add_idempotency_records((0..1_000).map(record));
         let known = [743, 745, 982, 984].map(|n| history.find(key(n)).is_some());
@@ -361,12 +385,72 @@ mod tests {
         assert!(history.is_valid(0));
     }
 
+    /// A model of one lineage. Clients write in turn, and each loses some requests and some responses.
+    /// Returns how many resends were applied twice, were refused, and were applied for the first time.
+    fn run_resends(seed: u64, announces_resends: bool) -> [u32; 3] {
+        use crate::model::{time::UnixMs, trace::Resend};
+        use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+
+        const SKEW_MS: u64 = 20;
+        let (rng, mut history) = (&mut SmallRng::seed_from_u64(seed), History::default());
+        let mut clients = [(None::<(IdempotencyKey, RecordedEffect, bool)>, None); 12];
+        let (mut now, mut counts) = (1_000, [0; 3]);
+        for step in 1..=2_000 {
+            now += rng.random_range(0..=seed % 8);
+            let mut clock = || now + rng.random_range(0..=2 * SKEW_MS) - SKEW_MS;
+            let (at_edge, at_home) = (clock(), clock());
+            // Clients with a high number wait long before they resend.
+            let (unresolved, previous) =
+                &mut clients[rng.random::<u32>().trailing_zeros() as usize % 12];
+            let (key, effect, was_applied) = unresolved.take().unwrap_or_else(|| {
+                let effect = RecordedEffect::new(false, rng.random::<bool>().then_some(1));
+                (IdempotencyKey::new(TraceId(step), &[]), effect, false)
+            });
+            let is_resend = key.id_hash() != IdempotencyKey::new(TraceId(step), &[]).id_hash();
+            let is_lost = !is_resend && rng.random_ratio(1, 4);
+            if history.find(key).is_none() && !is_lost {
+                if history.may_have_evicted(key, effect) {
+                    counts[1] += 1;
+                    continue;
+                }
+                counts[if was_applied { 0 } else { 2 }] += u32::from(is_resend);
+                let version = Some(Version { time: hlc::from_wall(UnixMs(at_home)), node: 1 });
+                history.add_idempotency_records([IdempotencyRecord {
+                    key: key.digest,
+                    version,
+                    effect,
+                }]);
+            }
+            if is_lost || !is_resend && rng.random_ratio(1, 4) {
+                let resend =
+                    Resend { not_before: UnixMs(at_edge - 2 * SKEW_MS), previous: *previous };
+                let key = IdempotencyKey { resend: announces_resends.then_some(resend), ..key };
+                *unresolved = Some((key, effect, !is_lost));
+            } else {
+                *previous = Some(key.id_hash());
+            }
+        }
+        counts
+    }
+
+    #[test]
+    fn announced_resend_is_never_applied_twice() {
+        let total = |announces| {
+            let runs = (0..100).map(|seed| run_resends(seed, announces));
+            runs.fold([0; 3], |sum, counts| [0, 1, 2].map(|at| sum[at] + counts[at]))
+        };
+        let [twice, refused, applied] = total(true);
+        assert_eq!(twice, 0);
+        assert!(refused > 0 && applied > refused, "{refused} refused, {applied} applied");
+        assert!(total(false)[0] > 0, "the model must reach an eviction");
+    }
+
     #[test]
     fn recent_idempotency_records_are_found() {
         let mut history = History::default();
         let key = |key| IdempotencyKey::new(TraceId(key), &[]);
         let idempotency_records = |number| IdempotencyRecord {
-            key: key(number),
+            key: key(number).digest,
             version: None,
             effect: RecordedEffect::Changed,
         };

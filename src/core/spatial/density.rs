@@ -24,7 +24,8 @@ impl Density {
         };
         let mut density = Self::default();
         for Position { x, y } in positions {
-            let square = at(world.height, y) * SIDE + at(world.width, x);
+            let square =
+                at(world.height, y - world.min.y) * SIDE + at(world.width, x - world.min.x);
             *density.squares.entry(square).or_default() += 1;
         }
         density
@@ -69,7 +70,7 @@ mod tests {
 
     #[test]
     fn density_counts_per_square_including_upper_border() {
-        let world = World { width: 64.0, height: 128.0 };
+        let world = World::plane(64.0, 128.0);
         let positions = [(0.5, 1.0), (0.9, 0.0), (64.0, 128.0), (1.0, 2.0)];
         let positions = positions.map(|(x, y)| Position { x, y });
         let mut density = Density::from_positions(world, positions);

@@ -11,7 +11,7 @@ use strum::IntoStaticStr;
 use super::{PartialSpatialPage, PlacedObject, Rank, SpatialQuery};
 use crate::{
     home::GroupName,
-    world::{Extent, World},
+    world::{Area, Extent, World},
 };
 
 /// Number of groups queried next if those covering the query point do not have enough objects. It
@@ -78,8 +78,8 @@ impl SpatialFanOut {
         extents: impl IntoIterator<Item = (GroupName, Extent)>,
         queries_all: bool,
     ) -> Self {
-        let wanted = query.area.as_ref().map(|area| Extent::around(world, &area.bounds()));
-        let touches = |extent: &Extent| wanted.is_none_or(|wanted| extent.intersects(&wanted));
+        let wanted = query.area.as_ref().map(Area::rectangles);
+        let touches = |extent: &Extent| wanted.as_ref().is_none_or(|it| extent.touches(world, it));
         let min_distance =
             |extent: &Extent| query.from.map_or(0.0, |from| extent.distance_squared(world, from));
         let extents = extents.into_iter();
@@ -143,7 +143,7 @@ impl SpatialFanOut {
             found.sort_by(|(_, a), (_, b)| (&a.id, stamp(a)).cmp(&(&b.id, stamp(b))));
             found.dedup_by(|(_, a), (_, b)| a.id == b.id);
         }
-        found.sort_unstable_by(|(_, a), (_, b)| query.order(a).cmp(&query.order(b)));
+        found.sort_by_cached_key(|(_, item)| query.rank(item));
         // Twice the limit leaves a full page even if later responses move some objects off it.
         let cut = (found.len() > query.limit.saturating_mul(2)).then(|| {
             found.truncate(query.limit * 2);
@@ -201,7 +201,7 @@ mod tests {
     };
 
     const NOW: UnixMs = UnixMs(1_000_000);
-    const WORLD: World = World { width: 64.0, height: 64.0 };
+    const WORLD: World = World::plane(64.0, 64.0);
 
     /// Bugs that the brute-force comparison must detect.
     #[derive(Debug, Clone, Copy, PartialEq)]
@@ -283,7 +283,7 @@ mod tests {
     fn ask(groups: &[Group], mut query: SpatialQuery, bug: PlantedBug) -> (Vec<ObjectId>, usize) {
         let (mut found, mut first) = (Vec::new(), None);
         loop {
-            let extents = groups.iter().map(|group| (group.name.clone(), group.extent));
+            let extents = groups.iter().map(|group| (group.name.clone(), group.extent.clone()));
             let mut search = SpatialFanOut::new(query.clone(), WORLD, extents, false);
             let mut is_first = true;
             loop {
@@ -337,7 +337,7 @@ mod tests {
                         PlantedBug::PrunesByCell => Extent::default(),
                         _ => index.extent(WORLD),
                     };
-                    let extent = cell.extent(WORLD).union(&stood);
+                    let extent = cells.extents()[&cell.site.group].clone().union(&stood);
                     Group { name: cell.site.group.as_str().into(), index, extent }
                 })
                 .collect();

@@ -6,11 +6,12 @@ use std::{
     ops::Bound,
 };
 
-use rstar::{
-    AABB, Envelope as _, PointDistance, RStarInsertionStrategy, RTree, RTreeObject, RTreeParams,
-};
+use rstar::{AABB, Envelope as _, RStarInsertionStrategy, RTree, RTreeParams};
 
-use super::{Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery};
+use super::{
+    Density, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery,
+    tree_search::{Leaf, NearestLeaves, Touching},
+};
 use crate::{
     live::KnownObject,
     model::{
@@ -19,7 +20,7 @@ use crate::{
         position::Spot,
         time::{UnixMs, UnixSecs},
     },
-    world::{Area, Bounds, Extent, Position, Shape, World},
+    world::{Area, Bounds, Extent, Origin, Overlap, Position, World},
 };
 
 /// Half-width of an object's box, in multiples of its recent step length.
@@ -93,7 +94,7 @@ struct SlotExtra {
 struct Motion {
     /// Its loose bounding box in the tree.
     bounds: AABB<[f64; 2]>,
-    /// Length of its last move.
+    /// Length of its last move, in the unit of the coordinates.
     step: f64,
 }
 
@@ -163,38 +164,6 @@ impl Slot {
         let (at, z, moved) = live.map_or((at, z, moved), |(spot, moved)| (spot.at, spot.z, *moved));
         PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
     }
-}
-
-/// An object's entry in the tree.
-#[derive(Debug, Clone, PartialEq)]
-struct Leaf {
-    bounds: AABB<[f64; 2]>,
-    slot: u32,
-}
-
-impl RTreeObject for Leaf {
-    type Envelope = AABB<[f64; 2]>;
-
-    fn envelope(&self) -> Self::Envelope {
-        self.bounds
-    }
-}
-
-impl PointDistance for Leaf {
-    fn distance_2(&self, point: &[f64; 2]) -> f64 {
-        // Use the same formula as for exact distances, so that rounding never puts a box farther
-        // away than its object.
-        let (lower, upper) = (self.bounds.lower(), self.bounds.upper());
-        let near = |at: usize| {
-            let of = |corner: &[f64; 2]| corner.get(at).copied().unwrap_or_default();
-            of(point).max(of(&lower)).min(of(&upper))
-        };
-        position(*point).distance_squared(Position { x: near(0), y: near(1) })
-    }
-}
-
-fn position([x, y]: [f64; 2]) -> Position {
-    Position { x, y }
 }
 
 impl PositionIndex {
@@ -314,7 +283,9 @@ impl PositionIndex {
     pub fn extent(&self, world: World) -> Extent {
         Extent::find(world, |Bounds { min, max }| {
             let envelope = AABB::from_corners([min.x, min.y], [max.x, max.y]);
-            self.tree.locate_in_envelope_intersecting(envelope).next().is_some()
+            Overlap::partial_if(
+                self.tree.locate_in_envelope_intersecting(envelope).next().is_some(),
+            )
         })
     }
 
@@ -326,7 +297,7 @@ impl PositionIndex {
     /// Returns the next page of a query.
     pub fn page_of(&self, query: &SpatialQuery, now: UnixMs, positions: Positions) -> SpatialPage {
         let now = (now, positions);
-        match (query.from, &query.area) {
+        match (query.origin(), &query.area) {
             (Some(from), _) => self.nearest(query, from, now),
             // If the area has many objects, a scan by id fills the page quickly; if it has few,
             // searching all of them is cheap.
@@ -355,47 +326,50 @@ impl PositionIndex {
     }
 
     /// Searches outwards from `from` until no remaining box can contribute to the page.
-    fn nearest(&self, query: &SpatialQuery, from: Position, now: Moment) -> SpatialPage {
-        let mut distance_max =
-            query.area.as_ref().map_or(f64::INFINITY, |area| max_distance_squared(area, from));
+    fn nearest(&self, query: &SpatialQuery, from: Origin, now: Moment) -> SpatialPage {
+        // A circle around the origin limits the distance; any other area, the boxes to search.
+        let circle = query.area.as_ref().and_then(Area::circle);
+        let reach = circle.filter(|it| Some(it.centre) == query.from).map(|it| it.reach());
+        let mut distance_max = reach.map_or(f64::INFINITY, |reach| reach * reach);
+        let area = query.area.as_ref().filter(|_| reach.is_none());
+        let mut leaves = NearestLeaves::new(self.tree.root(), from, area.map(Touching::new));
         let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
         // One extra item shows whether another page follows.
         let enough = query.limit.saturating_add(1);
         let mut full = enough;
-        let retain_nearest = |items: &mut Vec<PlacedObject>| {
-            items.sort_unstable_by(|a, b| query.order(a).cmp(&query.order(b)));
+        let retain_nearest = |items: &mut Vec<(f64, PlacedObject)>| {
+            items.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id)));
             items.truncate(enough);
         };
-        let is_match =
-            |item: &PlacedObject| query.wants(item, now.0) && query.is_after_cursor(item);
+        let hit = |held: &Slot| {
+            let item = held.to_item(now);
+            let is_match = query.is_after_cursor(&item) && query.wants(&item, now.0);
+            is_match.then(|| (from.distance_squared(item.at), item))
+        };
         let mut prefixed = None;
-        for (leaf, square) in self.tree.nearest_neighbor_iter_with_distance_2([from.x, from.y]) {
-            if square > distance_max {
-                break;
-            }
+        while let Some(leaf) = leaves.next_within(distance_max) {
             let Some(held) = self.at(leaf.slot) else { continue };
             // Once more objects were skipped than have the prefix, examining all of those is cheaper.
             let all = || self.with_prefix(&query.prefix, None);
             if !held.id.as_str().starts_with(&query.prefix)
                 && prefixed.get_or_insert_with(all).next().is_none()
             {
-                let found = all().filter_map(|slot| Some(self.at(slot)?.to_item(now)));
-                items = found.filter(is_match).collect();
+                items = all().filter_map(|slot| hit(self.at(slot)?)).collect();
                 break;
             }
-            items.extend(Some(held.to_item(now)).filter(is_match));
+            items.extend(hit(held));
             if items.len() >= full {
                 retain_nearest(&mut items);
-                distance_max =
-                    items.last().map_or(distance_max, |last| from.distance_squared(last.at));
+                distance_max = items.last().map_or(distance_max, |(square, _)| *square);
                 full = enough.saturating_mul(2);
             }
         }
         retain_nearest(&mut items);
         let has_more = items.len() > query.limit;
         items.truncate(query.limit);
-        let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
-        SpatialPage { items, next }
+        let last = items.last().filter(|_| has_more);
+        let next = last.map(|(square, item)| Rank::new(*square, item.id.clone()));
+        SpatialPage { items: items.into_iter().map(|(_, item)| item).collect(), next }
     }
 
     /// Scans in id order. Returns `None` if `steps` entries were not enough for a page.
@@ -419,9 +393,7 @@ impl PositionIndex {
 
     /// Returns the boxes that intersect an area's bounds.
     fn candidates(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
-        let bounds = area.bounds();
-        let [min, max] = [bounds.min, bounds.max].map(|corner| [corner.x, corner.y]);
-        self.tree.locate_in_envelope_intersecting(AABB::from_corners(min, max))
+        self.tree.locate_with_selection_function(Touching::new(area))
     }
 
     /// Searches all candidates in the area and retains the lowest ids.
@@ -450,24 +422,12 @@ impl PositionIndex {
     }
 }
 
-/// Returns an upper bound on the squared distance from `from` to any point of the area.
-fn max_distance_squared(area: &Area, from: Position) -> f64 {
-    match area.shape() {
-        Shape::Circle(circle) if circle.centre == from => circle.reach() * circle.reach(),
-        _ => area
-            .bounds()
-            .corners()
-            .into_iter()
-            .map(|corner| corner.distance_squared(from))
-            .fold(0.0, f64::max),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
     use super::*;
+    use crate::world::Shape;
 
     thread_local! {
         /// The number of objects that queries have examined.

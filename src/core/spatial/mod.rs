@@ -4,11 +4,14 @@
 //! page continues exactly after the previous one.
 
 mod density;
+#[cfg(test)]
+mod earth_tests;
 mod fan_out;
 mod index;
 mod merge;
 #[deny(missing_docs, reason = "part of the library API")]
 mod query;
+mod tree_search;
 
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};

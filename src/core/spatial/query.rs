@@ -9,7 +9,7 @@ use crate::{
         object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
-    world::{Area, Position},
+    world::{Area, AreaError, Geometry, Origin, Position},
 };
 
 /// Maximum number of objects in one member's page.
@@ -124,6 +124,31 @@ impl SpatialQuery {
         Self { from: None, area: None, prefix, heights, after: None, limit }
     }
 
+    /// Returns the query as a node in a world of this kind runs it. The area holds the geometry, so
+    /// on Earth there always is one.
+    ///
+    /// # Errors
+    /// Fails if the area is not valid in that geometry.
+    pub fn in_geometry(mut self, geometry: Geometry) -> Result<Self, AreaError> {
+        self.area = match self.area {
+            Some(area) => Some(area.in_geometry(geometry)?),
+            None => (geometry == Geometry::Earth).then(Area::earth),
+        };
+        Ok(self)
+    }
+
+    /// Returns the point from which distances are measured, in the area's geometry.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        let geometry = self.area.as_ref().map_or(Geometry::Plane, Area::geometry);
+        self.from.map(|from| Origin::new(geometry, from))
+    }
+
+    /// Returns a position's distance from `from`. On Earth, call [`in_geometry`](Self::in_geometry)
+    /// first.
+    pub fn distance(&self, to: Position) -> Option<f64> {
+        self.origin().map(|origin| origin.distance_squared(to).sqrt())
+    }
+
     /// Returns a hash that identifies the query, independent of its cursor and limit.
     pub fn fingerprint(&self) -> u64 {
         let Self { from, area, prefix, heights, .. } = self;
@@ -137,8 +162,8 @@ impl SpatialQuery {
     }
 
     /// Like `rank`, but borrows the id, for comparisons.
-    pub(super) fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
-        (self.from.map_or(0.0, |from| from.distance_squared(item.at)).abs().to_bits(), &item.id)
+    fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
+        (self.origin().map_or(0.0, |from| from.distance_squared(item.at)).abs().to_bits(), &item.id)
     }
 
     /// Returns whether an object sorts after `rank`.

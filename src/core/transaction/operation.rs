@@ -157,7 +157,7 @@ impl OperationOutput {
         };
         let is_change = matches!(self, Self::Written(_));
         let effect = RecordedEffect::Transaction { is_change, created, number };
-        IdempotencyRecord { key: key.part(index), version, effect }
+        IdempotencyRecord { key: key.part(index).digest, version, effect }
     }
 
     fn from_record(record: IdempotencyRecord) -> Option<Self> {
@@ -176,14 +176,19 @@ impl OperationOutput {
 }
 
 /// Returns the recorded outputs of the transaction with this key, or a refusal if another request
-/// has used the key's id.
+/// has used the key's id or the records may have been evicted.
 pub(crate) fn replay(
     key: IdempotencyKey,
     history: &History,
 ) -> Option<Result<Vec<OperationOutput>, WriteRefusal>> {
     // The first record is evicted first, so with it all the others are there.
-    let first = history.find(key.part(0))?;
-    if first.key != key.part(0) {
+    let Some(first) = history.find(key.part(0)) else {
+        let kind = RecordedEffect::Transaction { is_change: true, created: false, number: None };
+        return history
+            .may_have_evicted(key.part(0), kind)
+            .then_some(Err(WriteRefusal::LateResend));
+    };
+    if first.key != key.part(0).digest {
         let first = first.version.map(hlc::to_wall).unwrap_or_default();
         return Some(Err(WriteRefusal::IdempotencyKeyReused { first }));
     }

@@ -149,6 +149,12 @@ pub enum WatchError {
          allows, and this one is among the largest; narrow it, or raise the limit"
     )]
     TooManyObjects { max: usize },
+    /// The node's watches have too many large polygons.
+    #[error(
+        "the large polygons of this node's watches would have more than {max} vertices; simplify \
+         the shape, or store it as a geofence, which its watches share"
+    )]
+    TooManyVertices { max: usize },
     /// The client has not read its events for `limits.watchStall`.
     #[error(
         "the client has not read its events for {after_ms} ms (limits.watchStall); resume from \

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     ConnectionId, ResumeToken, Selector, WatchCommand, WatchError, WatchEvent, WatchId, WatchSpec,
-    Watcher, WatcherEffect,
-    objects::Slot,
-    resume::Resumption,
-    tiles::{Tiles, padded},
+    Watcher, WatcherEffect, geofence::Geofence, objects::Slot, resume::Resumption, tiles::Tiles,
     view::ClientView,
 };
 use crate::{
@@ -46,8 +43,9 @@ pub(super) struct Watch {
     pub phase: Phase,
     /// Whether the objects of its snapshot must be read first, if that was long ago.
     pub is_verifying: bool,
-    /// The scope of the object at the centre.
+    /// The scope of the object that defines the area: its centre, or its geofence.
     pub centre_scope: Option<ScopeId>,
+    pub geofence: Option<Geofence>,
     /// Whether the area may move, and the tiles that cover it.
     pub is_mobile: bool,
     pub tiles: Option<Tiles>,
@@ -125,8 +123,9 @@ impl Watcher {
         &mut self,
         now: MonotonicUs,
         (connection, number): (ConnectionId, u32),
-        mut spec: WatchSpec,
+        spec: WatchSpec,
     ) -> Result<(), WatchError> {
+        let mut spec = spec.in_geometry(self.topology.world.geometry)?;
         spec.check()?;
         let (fingerprint, resume) = (spec.fingerprint(true), spec.resume.take());
         if resume
@@ -147,7 +146,7 @@ impl Watcher {
         self.check_size(&spec)?;
         self.last_watch += 1;
         let id = self.last_watch;
-        let is_mobile = matches!(spec.selector, Selector::Around { .. });
+        let is_mobile = matches!(spec.selector, Selector::Around { .. } | Selector::Geofence(_));
         let not_before = resume.as_ref().map(|_| self.out.last_ticket.issue()).unwrap_or_default();
         let mut watch = Watch {
             connection,
@@ -155,6 +154,7 @@ impl Watcher {
             is_verifying: resume.is_some(),
             phase: Phase::Synchronising,
             centre_scope: None,
+            geofence: None,
             is_mobile,
             tiles: None,
             is_due: false,
@@ -187,7 +187,8 @@ impl Watcher {
         selector: Selector,
     ) -> Result<(), WatchError> {
         let Some(old) = self.watches.get(&id).map(|watch| &watch.view.spec) else { return Ok(()) };
-        let spec = WatchSpec { selector, ..old.clone() };
+        let spec =
+            WatchSpec { selector, ..old.clone() }.in_geometry(self.topology.world.geometry)?;
         if !old.is_spatial() || !spec.is_spatial() {
             return Err(invalid("area", "can replace only the area of a watch that has one"));
         }
@@ -213,42 +214,49 @@ impl Watcher {
         if let Some(scope) = watch.centre_scope.take() {
             self.release_scope(now, scope, id);
         }
-        if let Selector::Around { id: centre, .. } = &watch.view.spec.selector {
-            let scope = Scope { range: ScopeRange::Id(centre.clone()), with_values: false };
+        let selector = &watch.view.spec.selector;
+        if let Selector::Around { id: object, .. } | Selector::Geofence(object) = selector {
+            let scope = Scope { range: ScopeRange::Id(object.clone()), with_values: false };
             watch.centre_scope = Some(self.acquire_scope(scope, id));
         }
-        (watch.view.centre, watch.view.circle, watch.needs_status) = (None, None, true);
+        watch.geofence = matches!(selector, Selector::Geofence(_)).then(Geofence::default);
+        (watch.view.centre, watch.needs_status) = (None, true);
         self.follow_area(now, id, watch);
     }
 
     /// Moves a watch's circle to its centre, and its scopes to its area.
     pub(super) fn follow_area(&mut self, now: MonotonicUs, id: WatchId, watch: &mut Watch) {
-        let view = &mut watch.view;
-        let (circle, bounds) = match &view.spec.selector {
+        let (view, geometry) = (&mut watch.view, self.topology.world.geometry);
+        let area = match &view.spec.selector {
             Selector::Around { radius, .. } => {
                 let scope = watch.centre_scope.and_then(|scope| self.scopes.states.get(&scope));
                 view.centre = scope.and_then(|scope| scope.objects.iter().next().copied());
                 let centre = view.centre.and_then(|slot| self.objects.get(slot)?.at);
-                let circle = centre.map(|centre| Circle { centre, radius: *radius });
-                let area = circle.and_then(|circle| Area::new(Shape::Circle(circle)).ok());
-                (circle, area.map(|area| area.bounds()))
+                let circle = centre.map(|centre| Shape::Circle(Circle { centre, radius: *radius }));
+                circle.and_then(|circle| Area::with_geometry(geometry, circle).ok())
             }
-            Selector::Area(area) => (area.circle(), Some(area.bounds())),
+            Selector::Area(area) => Some(area.clone()),
+            Selector::Geofence(_) => return self.follow_geofence(id, watch),
             Selector::Ids(_) | Selector::All => return,
         };
-        watch.needs_scan |= view.circle != circle;
-        view.circle = circle;
-        let tiles = bounds.map(|bounds| Tiles::covering(padded(bounds, view.spec.margin / 2.0)));
+        let tiles = area.as_ref().map(|it| Tiles::covering(geometry, view.spec.exit_bounds(it)));
+        watch.needs_scan |= view.area != area;
+        view.area = area;
         if watch.is_mobile && (tiles != watch.tiles || tiles.is_none() && !view.scopes.is_empty()) {
             watch.tiles = tiles;
-            let scopes =
-                tiles.into_iter().flat_map(Tiles::rectangles).map(|it| view.spec.region(it));
-            let scopes = scopes.collect();
+            let rectangles = tiles.into_iter().flat_map(|tiles| tiles.rectangles(geometry));
+            let scopes = rectangles.map(|it| view.spec.region(it)).collect();
             self.set_scopes(now, id, watch, scopes);
         }
     }
 
-    fn set_scopes(&mut self, now: MonotonicUs, id: WatchId, watch: &mut Watch, scopes: Vec<Scope>) {
+    pub(super) fn set_scopes(
+        &mut self,
+        now: MonotonicUs,
+        id: WatchId,
+        watch: &mut Watch,
+        scopes: Vec<Scope>,
+    ) {
         watch.view.scopes.iter().for_each(|scope| self.release_scope(now, *scope, id));
         let scopes: BTreeSet<_> = scopes.into_iter().map(|it| self.acquire_scope(it, id)).collect();
         watch.view.scopes = scopes.into_iter().collect();
@@ -289,9 +297,9 @@ impl Watcher {
     pub(super) fn wake_watches_of(&mut self, scope: ScopeId) {
         let watches = self.scopes.states.get(&scope).into_iter().flat_map(|state| &state.watches);
         let is_waiting = |id: &WatchId| {
-            self.watches
-                .get(id)
-                .is_some_and(|it| it.phase == Phase::Synchronising || it.needs_status)
+            self.watches.get(id).is_some_and(|it| {
+                it.phase == Phase::Synchronising || it.needs_status || it.geofence.is_some()
+            })
         };
         let waiting: Vec<_> = watches.copied().filter(is_waiting).collect();
         waiting.into_iter().for_each(|id| self.wake(id));

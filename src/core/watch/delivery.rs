@@ -7,6 +7,7 @@ use rustc_hash::FxHashSet;
 use super::{
     ConnectionId, WatchError, WatchEvent, WatchId, Watcher, WatcherEffect, WatcherEnv,
     clients::{Phase, Watch},
+    geofence::Geofence,
     objects::{FollowedObject, Slot, Waiter},
     view::{Batch, Comparison, Reporting},
 };
@@ -16,6 +17,8 @@ use crate::{home::GroupName, state_machine::Now};
 const NETWORK: &str = "network";
 /// The name for an object whose home cannot be looked up.
 const DIRECTORY: &str = "directory";
+/// The name for a geofence that cannot be read.
+const GEOFENCE: &str = "geofence";
 
 impl Watcher {
     pub(super) fn needs_tick(&self) -> bool {
@@ -159,6 +162,7 @@ impl Watcher {
         let is_synchronised =
             |id| self.scopes.states.get(&id).is_some_and(|it| it.is_synchronised());
         watch.scopes().all(is_synchronised)
+            && !watch.geofence.as_ref().is_some_and(Geofence::is_pending)
     }
 
     /// Reads the objects that the node knew before a client came, since they may be outdated.
@@ -271,6 +275,8 @@ impl Watcher {
             missing.extend(names.into_iter().map(str::to_owned));
         }
         missing.extend((!self.topology.is_complete).then(|| NETWORK.to_owned()));
+        let geofence = watch.geofence.as_ref().filter(|it| it.is_unreadable);
+        missing.extend(geofence.map(|_| GEOFENCE.to_owned()));
         let missing: Vec<_> = missing.into_iter().collect();
         // The watch has not recovered before it has caught up.
         if missing.is_empty() && !watch.missing.is_empty() && !self.is_synchronised(watch) {

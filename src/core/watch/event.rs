@@ -8,7 +8,7 @@ use crate::{
     home::{GroupName, remote_groups::Contact},
     model::object::{Object, ObjectId, Version},
     state_machine::Ticket,
-    world::{Extent, World},
+    world::{Area, Extent, World},
 };
 
 /// Identifies a client's connection or stream. Never reused.
@@ -89,6 +89,11 @@ pub enum WatcherEvent {
         ticket: Ticket,
         found: Option<FoundObject>,
     },
+    /// Completion of [`WatcherEffect::LoadGeofence`]: the area, or why the object is no geofence.
+    GeofenceLoaded {
+        ticket: Ticket,
+        loaded: Option<Result<Area, String>>,
+    },
     /// The node is stopping.
     Stop,
     Tick,
@@ -119,6 +124,8 @@ pub enum WatcherEffect {
     Query { ticket: Ticket, group: GroupName, range: ScopeRange, after: Option<ObjectId> },
     /// Run a safe read at the object's home.
     Read { ticket: Ticket, id: ObjectId },
+    /// Run a safe read, and parse the value as a shape.
+    LoadGeofence { ticket: Ticket, id: ObjectId },
     /// Send events to a client, each with the number of its watch.
     Deliver { connection: ConnectionId, events: Vec<(u32, WatchEvent)> },
     /// End a client's stream.

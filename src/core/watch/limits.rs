@@ -1,8 +1,12 @@
 //! Keeps the node's watches within `limits.watchGroups` and `limits.watchObjects`.
 
-use super::{WatchError, WatchSpec, Watcher, clients::Watch};
-use crate::state_machine::Now;
+use std::collections::BTreeMap;
 
+use super::{Selector, WatchError, WatchSpec, Watcher, clients::Watch};
+use crate::{state_machine::Now, world::Area};
+
+/// Maximum number of vertices of all large areas that a node's watches have.
+const VERTICES_MAX: usize = 2_000_000;
 /// The number of objects in single watches that need as much memory as one followed object.
 const MEMBERSHIPS_PER_OBJECT: usize = 16;
 
@@ -10,6 +14,9 @@ impl Watcher {
     /// Checks that there is capacity for a watch's scopes. Lists of ids may fill a quarter of
     /// `limits.watchObjects`, so that they do not displace the objects of other watches.
     pub(super) fn check_size(&self, spec: &WatchSpec) -> Result<(), WatchError> {
+        if let Selector::Area(area) = &spec.selector {
+            self.check_vertices(area)?;
+        }
         let scopes = spec.fixed_scopes();
         let (groups, max) = (self.topology.count_groups(&scopes), self.options.groups_max);
         if groups > max {
@@ -20,6 +27,17 @@ impl Watcher {
             return Err(WatchError::TooManyObjects { max });
         }
         Ok(())
+    }
+
+    /// Checks that there is memory for one more area. The watches of one geofence share theirs.
+    pub(super) fn check_vertices(&self, area: &Area) -> Result<(), WatchError> {
+        let Some(new) = area.large_polygons() else { return Ok(()) };
+        let areas = self.watches.values().filter_map(|it| it.view.area.as_ref()?.large_polygons());
+        let distinct: BTreeMap<_, _> = areas.chain([new]).collect();
+        match distinct.values().sum::<usize>() > VERTICES_MAX {
+            true => Err(WatchError::TooManyVertices { max: VERTICES_MAX }),
+            false => Ok(()),
+        }
     }
 
     fn is_over_limit(&self) -> bool {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `clients`, `limits` | connections, their requests, and what they may use |
 //! | `tiles` | the scopes that cover a watch |
+//! | `geofence` | loads the area of a watch from an object |
 //! | `scopes` | synchronises each scope with its groups |
 //! | `sources` | the subscriptions at those groups' members |
 //! | `objects`, `tracking` | the objects of all scopes, and how reports and reads change them |
@@ -17,6 +18,7 @@ mod client_event;
 mod clients;
 mod delivery;
 mod event;
+mod geofence;
 mod limits;
 mod objects;
 mod resume;
@@ -78,6 +80,8 @@ pub struct Watcher {
     reads: BTreeMap<Ticket, RunningRead>,
     /// The watch of each request for a history.
     histories: BTreeMap<Ticket, WatchId>,
+    /// The watch of each load of a geofence.
+    geofence_loads: BTreeMap<Ticket, WatchId>,
     connections: FxHashMap<ConnectionId, Connection>,
     watches: FxHashMap<WatchId, Box<Watch>>,
     /// The number of objects that the watches have, summed over all of them.
@@ -116,6 +120,9 @@ impl StateMachine for Watcher {
             }
             WatcherEvent::Queried { ticket, page } => self.on_queried(ticket, page),
             WatcherEvent::Read { ticket, found } => self.on_read(now, ticket, found),
+            WatcherEvent::GeofenceLoaded { ticket, loaded } => {
+                self.on_geofence_loaded(time, ticket, loaded)
+            }
             WatcherEvent::Stop => self.stop(now, env),
             WatcherEvent::Tick => {}
         }
@@ -153,6 +160,7 @@ impl Watcher {
             objects: Objects::default(),
             reads: BTreeMap::new(),
             histories: BTreeMap::new(),
+            geofence_loads: BTreeMap::new(),
             connections: FxHashMap::default(),
             watches: FxHashMap::default(),
             memberships: 0,
@@ -230,6 +238,7 @@ impl Watcher {
         self.drop_unused_scopes(now, false);
         self.resynchronise_outdated();
         self.retry_queries();
+        self.retry_geofences();
         let (mut due, mut resuming) = (Vec::new(), Vec::new());
         for (id, watch) in self.watches.iter_mut().filter(|(_, it)| it.phase == Phase::Following) {
             if watch.has_events || now.since(watch.bookmarked_at) >= BOOKMARK_US {

@@ -24,9 +24,6 @@ use crate::{
 const QUERIES_MAX: usize = 32;
 /// How long a scope stays after its last watch, for the next one.
 const LINGER_US: u64 = 5_000_000;
-/// The fraction of the world by which a region is padded when its groups are chosen, so that they
-/// are subscribed to before their objects arrive.
-const GROUP_PADDING: f64 = 1.0 / 32.0;
 
 #[derive(Debug, Default)]
 pub(super) struct Scopes {
@@ -99,7 +96,7 @@ impl Topology {
         homes: Option<&BTreeSet<GroupName>>,
     ) -> BTreeSet<GroupName> {
         let is_listed = |home| self.groups.contains_key(home);
-        let extent = match (range, homes) {
+        let rectangles = match (range, homes) {
             (ScopeRange::Id(_), Some(homes)) if homes.iter().all(is_listed) => {
                 return homes.clone();
             }
@@ -107,17 +104,17 @@ impl Topology {
                 return self.groups.keys().cloned().collect();
             }
             (ScopeRange::Region(rectangle, _), _) => {
-                let Bounds { min, max } = rectangle.bounds();
-                let (x, y) = (self.world.width * GROUP_PADDING, self.world.height * GROUP_PADDING);
+                // With padding, groups are subscribed to before their objects arrive.
+                let (Bounds { min, max }, (x, y)) =
+                    (rectangle.bounds(), Extent::resolution(self.world));
                 let min = Position { x: min.x - x, y: min.y - y };
-                Extent::around(
-                    self.world,
-                    &Bounds { min, max: Position { x: max.x + x, y: max.y + y } },
-                )
+                let max = Position { x: max.x + x, y: max.y + y };
+                self.world.geometry.rectangles(Bounds { min, max })
             }
         };
         let matters = |(group, own): &(&GroupName, &Extent)| {
-            own.intersects(&extent) || homes.is_some_and(|homes| homes.contains(*group))
+            own.touches(self.world, &rectangles)
+                || homes.is_some_and(|homes| homes.contains(*group))
         };
         self.groups.iter().filter(matters).map(|(group, _)| Arc::clone(group)).collect()
     }

@@ -9,7 +9,7 @@ use super::{ResumeToken, WatchError};
 use crate::{
     access::{Access, Verb},
     model::object::ObjectId,
-    world::Area,
+    world::{Area, Geometry},
 };
 
 /// Maximum number of ids in one watch.
@@ -38,6 +38,9 @@ pub enum Selector {
         /// The maximum distance.
         radius: f64,
     },
+    /// The objects in the GeoJSON shape that is this object's value. The watch follows changes of
+    /// the shape, and fails if the object is absent or has another kind of value.
+    Geofence(ObjectId),
 }
 
 /// A limit on the rate of events for objects within a distance of the watch's centre.
@@ -122,7 +125,17 @@ impl WatchSpec {
 
     /// Returns whether objects enter and exit the watch by their position.
     pub(super) fn is_spatial(&self) -> bool {
-        matches!(self.selector, Selector::Area(_) | Selector::Around { .. })
+        !matches!(self.selector, Selector::Ids(_) | Selector::All)
+    }
+
+    /// Reads the area's numbers in the world's geometry.
+    pub(super) fn in_geometry(mut self, geometry: Geometry) -> Result<Self, WatchError> {
+        if let Selector::Area(area) = self.selector {
+            self.selector = Selector::Area(area.in_geometry(geometry).map_err(|error| {
+                WatchError::Invalid { field: "area", reason: format!("is invalid: {error}") }
+            })?);
+        }
+        Ok(self)
     }
 
     /// Returns the radius, if the watch is a circle.
@@ -130,7 +143,7 @@ impl WatchSpec {
         match &self.selector {
             Selector::Around { radius, .. } => Some(*radius),
             Selector::Area(area) => area.circle().map(|circle| circle.radius),
-            Selector::Ids(_) | Selector::All => None,
+            Selector::Ids(_) | Selector::All | Selector::Geofence(_) => None,
         }
     }
 
@@ -199,6 +212,7 @@ impl WatchSpec {
                 invalid("radius", format!("is {radius}; it must be above 0 and at most 1e11"))
             }
             Selector::Around { id, .. } => visible("around", id),
+            Selector::Geofence(id) => visible("geofence", id),
             Selector::All | Selector::Area(_) => Ok(()),
         }
     }
@@ -267,7 +281,8 @@ impl WatchSpec {
     }
 }
 
-const NEEDS_AREA: &str = "needs a watch on a box, a circle or a polygon, or around an object";
+const NEEDS_AREA: &str =
+    "needs a watch on a box, a circle, a polygon or a geofence, or around an object";
 const NEEDS_CIRCLE: &str = "needs a watch on a circle, or around an object";
 
 fn invalid(field: &'static str, reason: impl Into<String>) -> Result<(), WatchError> {

@@ -15,12 +15,12 @@ use crate::{
     model::{
         change::{Change, Condition, Content, WriteDecision},
         node_id::NodeId,
-        object::{ObjectId, Version},
+        object::{Object, ObjectId, Version},
         position::Spot,
         time::{Expiry, UnixMs},
     },
     register::{Tombstone, Value},
-    world::{Area, Circle, Extent, Position, Shape, World},
+    world::{Area, Circle, Extent, Geometry, Position, Shape, World},
 };
 
 const MS: u64 = 1_000;
@@ -49,6 +49,8 @@ struct Harness {
     now_ms: u64,
     last_version: u64,
     is_writable: bool,
+    /// Whether loads of geofences succeed.
+    can_load: bool,
     /// The events as text, without bookmarks.
     events: Vec<String>,
     token: Option<ResumeToken>,
@@ -56,8 +58,8 @@ struct Harness {
 }
 
 fn topology(groups: &[&str]) -> Topology {
-    let groups = groups.iter().map(|group| ((*group).into(), Extent::EVERYWHERE)).collect();
-    Topology { world: World { width: 100.0, height: 100.0 }, groups, is_complete: true }
+    let groups = groups.iter().map(|group| ((*group).into(), Extent::everywhere())).collect();
+    Topology { world: World::plane(100.0, 100.0), groups, is_complete: true }
 }
 
 fn at(x: f64) -> Position {
@@ -77,6 +79,7 @@ impl Harness {
             now_ms: 0,
             last_version: 0,
             is_writable: true,
+            can_load: true,
             events: Vec::new(),
             token: None,
             largest_batch: 0,
@@ -143,6 +146,13 @@ impl Harness {
                     ticket,
                     found: Some(FoundObject { object, home: Some("g".into()) }),
                 }];
+            }
+            WatcherEffect::LoadGeofence { ticket, id } => {
+                let object = self.store.get(&id).and_then(|value| value.live(wall));
+                let parse = |it: &Object| Area::from_geojson(Geometry::Plane, &it.value);
+                let area = object.ok_or("absent").and_then(|it| parse(it).or(Err("no shape")));
+                let loaded = self.can_load.then_some(area.map_err(str::to_owned));
+                return vec![WatcherEvent::GeofenceLoaded { ticket, loaded }];
             }
             WatcherEffect::Deliver { events, .. } => {
                 self.largest_batch = self.largest_batch.max(events.len());
@@ -223,6 +233,20 @@ impl Harness {
         self.change(id, Change::Write { content, condition: Condition::Any });
     }
 
+    /// Stores a geofence that covers a range of x.
+    fn put_geofence(&mut self, id: &str, from: f64, to: f64) {
+        let ring = format!("[[{from},0],[{to},0],[{to},100],[{from},100]]");
+        let value = format!(r#"{{"type":"Polygon","coordinates":[{ring}]}}"#).into();
+        let content = Content {
+            value,
+            creation_time: None,
+            expires_at: None,
+            content_type: None,
+            spot: None,
+        };
+        self.change(id, Change::Write { content, condition: Condition::Any });
+    }
+
     fn put(&mut self, id: &str, x: f64) {
         self.write(id, x, 1, None);
     }
@@ -272,6 +296,45 @@ fn around_follows_its_centre_and_leaves_it_out() {
     assert_eq!(h.wait(200), ["exit near Area", "enter far 80"]);
     h.delete("me");
     assert_eq!(h.wait(200), ["exit far Area"]);
+}
+
+#[test]
+fn geofence_follows_its_shape_and_fails_without_one() {
+    let mut h = Harness::new();
+    h.put("a", 10.0);
+    h.put("b", 20.0);
+    h.put("c", 80.0);
+    h.put_geofence("zone", 5.0, 25.0);
+    let geofence = Selector::Geofence("zone".parse().unwrap());
+    let mut snapshot = h.start(WatchSpec::new(geofence.clone()));
+    snapshot.sort();
+    assert_eq!(snapshot, ["SnapshotEnd", "enter a 10", "enter b 20"]);
+    h.put_geofence("zone", 15.0, 85.0);
+    assert_eq!(h.wait(300), ["exit a Area", "enter c 80"]);
+    h.command((0, 0), WatchCommand::Update(circle(80.0, 1.0))).unwrap();
+    assert_eq!(h.wait(300), ["exit b Area"]);
+    h.command((0, 0), WatchCommand::Update(geofence)).unwrap();
+    assert_eq!(h.wait(300), ["enter b 20"]);
+    h.delete("zone");
+    assert_eq!(
+        h.wait(300),
+        [r#"Failed(Invalid { field: "geofence", reason: "is unusable: absent" })"#]
+    );
+}
+
+#[test]
+fn unreadable_geofence_degrades_the_watch_until_it_is_loaded() {
+    let mut h = Harness::new();
+    h.put("a", 10.0);
+    h.put_geofence("zone", 5.0, 25.0);
+    h.can_load = false;
+    let events = h.start(WatchSpec::new(Selector::Geofence("zone".parse().unwrap())));
+    assert_eq!(events, [r#"Degraded { missing: ["geofence"] }"#, "SnapshotEnd"]);
+    assert_eq!(h.wait(2_000), NONE);
+    h.can_load = true;
+    let mut events = h.wait(2_000);
+    events.sort();
+    assert_eq!(events, ["Recovered", "enter a 10"]);
 }
 
 #[test]

@@ -5,47 +5,68 @@ use super::{Selector, WatchSpec};
 use crate::{
     access::{IdRange, Verb},
     feed::{Scope, ScopeRange},
-    world::{Bounds, Position},
+    world::{Area, Bounds, Circle, Geometry, Position},
 };
 
 /// The fraction of its size by which a moving area is padded, so that tiles are ready in time.
 const PADDING: f64 = 0.1;
 
-/// A block of at most 3 by 3 squares of a grid whose side is a power of two.
+/// A block of at most 3 by 3 rectangles of a grid whose sides are powers of two.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Tiles {
-    side: f64,
-    columns: (i64, i64),
-    rows: (i64, i64),
+    columns: Steps,
+    rows: Steps,
+}
+
+/// Consecutive intervals along one axis.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Steps {
+    length: f64,
+    first: i64,
+    last: i64,
+}
+
+impl Steps {
+    /// Covers `from..=to`, which is at most `size` long.
+    fn covering(from: f64, to: f64, size: f64) -> Self {
+        let (from, to, size) =
+            (from - size * PADDING, to + size * PADDING, size * (1.0 + 2.0 * PADDING));
+        // The lower limit makes the numbers of the intervals exact.
+        let magnitude = from.abs().max(to.abs()).max(1e-3);
+        let length = (size / 2.0).max(magnitude * 1e-12).log2().ceil().exp2();
+        Self { length, first: (from / length).floor() as i64, last: (to / length).floor() as i64 }
+    }
+
+    fn intervals(self) -> impl Iterator<Item = (f64, f64)> {
+        (self.first..=self.last)
+            .map(move |at| (at as f64 * self.length, (at + 1) as f64 * self.length))
+    }
 }
 
 impl Tiles {
     /// Returns the tiles that cover a rectangle with some padding.
-    pub fn covering(bounds: Bounds) -> Self {
-        let Bounds { min, max } = padded(bounds, PADDING);
-        let size = (max.x - min.x).max(max.y - min.y);
-        // The lower limit makes the numbers of the columns and rows exact.
-        let magnitude = [min.x, min.y, max.x, max.y].into_iter().map(f64::abs).fold(1e-3, f64::max);
-        let side = (size / 2.0).max(magnitude * 1e-12).log2().ceil().exp2();
-        let index = |at: f64| (at / side).floor() as i64;
-        Self { side, columns: (index(min.x), index(max.x)), rows: (index(min.y), index(max.y)) }
+    pub fn covering(geometry: Geometry, Bounds { min, max }: Bounds) -> Self {
+        let (width, height) = (max.x - min.x, max.y - min.y);
+        // Near a pole, a small circle spans many degrees of longitude.
+        let (width, height) = match geometry {
+            Geometry::Plane => (width.max(height), width.max(height)),
+            Geometry::Earth => (width.max(height), height),
+        };
+        Self {
+            columns: Steps::covering(min.x, max.x, width),
+            rows: Steps::covering(min.y, max.y, height),
+        }
     }
 
-    pub fn rectangles(self) -> impl Iterator<Item = Bounds> {
-        let Self { side, columns, rows } = self;
-        let corner = move |x: i64, y: i64| Position { x: x as f64 * side, y: y as f64 * side };
-        (columns.0..=columns.1).flat_map(move |x| {
-            (rows.0..=rows.1).map(move |y| Bounds { min: corner(x, y), max: corner(x + 1, y + 1) })
-        })
-    }
-}
-
-/// Grows a rectangle on each side by a fraction of its longer side.
-pub(super) fn padded(Bounds { min, max }: Bounds, fraction: f64) -> Bounds {
-    let by = (max.x - min.x).max(max.y - min.y) * fraction;
-    Bounds {
-        min: Position { x: min.x - by, y: min.y - by },
-        max: Position { x: max.x + by, y: max.y + by },
+    /// Returns the tiles. On Earth, one that crosses the antimeridian is split.
+    pub fn rectangles(self, geometry: Geometry) -> impl Iterator<Item = Bounds> {
+        let tiles = self.columns.intervals().flat_map(move |(left, right)| {
+            self.rows.intervals().map(move |(bottom, top)| Bounds {
+                min: Position { x: left, y: bottom },
+                max: Position { x: right, y: top },
+            })
+        });
+        tiles.flat_map(move |tile| geometry.rectangles(tile))
     }
 }
 
@@ -67,7 +88,19 @@ impl WatchSpec {
         Scope { range, with_values: self.with_values }
     }
 
-    /// Returns the scopes of a watch whose area does not move; for `Around`, none.
+    /// Returns the bounding box of an area, out to where objects exit.
+    pub(super) fn exit_bounds(&self, area: &Area) -> Bounds {
+        let widened = |it: Circle| Circle { radius: it.radius * (1.0 + self.margin), ..it };
+        area.circle().map_or(area.bounds(), |circle| area.geometry().circle_bounds(widened(circle)))
+    }
+
+    /// Returns the scopes of an area that does not move.
+    pub(super) fn regions(&self, area: &Area) -> Vec<Scope> {
+        let rectangles = area.geometry().rectangles(self.exit_bounds(area));
+        rectangles.into_iter().map(|bounds| self.region(bounds)).collect()
+    }
+
+    /// Returns the scopes that follow from the selector alone.
     pub(super) fn fixed_scopes(&self) -> Vec<Scope> {
         let scope = |range| Scope { range, with_values: self.with_values };
         match &self.selector {
@@ -79,9 +112,8 @@ impl WatchSpec {
                 };
                 self.ranges().into_iter().map(of_range).map(scope).collect()
             }
-            // The factor covers rounding in the distance at which objects exit.
-            Selector::Area(area) => vec![self.region(padded(area.bounds(), self.margin * 0.501))],
-            Selector::Around { .. } => Vec::new(),
+            Selector::Area(area) => self.regions(area),
+            Selector::Around { .. } | Selector::Geofence(_) => Vec::new(),
         }
     }
 }
@@ -99,7 +131,8 @@ mod tests {
             let mut number = || rng.random_range(0.0..1.0) * 10f64.powi(rng.random_range(-20..=12));
             let min = Position { x: number(), y: -number() };
             let bounds = Bounds { min, max: Position { x: min.x + number(), y: min.y + number() } };
-            let tiles: Vec<_> = Tiles::covering(bounds).rectangles().collect();
+            let plane = Geometry::Plane;
+            let tiles: Vec<_> = Tiles::covering(plane, bounds).rectangles(plane).collect();
             assert!((1..=9).contains(&tiles.len()), "{bounds:?}: {tiles:?}");
             for corner in bounds.corners() {
                 assert!(tiles.iter().any(|tile| tile.contains(corner)), "{bounds:?}: {tiles:?}");

@@ -18,7 +18,7 @@ use crate::{
         time::MonotonicUs,
     },
     state_machine::Ticket,
-    world::{Circle, Position},
+    world::{Area, Circle, Position},
 };
 
 /// The size of an event beside its id, value and detail, as counted against `limits.watchBytes`.
@@ -67,8 +67,8 @@ pub(super) struct ClientView {
     /// The client's number for the watch.
     pub number: u32,
     pub spec: WatchSpec,
-    /// The circle, for a watch that has one and whose centre is known.
-    pub circle: Option<Circle>,
+    /// The current area, for a watch that has one and once it is known.
+    pub area: Option<Area>,
     /// The object at the centre.
     pub centre: Option<Slot>,
     /// The scopes that contain its objects, sorted.
@@ -89,7 +89,7 @@ impl ClientView {
         Self {
             number,
             spec,
-            circle: None,
+            area: None,
             centre: None,
             scopes,
             sent,
@@ -128,14 +128,13 @@ impl ClientView {
 
     /// Returns whether an object is in the area, with the margin if `is_member`.
     pub fn covers(&self, at: Option<Position>, is_member: bool) -> bool {
-        match (&self.spec.selector, self.circle, at) {
-            (Selector::Ids(_) | Selector::All, ..) => true,
-            (_, Some(Circle { centre, radius }), Some(at)) => {
-                let radius = if is_member { radius * (1.0 + self.spec.margin) } else { radius };
-                Circle { centre, radius }.contains(at)
+        let (Some(area), Some(at)) = (&self.area, at) else { return !self.spec.is_spatial() };
+        match area.circle().filter(|_| is_member) {
+            Some(Circle { centre, radius }) => {
+                Circle { centre, radius: radius * (1.0 + self.spec.margin) }
+                    .contains(area.geometry(), at)
             }
-            (Selector::Area(area), None, Some(at)) => area.contains(at),
-            _ => false,
+            None => area.contains(at),
         }
     }
 
@@ -236,7 +235,8 @@ impl ClientView {
     }
 
     fn distance(&self, object: &WatchedObject) -> Option<f64> {
-        Some(self.circle?.centre.distance_squared(object.spot.as_ref()?.at).sqrt())
+        let area = self.area.as_ref()?;
+        Some(area.geometry().distance(area.circle()?.centre, object.spot.as_ref()?.at))
     }
 
     /// Returns the minimum time between two events for an object.

@@ -4,9 +4,14 @@
 //! triangulation proposes the sites to clip by first. All other sites within reach are checked
 //! afterwards, so the triangulation affects only speed, not the result.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Area, Bounds, Extent, Position, Shape, World};
+use super::{
+    Bounds, Extent, Geometry, Origin, Overlap, Position, World,
+    earth_cells::{self, FlatMap},
+    geometry::unit_vector,
+    simple_polygon::polygons_intersect,
+};
 
 /// Edges shorter than this fraction of the world's longer side are rounding artefacts at vertices
 /// where several cells meet.
@@ -27,26 +32,31 @@ pub struct Cell {
     /// The group and its position.
     pub site: Site,
     /// The cell's corners, anticlockwise with x to the right and y up. Empty if another group has
-    /// the same site and a lower name.
+    /// the same site and a lower name. On Earth they are approximate, like the neighbours.
     pub corners: Vec<Position>,
     /// The groups whose cells share an edge with this one, sorted by name.
     pub neighbours: Vec<String>,
 }
 
 impl Cell {
-    /// Returns the grid squares that the cell touches.
-    pub fn extent(&self, world: World) -> Extent {
-        Extent::find(world, |square| {
-            let square = Area::new(Shape::Box(*square));
-            square.is_ok_and(|square| square.touches_polygon(&self.corners))
-        })
+    /// Returns whether the cell has a point in common with a rectangle on a plane.
+    fn touches(&self, bounds: &Bounds) -> bool {
+        Bounds::around(self.corners.iter().copied()).is_some_and(|own| own.touches(bounds))
+            && polygons_intersect(&bounds.corners(), &self.corners)
     }
 }
 
 /// All cells of a world, sorted by group name.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Cells {
+    world: World,
     cells: Vec<Cell>, // invariant: sorted by name, no name twice
+}
+
+impl Default for Cells {
+    fn default() -> Self {
+        Self { world: World::plane(1.0, 1.0), cells: Vec::new() }
+    }
 }
 
 /// A corner of a cell under construction.
@@ -66,9 +76,12 @@ impl Cells {
         sites.sort_by(|a, b| a.group.cmp(&b.group));
         sites.dedup_by(|later, first| later.group == first.group);
         let positions: Vec<_> = sites.iter().map(|site| site.at).collect();
-        let all_corners = voronoi_cells(world, &positions);
+        let map = (world.geometry == Geometry::Earth).then(|| FlatMap::new(&positions));
+        let projected = positions.into_iter().map(|at| map.map_or(at, |map| map.project(at)));
+        let plane = map.map_or(world, FlatMap::world);
+        let all_corners = voronoi_cells(plane, &projected.collect::<Vec<_>>());
 
-        let least = EDGE_EPSILON * world.width.max(world.height);
+        let least = EDGE_EPSILON * plane.width.max(plane.height);
         let mut borders = BTreeSet::new();
         for (own, corners) in all_corners.iter().enumerate() {
             let next = corners.iter().cycle().skip(1);
@@ -87,22 +100,24 @@ impl Cells {
             let neighbour = borders.range((own, 0)..(own + 1, 0)).map(|(_, neighbour)| *neighbour);
             let neighbours =
                 neighbour.filter_map(|neighbour| names.get(neighbour).cloned()).collect();
-            Cell { site, corners: corners.iter().map(|corner| corner.at).collect(), neighbours }
+            let corners = corners.iter().map(|it| map.map_or(it.at, |map| map.unproject(it.at)));
+            Cell { site, corners: corners.collect(), neighbours }
         });
-        Self { cells: cells.collect() }
+        Self { world, cells: cells.collect() }
     }
 
     /// Returns the site nearest to a point, with ties broken by name; `None` if there are no sites.
     pub fn owner(&self, of: Position) -> Option<&Site> {
-        let sites = self.cells.iter().map(|cell| &cell.site);
-        sites.min_by(|a, b| a.at.distance_squared(of).total_cmp(&b.at.distance_squared(of)))
+        let origin = Origin::new(self.world.geometry, of);
+        let sites = self.cells.iter().map(|it| (origin.distance_squared(it.site.at), &it.site));
+        sites.min_by(|(a, _), (b, _)| a.total_cmp(b)).map(|(_, site)| site)
     }
 
     /// Returns the site nearest to a point, if it is nearer than that of `group` by the margin: see
-    /// [`Position::is_nearer_by_margin`].
+    /// [`Geometry::is_nearer_by_margin`].
     pub fn better_owner(&self, group: &str, of: Position, margin: f64) -> Option<&Site> {
-        let own = &self.get(group)?.site;
-        self.owner(of).filter(|owner| of.is_nearer_by_margin(owner.at, own.at, margin))
+        let (own, geometry) = (&self.get(group)?.site, self.world.geometry);
+        self.owner(of).filter(|owner| geometry.is_nearer_by_margin(of, (owner.at, own.at), margin))
     }
 
     /// Returns all cells.
@@ -116,9 +131,18 @@ impl Cells {
         self.cells.get(at)
     }
 
-    /// Returns the cells that have a point in common with an area.
-    pub fn touching(&self, area: &Area) -> impl Iterator<Item = &Cell> {
-        self.cells.iter().filter(|cell| area.touches_polygon(&cell.corners))
+    /// Returns the squares that each group's cell may touch.
+    pub fn extents(&self) -> BTreeMap<String, Extent> {
+        let vector = |cell: &Cell| unit_vector(cell.site.at);
+        let sites: Vec<_> = self.cells.iter().map(vector).collect();
+        let extent = |cell: &Cell| match self.world.geometry {
+            Geometry::Plane => Extent::find(self.world, |it| Overlap::partial_if(cell.touches(it))),
+            Geometry::Earth => {
+                let neighbours = cell.neighbours.iter().filter_map(|group| self.get(group));
+                earth_cells::extent(vector(cell), neighbours.map(vector).collect(), &sites)
+            }
+        };
+        self.cells.iter().map(|cell| (cell.site.group.clone(), extent(cell))).collect()
     }
 }
 
@@ -181,9 +205,7 @@ struct CellBuilder {
 
 impl CellBuilder {
     fn new(world: World, index: usize, site: Position) -> Self {
-        let max = Position { x: world.width, y: world.height };
-        let corners = Bounds { min: Position::default(), max }.corners();
-        let corners = corners.map(|at| Corner { at, neighbour: None }).to_vec();
+        let corners = world.bounds().corners().map(|at| Corner { at, neighbour: None }).to_vec();
         let mut outline = Self { index, site, corners, reach: 0.0 };
         outline.measure();
         outline
@@ -246,7 +268,6 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
-    use crate::world::Circle;
 
     fn at(x: f64, y: f64) -> Position {
         Position { x, y }
@@ -274,8 +295,8 @@ mod tests {
     /// Generates a world with a degenerate or otherwise difficult set of sites.
     fn random_sites(rng: &mut SmallRng) -> (&'static str, World, Vec<Position>) {
         let side = [1e-3, 1.0, 10.0, 1e3, 1e9][rng.random_range(0..5)];
-        let world = World { width: side, height: side * [1.0, 0.01, 7.0][rng.random_range(0..3)] };
-        let World { width, height } = world;
+        let world = World::plane(side, side * [1.0, 0.01, 7.0][rng.random_range(0..3)]);
+        let World { width, height, .. } = world;
         let count = rng.random_range(1..40);
         let mut any = || at(rng.random_range(0.0..=width), rng.random_range(0.0..=height));
         let (one, other) = (any(), any());
@@ -342,10 +363,10 @@ mod tests {
                 let (x, y) =
                     (rng.random::<f64>() * world.width, rng.random::<f64>() * world.height);
                 let owner = cells.owner(at(x, y)).unwrap();
-                let near = Circle { centre: at(x, y), radius: 1e-9 * side };
-                let near = Area::new(Shape::Circle(near)).unwrap();
+                let by = 7e-10 * side;
+                let near = Bounds { min: at(x - by, y - by), max: at(x + by, y + by) };
                 // The owner may coincide with another site, whose cell is empty.
-                let is_its = cells.touching(&near).any(|cell| {
+                let is_its = cells.all().iter().filter(|cell| cell.touches(&near)).any(|cell| {
                     let apart = cell.site.at.distance_squared(owner.at).sqrt();
                     apart <= 1e-9 * side
                 });
@@ -359,7 +380,7 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(7);
         let mut any = || at(rng.random_range(0.0..=10.0), rng.random_range(0.0..=10.0));
         let positions: Vec<_> = (0..1_000).map(|_| any()).collect();
-        let world = World { width: 10.0, height: 10.0 };
+        let world = World::plane(10.0, 10.0);
         let cells = Cells::new(world, named(&positions));
         for (own, cell) in cells.all().iter().enumerate().step_by(50) {
             let mut plain = CellBuilder::new(world, own, cell.site.at);
@@ -375,7 +396,7 @@ mod tests {
 
     #[test]
     fn ties_break_by_name_and_outside_sites_are_ignored() {
-        let world = World { width: 10.0, height: 10.0 };
+        let world = World::plane(10.0, 10.0);
         let site = |group: &str, x, y| Site { group: group.into(), at: at(x, y) };
         let given = [
             site("b", 2.0, 5.0),
@@ -393,8 +414,8 @@ mod tests {
         assert_eq!((a.neighbours.as_slice(), c.neighbours.len()), (&["b".to_owned()][..], 0));
         let left = Bounds { min: at(1.0, 1.0), max: at(4.9, 9.0) };
         let touching = |max| {
-            let area = Area::new(Shape::Box(Bounds { max, ..left })).unwrap();
-            cells.touching(&area).map(|cell| cell.site.group.clone()).collect::<Vec<_>>()
+            let touched = cells.all().iter().filter(|cell| cell.touches(&Bounds { max, ..left }));
+            touched.map(|cell| cell.site.group.clone()).collect::<Vec<_>>()
         };
         assert_eq!((touching(at(4.9, 9.0)), touching(at(5.0, 9.0)).len()), (vec!["b".into()], 2));
         assert_eq!(Cells::new(world, []).owner(at(1.0, 1.0)), None);

@@ -133,7 +133,7 @@ mod tests {
             is_published: false,
             epoch: 1,
             seq: 1,
-            world: nomad_core::world::World { width: 10.0, height: 10.0 },
+            world: nomad_core::world::World::plane(10.0, 10.0),
             extent: None,
         };
         Announcement::Advert(SignedAdvert::new(advert, 7, 60, None, |text| Some(key.sign(text))))

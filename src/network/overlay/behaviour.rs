@@ -36,7 +36,7 @@ const PER_PEER_MAX: u32 = 3;
 /// Size limits of a discovery request and response. A response holds 64 adverts and 64 signatures
 /// of up to 700 bytes each.
 const REQUEST_BYTES_MAX: u64 = 1 << 10;
-const RESPONSE_BYTES_MAX: u64 = 96 << 10;
+const RESPONSE_BYTES_MAX: u64 = 128 << 10;
 /// Maximum size of a signed announcement.
 const ANNOUNCEMENT_BYTES_MAX: usize = 2 << 10;
 /// Gossipsub applies its general size limit to its whole receive buffer, and gives up on a stream

@@ -152,7 +152,7 @@ fn founder_advert(founder: NodeId) -> GroupAdvert {
         is_published: false,
         epoch: 1,
         seq: 0,
-        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        world: nomad_core::world::World::plane(10.0, 10.0),
         extent: None,
     }
 }

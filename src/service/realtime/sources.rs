@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use crate::{HomePath, ReadPath, Storage, WorldMap};
+use crate::{ReadPath, Storage, WorldMap, WritePath};
 use nomad_actors::{
     feed::{self, ChangeFeed, FEED_TIMEOUT},
     watcher::WatchSources,
@@ -33,7 +33,7 @@ pub(super) struct GroupSources(Arc<Paths>);
 
 struct Paths {
     reads: ReadPath,
-    homes: HomePath,
+    writes: WritePath,
     feed: ChangeFeed,
     map: Arc<WorldMap>,
     from: Arc<str>,
@@ -41,10 +41,10 @@ struct Paths {
 
 impl GroupSources {
     pub fn new(storage: &Storage, map: Arc<WorldMap>) -> Self {
-        let (reads, homes) = (storage.reads.clone(), storage.writes.homes.clone());
+        let (reads, writes) = (storage.reads.clone(), storage.writes.clone());
         Self(Arc::new(Paths {
             reads,
-            homes,
+            writes,
             feed: storage.feed.clone(),
             map,
             from: "watcher".into(),
@@ -55,13 +55,16 @@ impl GroupSources {
 impl WatchSources for GroupSources {
     fn topology(&self) -> Topology {
         let (view, known) = (self.0.reads.view.load(), self.0.map.known());
-        let others = known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        let others =
+            known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent.clone()));
         let mut groups: BTreeMap<_, _> = others.collect();
         let own = self.0.own_group();
         let is_listed =
             |own: &GroupName| known.table.as_ref().is_some_and(|table| table.is_live(own));
         let is_complete = own.as_ref().is_some_and(|own| !view.is_federated() || is_listed(own));
-        groups.extend(own.map(|own| (own, known.own_extent.unwrap_or(Extent::EVERYWHERE))));
+        groups.extend(
+            own.map(|own| (own, known.own_extent.clone().unwrap_or_else(Extent::everywhere))),
+        );
         Topology { world: view.world, groups, is_complete }
     }
 
@@ -104,6 +107,17 @@ impl WatchSources for GroupSources {
         };
         found.boxed()
     }
+
+    fn load_geofence(&self, id: ObjectId) -> BoxFuture<'static, Option<Result<Area, String>>> {
+        let (paths, read) = (Arc::clone(&self.0), self.read(id.clone()));
+        let loaded = async move {
+            paths.writes.await_fast_writes([&id].into_iter()).await;
+            let (object, geometry) = (read.await?.object, paths.reads.view.load().world.geometry);
+            let area = paths.map.geofences.area(geometry, &id, object).await;
+            Some(area.map_err(|error| error.to_string()))
+        };
+        loaded.boxed()
+    }
 }
 
 impl Paths {
@@ -133,10 +147,10 @@ impl Paths {
             }
             (true, _) => self.feed.ask(&self.from, cx, request).await.ok(),
             (false, Some(member)) => {
-                self.homes.remote()?.feeds.ask_member(cx, group, member, &request).await.ok()
+                self.writes.homes.remote()?.feeds.ask_member(cx, group, member, &request).await.ok()
             }
             (false, None) => {
-                let remote = self.homes.remote()?;
+                let remote = self.writes.homes.remote()?;
                 let response = remote.feeds.ask(cx, group, &request).await;
                 response.inspect_err(|_| remote.network.report_unreachable(group)).ok()
             }
@@ -150,11 +164,11 @@ impl Paths {
         prefix: String,
         after: Option<ObjectId>,
     ) -> Option<ScopePage> {
-        // A tile may reach further than an area may.
-        let world = self.reads.view.load().world;
+        // A scope is a range of coordinates, also on Earth. It may reach further than an area may.
+        let Bounds { min, max } = self.reads.view.load().world.bounds();
         let clamp = |Position { x, y }| Position {
-            x: x.clamp(-1.0, world.width),
-            y: y.clamp(-1.0, world.height),
+            x: x.clamp(min.x - 1.0, max.x + 1.0),
+            y: y.clamp(min.y - 1.0, max.y + 1.0),
         };
         let area = Area::new(Shape::Box(Bounds { min: clamp(bounds.min), max: clamp(bounds.max) }))
             .ok()?;
@@ -167,7 +181,7 @@ impl Paths {
             found.missing.is_none().then_some(found.page)?
         } else {
             let request = GroupSpatialRequest::Find { query, is_safe: true };
-            match self.homes.remote()?.spatial.ask(cx, group, &request).await.ok()? {
+            match self.writes.homes.remote()?.spatial.ask(cx, group, &request).await.ok()? {
                 GroupSpatialResponse::Found(found) if found.is_complete => found.page,
                 _ => return None,
             }
@@ -188,7 +202,7 @@ impl Paths {
             (self.context(READ_TIMEOUT), GroupReadRequest::Objects { query, until: None });
         let response = match self.is_own(group) {
             true => self.reads.serve(&self.from, cx, request).await.ok()?,
-            false => self.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
+            false => self.writes.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
         };
         let GroupReadResponse::Quorum(page) = response else { return None };
         let ids = page.found.into_iter().map(|meta| meta.id).chain(page.unresolved);

@@ -94,7 +94,13 @@ fn nearest(network: &NetworkStatus, own: &GroupName, to: Position) -> Vec<GroupN
         live.filter(|(group, _)| *group != own && !network.unreachable.contains_key(*group));
     let mut others: Vec<_> = others
         .map(|(group, entry)| {
-            (entry.info.as_ref().map_or(0.0, |info| info.site.distance_squared(to)), group)
+            (
+                entry
+                    .info
+                    .as_ref()
+                    .map_or(0.0, |info| info.world.geometry.distance_squared(to, info.site)),
+                group,
+            )
         })
         .collect();
     others.sort_by(|(a, _), (b, _)| a.total_cmp(b));

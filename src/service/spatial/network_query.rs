@@ -103,10 +103,12 @@ impl ServiceCall {
     /// Fails if the result is incomplete and that is not acceptable.
     pub async fn find_spatial(
         &mut self,
-        mut query: SpatialQuery,
+        query: SpatialQuery,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<SpatialResult, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        let mut query = query.in_geometry(self.service.view.load().world.geometry)?;
         query.limit = query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
         let (result, scope) = match self.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, query, (mode, partial))).await?,
@@ -124,7 +126,6 @@ impl ServiceCall {
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
         let service = &self.service;
-        service.await_group(self.cx).await?;
         let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
             error::ensure_serving(&view)?;
@@ -191,7 +192,7 @@ impl ServiceCall {
             match self.confirm_table(own).await {
                 Ok(table) => {
                     let others = table.live_groups().filter(|(group, _)| *group != own);
-                    let others = others.map(|(group, _)| (Arc::clone(group), Extent::EVERYWHERE));
+                    let others = others.map(|(group, _)| (Arc::clone(group), Extent::everywhere()));
                     return (others.collect(), None);
                 }
                 // The node's own table still gives a partial result, and names the silent groups.
@@ -202,7 +203,8 @@ impl ServiceCall {
         if !known.table.as_ref().is_some_and(|table| table.is_live(own)) {
             unconfirmed.get_or_insert(NetworkError::NotJoined);
         }
-        let others = known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        let others =
+            known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent.clone()));
         (others.collect(), unconfirmed)
     }
 

@@ -75,6 +75,7 @@ pub struct WorldMap {
     /// The groups that failed to respond to a spatial query, and when.
     silent: Mutex<BTreeMap<GroupName, MonotonicUs>>,
     pub(super) reports: ReportCache,
+    pub(crate) geofences: super::geofences::GeofenceCache,
 }
 
 /// Returns the sites of the groups that attract objects.
@@ -104,9 +105,7 @@ impl KnownWorld {
             (Arc::clone(&last.cells), Arc::clone(&last.touched))
         } else {
             let cells = Cells::new(view.world, sites.iter().cloned());
-            let touched = cells.all().iter();
-            let touched = touched.map(|cell| (cell.site.group.clone(), cell.extent(view.world)));
-            let touched = Arc::new(touched.collect());
+            let touched = Arc::new(cells.extents());
             (Arc::new(cells), touched)
         };
         let own = view.group().map(|own| own.name.clone());
@@ -118,13 +117,13 @@ impl KnownWorld {
         let others = live.filter(|(group, _)| own.as_deref() != Some(&***group));
         let extent_of = |group: &str, advert: Option<&ReceivedAdvert>| {
             let reported = advert.filter(|received| received.advert.world == view.world);
-            let cell = touched.get(group).copied().unwrap_or_default();
-            Some(reported?.advert.extent?.union(&cell))
+            let cell = touched.get(group).cloned().unwrap_or_default();
+            Some(cell.union(reported?.advert.extent.as_ref()?))
         };
         let own_extent = own.as_ref().and_then(|own| extent_of(own, adverts.get(own)));
         let groups = others.map(|(group, _)| {
             let advert = adverts.remove(&**group);
-            let extent = extent_of(group, advert.as_ref()).unwrap_or(Extent::EVERYWHERE);
+            let extent = extent_of(group, advert.as_ref()).unwrap_or_else(Extent::everywhere);
             (Arc::clone(group), KnownGroup { advert, extent })
         });
         let groups = groups.collect();
@@ -139,7 +138,7 @@ impl WorldMap {
         advert_source: AdvertSource,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (known, cached_densities, silent, reports) = Default::default();
+        let (known, cached_densities, silent, reports, geofences) = Default::default();
         Self {
             view,
             network_source,
@@ -149,6 +148,7 @@ impl WorldMap {
             cached_densities,
             silent,
             reports,
+            geofences,
         }
     }
 
@@ -239,7 +239,7 @@ mod tests {
     };
     use nomad_doubles::{ManualClock, group_info, network_table};
 
-    const WORLD: World = World { width: 10.0, height: 10.0 };
+    const WORLD: World = World::plane(10.0, 10.0);
 
     /// A node of group b, whose site is at 0, and what it learns of group a.
     struct Fixture {
@@ -347,19 +347,23 @@ mod tests {
         fixture.list(EntryState::Active, group_info(10.0));
         let at = |x| {
             let point = Position { x, y: 0.1 };
-            Extent::around(WORLD, &Bounds { min: point, max: point })
+            Bounds { min: point, max: point }
         };
-        let extent = || fixture.advance(1).groups["group-a"].extent;
-        assert_eq!(extent(), Extent::EVERYWHERE, "there is no advertisement");
+        let extent = || fixture.advance(1).groups["group-a"].extent.clone();
+        assert_eq!(extent(), Extent::everywhere(), "there is no advertisement");
         fixture.received.lock().push(advert());
-        assert!(extent().intersects(&at(9.0)) && !extent().intersects(&at(1.0)));
-        fixture.received.lock()[0].extent = Some(at(1.0));
-        assert!(extent().intersects(&at(1.0)));
+        assert!(extent().touches(WORLD, &[at(9.0)]) && !extent().touches(WORLD, &[at(1.0)]));
+        fixture.received.lock()[0].extent = Some(Extent::around(WORLD, &at(1.0)));
+        assert!(extent().touches(WORLD, &[at(1.0)]));
         fixture.received.lock()[0].extent = None;
-        assert_eq!(extent(), Extent::EVERYWHERE);
+        assert_eq!(extent(), Extent::everywhere());
         fixture.received.lock()[0] =
             GroupAdvert { world: World { width: 20.0, ..WORLD }, ..advert() };
-        assert_eq!(extent(), Extent::EVERYWHERE, "coordinates of another world are not comparable");
+        assert_eq!(
+            extent(),
+            Extent::everywhere(),
+            "coordinates of another world are not comparable"
+        );
     }
 
     #[test]

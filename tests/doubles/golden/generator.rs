@@ -30,6 +30,7 @@ pub struct Generator {
     chosen: Vec<u32>,
     counter: u32,
     collection_len: usize,
+    float_scale: f64,
 }
 
 impl Generator {
@@ -37,8 +38,9 @@ impl Generator {
         let mut samples = Vec::new();
         self.pending.push_back(Vec::new());
         while let Some(choices) = self.pending.pop_front() {
-            // A polygon is valid only with three corners.
-            match self.sample(&choices, 2).or_else(|_| self.sample(&choices, 3)) {
+            // A polygon is valid only with three corners, and a position on Earth with small numbers.
+            let sample = self.sample(&choices, 2, 1.0).or_else(|_| self.sample(&choices, 3, 1.0));
+            match sample.or_else(|_| self.sample(&choices, 3, 1.0 / 128.0)) {
                 Ok(sample) => samples.push(sample),
                 Err(error) => panic!("{} rejects sample {choices:?}: {error}", type_name::<T>()),
             }
@@ -51,10 +53,15 @@ impl Generator {
         &self.names
     }
 
-    fn sample<T: DeserializeOwned>(&mut self, choices: &[u32], len: usize) -> Result<T, Error> {
+    fn sample<T: DeserializeOwned>(
+        &mut self,
+        choices: &[u32],
+        len: usize,
+        float_scale: f64,
+    ) -> Result<T, Error> {
         self.planned = choices.iter().copied().collect();
         self.chosen.clear();
-        (self.counter, self.collection_len) = (0, len);
+        (self.counter, self.collection_len, self.float_scale) = (0, len, float_scale);
         T::deserialize(self)
     }
 
@@ -89,7 +96,6 @@ impl<'de> Deserializer<'de> for &mut Generator {
     type Error = Error;
 
     // Each integer is too large for the next smaller type, since a varint does not show its width.
-    // Floats grow as squares, so that a box is not inverted and a polygon is convex.
     scalars! {
         deserialize_bool => visit_bool(n => n % 2 == 1);
         deserialize_u8 => visit_u8(n => (n % 251) as u8);
@@ -98,7 +104,6 @@ impl<'de> Deserializer<'de> for &mut Generator {
         deserialize_u64 => visit_u64(n => (1 << 32) + u64::from(n));
         deserialize_u128 => visit_u128(n => (1 << 64) + u128::from(n));
         deserialize_i64 => visit_i64(n => -(1 << 32) - i64::from(n));
-        deserialize_f64 => visit_f64(n => f64::from(n * n) + 0.5);
         deserialize_str => visit_str(n => &format!("s{n}"));
         deserialize_string => visit_string(n => format!("s{n}"));
         deserialize_bytes => visit_bytes(n => &n.to_be_bytes());
@@ -106,6 +111,12 @@ impl<'de> Deserializer<'de> for &mut Generator {
 
     serde::forward_to_deserialize_any! {
         i8 i16 i32 i128 f32 char byte_buf unit_struct tuple_struct identifier ignored_any
+    }
+
+    /// Floats grow as squares, so that a box is not inverted and a polygon is convex.
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let n = self.count();
+        visitor.visit_f64((f64::from(n * n) + 0.5) * self.float_scale)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {

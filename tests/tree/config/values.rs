@@ -21,7 +21,7 @@ fn boundary_values(kind: ValueType) -> Option<([String; 2], Vec<String>)> {
         }
         ValueType::Real { min, min_exclusive, max } => {
             let least = if min_exclusive { f64::MIN_POSITIVE } else { min };
-            let below = if min_exclusive { min } else { -1e-9 };
+            let below = if min_exclusive { min } else { min * 1.001 - 1e-9 };
             let outside =
                 [below.to_string(), (max * 1.001).to_string(), "NaN".into(), "inf".into()];
             ([least.to_string(), max.to_string()], outside.into())
@@ -127,7 +127,7 @@ fn any_value(kind: ValueType) -> BoxedStrategy<String> {
         ValueType::Count { min, max } | ValueType::Size { min, max } => {
             (min..=max).prop_map(|number| number.to_string()).boxed()
         }
-        // Sides of at least 10, so that every generated position is inside the world.
+        // Sides of at least 10, so that most generated positions are inside the world.
         ValueType::Real { min_exclusive: true, max, .. } => {
             (10.0..=max).prop_map(|side| side.to_string()).boxed()
         }
@@ -188,7 +188,7 @@ proptest! {
             }
             Err(errors) => {
                 let of_rules = |problem: &ConfigProblem| matches!(problem,
-                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. } | ConfigProblem::Security { .. });
+                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. } | ConfigProblem::Position { .. } | ConfigProblem::Security { .. });
                 prop_assert!(errors.problems().iter().all(of_rules), "{}", errors);
             }
         }

@@ -287,7 +287,7 @@ fn full_sized_host(cx: &HomeOpContext<'_>, operation: &ObjectOp) -> Option<Group
         table.live_groups().filter_map(|(group, entry)| Some((group, entry.info.as_ref()?)));
     let hosts = groups.filter(|(group, it)| *group != own && it.is_full_sized() && !it.is_draining);
     let ranked = hosts.map(|(group, info)| {
-        let distance = (info.site.x - near.x).hypot(info.site.y - near.y);
+        let distance = info.world.geometry.distance_squared(near, info.site);
         (cx.unreachable.is_backing_off(cx.now.monotonic, group), distance, group)
     });
     ranked.min_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))).map(|(.., group)| group.clone())

@@ -74,11 +74,14 @@ impl Membership {
         self.known_adverts = adverts.to_vec();
     }
 
-    /// Returns the adverts of other groups that have not ended.
+    /// Returns the adverts of other groups that have not ended. Those in another kind of world belong
+    /// to another network (network rule 12).
     pub(in crate::membership) fn other_groups(&self) -> impl Iterator<Item = &GroupAdvert> {
         let (this, own_group) = (self.node(), self.hard_state.group.as_deref());
+        let geometry = self.world().geometry;
         self.known_adverts.iter().filter(move |advert| {
             advert.super_peer != this
+                && advert.world.geometry == geometry
                 && Some(advert.group.as_str()) != own_group
                 && !self.has_ended(&advert.group)
                 && !self.given_up.contains(&(advert.super_peer, advert.seq))

@@ -53,7 +53,7 @@ fn advert(group: &str, super_peer: u8, members: u32) -> GroupAdvert {
         is_published: false,
         epoch: 3,
         seq: 1,
-        world: crate::world::World { width: 10.0, height: 10.0 },
+        world: crate::world::World::plane(10.0, 10.0),
         extent: None,
     }
 }

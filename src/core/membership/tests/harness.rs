@@ -16,7 +16,7 @@ use crate::{
 pub(in crate::membership) const S: u64 = 1_000_000;
 pub(in crate::membership) const GROUP: &str = "group-g";
 pub(in crate::membership) const OTHER: &str = "group-o";
-const WORLD: World = World { width: 10.0, height: 10.0 };
+const WORLD: World = World::plane(10.0, 10.0);
 
 pub(in crate::membership) fn node(n: u8) -> NodeId {
     NodeId::from_key([n; 32])
@@ -56,7 +56,7 @@ pub(in crate::membership) fn advert() -> GroupAdvert {
         is_published: false,
         epoch: 3,
         seq: 1,
-        world: crate::world::World { width: 10.0, height: 10.0 },
+        world: crate::world::World::plane(10.0, 10.0),
         extent: None,
     }
 }

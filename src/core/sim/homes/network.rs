@@ -66,7 +66,7 @@ impl World {
         let group = &self.groups[n];
         let info = GroupInfo {
             site: Position { x: n as f64, y: 0.0 },
-            world: Size { width: 10.0, height: 10.0 },
+            world: Size::plane(10.0, 10.0),
             contacts: Vec::new(),
             member_count: group.member_count,
             replication_factor: REPLICATION_FACTOR,

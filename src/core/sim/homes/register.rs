@@ -122,8 +122,10 @@ impl AtomicRegister {
         begun: Option<Ownership>,
         rules: &mut GroupRules<'_>,
     ) -> RegisterOutcome {
-        if let Some(done) =
-            self.idempotency_records.iter().find(|record| Some(record.key) == idempotency_key)
+        if let Some(done) = self
+            .idempotency_records
+            .iter()
+            .find(|record| Some(record.key) == idempotency_key.map(|it| it.digest))
         {
             let version = done.version.filter(|_| !change.is_delete());
             return done.effect.outcome(version);
@@ -143,7 +145,7 @@ impl AtomicRegister {
         };
         self.write(value, begun);
         self.idempotency_records.extend(idempotency_key.map(|idempotency_key| IdempotencyRecord {
-            key: idempotency_key,
+            key: idempotency_key.digest,
             version: Some(version),
             effect: RecordedEffect::new(created, None),
         }));

@@ -81,8 +81,9 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
     scenario.trace = plain;
     let seal = OwnershipChange::Seal { to: "b".into(), next: epoch(900), at: UnixMs(900_000) };
     let sealed = scenario.change_ownership(1, seal.clone());
-    let is_it =
-        |record: &crate::register::IdempotencyRecord| Some(record.key) == asked.idempotency_key;
+    let is_it = |record: &crate::register::IdempotencyRecord| {
+        Some(record.key) == asked.idempotency_key.map(|it| it.digest)
+    };
     assert!(sealed.idempotency_records.iter().any(is_it) && sealed.ownership.top == epoch(900));
     assert_eq!(Some(&sealed.value), scenario.held(1));
     let newer = Value::Tombstone(Tombstone { version: Version { time: 999_000 << 16, node: 5 } });

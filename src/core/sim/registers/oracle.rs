@@ -128,7 +128,9 @@ impl Oracle {
                 self.refusal_versions.push((id.clone(), index, *version));
                 Outcome::Refused(Seen::Unspecified)
             }
-            RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => {
+            RegisterOutcome::Refused(
+                WriteRefusal::IdempotencyKeyReused { .. } | WriteRefusal::LateResend,
+            ) => {
                 panic!("{id}: no client used an idempotency key")
             }
             RegisterOutcome::Incremented { .. }

@@ -298,6 +298,7 @@ impl World {
                     && match &spec.selector {
                         Selector::Ids(ids) => ids.contains(id),
                         Selector::All => true,
+                        Selector::Geofence(_) => unreachable!("no client watches a geofence"),
                         Selector::Area(area) => {
                             at(id).is_some_and(|at| area.contains(at))
                                 || is_within(area.circle(), margin)

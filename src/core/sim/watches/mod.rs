@@ -38,7 +38,7 @@ use crate::{
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
-const WORLD: world::World = world::World { width: 8.0, height: 8.0 };
+const WORLD: world::World = world::World::plane(8.0, 8.0);
 
 /// Planted bugs.
 #[derive(Debug, Clone, Copy, Default)]

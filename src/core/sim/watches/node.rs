@@ -219,7 +219,7 @@ impl World {
         let Some(spot) = position.and_then(|position| position.spot.as_ref()) else { return };
         let before = self.topology();
         let square = Extent::around(WORLD, &Bounds { min: spot.at, max: spot.at });
-        self.nodes[n].extent = self.nodes[n].extent.union(&square);
+        self.nodes[n].extent = self.nodes[n].extent.clone().union(&square);
         if self.topology() != before {
             self.advertise();
         }
@@ -379,6 +379,7 @@ impl World {
                 WatcherEffect::Read { ticket, id } => {
                     self.execute_at_home(n, &id, RegisterOp::Read, Purpose::Read(ticket));
                 }
+                WatcherEffect::LoadGeofence { .. } => unreachable!("no client watches a geofence"),
                 WatcherEffect::Deliver { connection, events } => self.deliver(connection, events),
                 WatcherEffect::Close { connection, .. } => self.on_closed(connection),
             }
