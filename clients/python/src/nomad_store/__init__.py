@@ -1,0 +1,68 @@
+"""Client for nomad, a geo-spatial peer-to-peer object store."""
+
+from ._areas import Area, Around, Box, Circle, Fence, GeoJson, Polygon
+from ._blocking import Client, PositionStream, View, Watch
+from ._client import AsyncClient
+from ._errors import (
+    EditRefused,
+    Invalid,
+    NomadError,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    PermissionDenied,
+    PreconditionFailed,
+    Unauthenticated,
+    Unavailable,
+)
+from ._model import Entry, Event, Mode, Object, ObjectInfo, Point, Position, RefusedMove, Value
+from ._operations import Check, Delete, Get, Increment, Operation, Patch, Put, Result, Touch
+from ._positions import AsyncPositionStream
+from ._view import AsyncView
+from ._watch import AsyncWatch
+
+__all__ = [
+    "Area",
+    "Around",
+    "AsyncClient",
+    "AsyncPositionStream",
+    "AsyncView",
+    "AsyncWatch",
+    "Box",
+    "Check",
+    "Circle",
+    "Client",
+    "Delete",
+    "EditRefused",
+    "Entry",
+    "Event",
+    "Fence",
+    "GeoJson",
+    "Get",
+    "Increment",
+    "Invalid",
+    "Mode",
+    "NomadError",
+    "NotDone",
+    "NotFound",
+    "Object",
+    "ObjectInfo",
+    "Operation",
+    "OutcomeUnknown",
+    "Patch",
+    "PermissionDenied",
+    "Point",
+    "Polygon",
+    "Position",
+    "PositionStream",
+    "PreconditionFailed",
+    "Put",
+    "RefusedMove",
+    "Result",
+    "Touch",
+    "Unauthenticated",
+    "Unavailable",
+    "Value",
+    "View",
+    "Watch",
+]

@@ -1,0 +1,233 @@
+"""The blocking client: the asyncio one, on an event loop in a background thread."""
+
+import asyncio
+import concurrent.futures
+import functools
+import os
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+from ._client import AsyncClient
+from ._credentials import Authority
+from ._errors import Invalid
+from ._model import Event, Mode, Object, Point, RefusedMove, Value
+from ._positions import AsyncPositionStream
+from ._stream import Stream
+from ._view import AsyncView, Entries, EntryMap
+from ._watch import AsyncWatch
+
+P = ParamSpec("P")
+T = TypeVar("T")
+S = TypeVar("S", bound=Stream)
+
+
+class _Loop:
+    """An event loop in a daemon thread. It runs until it is stopped and has finished its calls."""
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        self._lock = threading.Lock()
+        self._loop = asyncio.new_event_loop()
+        self._calls: set[concurrent.futures.Future[Any]] = set()
+        self.is_stopped = False
+        self._thread = threading.Thread(target=self._serve, name="nomad-store", daemon=True)
+        self._thread.start()
+
+    def _serve(self) -> None:
+        try:
+            self._loop.run_forever()
+            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+        finally:
+            self._loop.close()
+
+    def run(self, start: Callable[[], Awaitable[T]]) -> T:
+        async def call() -> T:
+            return await start()
+
+        if os.getpid() != self._pid:
+            raise Invalid("the client is from before a fork; create one in each process")
+        with self._lock:
+            if self.is_stopped:
+                raise Invalid("the client is closed; create a new one")
+            future = asyncio.run_coroutine_threadsafe(call(), self._loop)
+            self._calls.add(future)
+        try:
+            return future.result()
+        finally:
+            # Ends the call if the wait was interrupted, as by Ctrl-C.
+            future.cancel()
+            with self._lock:
+                self._calls.discard(future)
+
+    def stop(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        if os.getpid() != self._pid:
+            return
+        with self._lock:
+            if self.is_stopped:
+                return
+            self.is_stopped = True
+            calls = [*self._calls, asyncio.run_coroutine_threadsafe(close(), self._loop)]
+        # Each call has a deadline, or is a watch that `close` ends.
+        concurrent.futures.wait(calls)
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+
+
+class _BlockingStream(Generic[S]):
+    def __init__(self, loop: _Loop, stream: S) -> None:
+        self._loop = loop
+        self._stream = stream
+        loop.run(stream.__aenter__)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        if not self._loop.is_stopped:
+            self._loop.run(self._stream.close)
+
+
+class Watch(_BlockingStream[AsyncWatch]):
+    """An iterator over events. It ends when it is closed, which any thread may do."""
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Event:
+        if self._loop.is_stopped:
+            raise StopIteration
+        event = self._loop.run(lambda: anext(self._stream, None))
+        if event is None:
+            raise StopIteration
+        return event
+
+
+class View(_BlockingStream[AsyncView], EntryMap):
+    """A map from id to entry that follows a watch, also through reconnects."""
+
+    def _entries(self) -> Entries:
+        return self._stream._entries()
+
+
+class PositionStream(_BlockingStream[AsyncPositionStream]):
+    """Sends live moves in the background, through another node if its own fails."""
+
+    def send(self, id: str, position: Point) -> None:
+        """Queues a move, in place of any unsent one of this object."""
+
+        async def send() -> None:
+            self._stream.send(id, position)
+
+        self._loop.run(send)
+
+    def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
+        """Waits until all moves are acknowledged. Returns those refused since the last flush."""
+        return self._loop.run(lambda: self._stream.flush(timeout=timeout))
+
+
+def _call(
+    method: Callable[Concatenate[AsyncClient, P], Awaitable[T]],
+) -> Callable[Concatenate["Client", P], T]:
+    @functools.wraps(method)
+    def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._loop.run(lambda: method(self._client, *args, **kwargs))
+
+    return call
+
+
+def _iterator(
+    method: Callable[Concatenate[AsyncClient, P], AsyncIterator[T]],
+) -> Callable[Concatenate["Client", P], Iterator[T]]:
+    @functools.wraps(method)
+    def iterate(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+        items = method(self._client, *args, **kwargs)
+        return iter(lambda: self._loop.run(lambda: anext(items, None)), None)
+
+    return iterate
+
+
+def _stream(
+    method: Callable[Concatenate[AsyncClient, P], S], wrap: Callable[[_Loop, S], T]
+) -> Callable[Concatenate["Client", P], T]:
+    @functools.wraps(method)
+    def start(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return wrap(self._loop, method(self._client, *args, **kwargs))
+
+    return start
+
+
+class Client:
+    """A blocking client of a nomad network, which threads may share. Creating it sends nothing.
+
+    Durations are seconds. `ca` is a PEM file, its text, or an `ssl.SSLContext`. `token` is a
+    bearer token, or a function that returns one, and is called again when a node refuses it.
+    """
+
+    def __init__(
+        self,
+        address: str | Sequence[str],
+        *,
+        mode: Mode = "safe",
+        timeout: float = 15.0,
+        attempt_timeout: float = 5.0,
+        resend_window: float = 5.0,
+        discover: bool = True,
+        token: str | Callable[[], str] | None = None,
+        ca: Authority | None = None,
+    ) -> None:
+        self._client = AsyncClient(
+            address,
+            mode=mode,
+            timeout=timeout,
+            attempt_timeout=attempt_timeout,
+            resend_window=resend_window,
+            discover=discover,
+            token=functools.partial(asyncio.to_thread, token) if callable(token) else token,
+            ca=ca,
+        )
+        self._loop = _Loop()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends the client's streams, connections and thread."""
+        self._loop.stop(self._client.close)
+
+    def update(
+        self, id: str, fn: Callable[[Object | None], Value], *, timeout: float | None = None
+    ) -> str:
+        """Replaces the value with `fn(object or None)`, and returns the new version.
+
+        `fn` runs in a worker thread, and again whenever another writer was faster. An exception
+        from it ends the call.
+        """
+
+        def in_thread(old: Object | None) -> Awaitable[Value]:
+            return asyncio.to_thread(fn, old)
+
+        return self._loop.run(lambda: self._client.update(id, in_thread, timeout=timeout))
+
+    get = _call(AsyncClient.get)
+    put = _call(AsyncClient.put)
+    delete = _call(AsyncClient.delete)
+    increment = _call(AsyncClient.increment)
+    patch = _call(AsyncClient.patch)
+    touch = _call(AsyncClient.touch)
+    batch = _call(AsyncClient.batch)
+    transaction = _call(AsyncClient.transaction)
+    move = _call(AsyncClient.move)
+    count = _call(AsyncClient.count)
+    list = _iterator(AsyncClient.list)
+    nearby = _iterator(AsyncClient.nearby)
+    within = _iterator(AsyncClient.within)
+    watch = _stream(AsyncClient.watch, Watch)
+    view = _stream(AsyncClient.view, View)
+    positions = _stream(AsyncClient.positions, PositionStream)

@@ -1,0 +1,405 @@
+"""The asyncio client. The blocking one runs it on a thread."""
+
+import asyncio
+import builtins
+import inspect
+import itertools
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any, Literal, Self
+
+from . import _requests, _wire
+from ._areas import Area, query_area
+from ._credentials import Authority, TokenSource
+from ._errors import Invalid, NotFound, PreconditionFailed, Unavailable
+from ._model import (
+    Entry,
+    Mode,
+    Object,
+    ObjectInfo,
+    Point,
+    Position,
+    Value,
+    decode_hit,
+    decode_info,
+    encode_point,
+    encode_value,
+    to_json,
+)
+from ._nodes import Nodes, backoff
+from ._operations import Operation, Result, decode_results, has_condition
+from ._positions import AsyncPositionStream
+from ._requests import JSON, condition, expiry, object_path, with_query, write
+from ._stream import Stream
+from ._transport import Request, Resend, Response, Transport
+from ._view import AsyncView
+from ._watch import AsyncWatch, Selector, start_request
+
+
+class AsyncClient:
+    """A client of a nomad network, for one event loop. Creating it sends nothing.
+
+    Durations are seconds. `ca` is a PEM file, its text, or an `ssl.SSLContext`. `token` is a
+    bearer token, or a function that returns one, and is called again when a node refuses it.
+    """
+
+    def __init__(
+        self,
+        address: str | Sequence[str],
+        *,
+        mode: Mode = "safe",
+        timeout: float = 15.0,
+        attempt_timeout: float = 5.0,
+        resend_window: float = 5.0,
+        discover: bool = True,
+        token: TokenSource | None = None,
+        ca: Authority | None = None,
+    ) -> None:
+        if mode not in ("safe", "fast"):
+            raise Invalid(f"the mode {mode!r:.80} is neither safe nor fast")
+        self._mode = mode
+        self._streams: dict[int, Stream] = {}
+        self._transport = Transport(
+            Nodes(address, is_secure=token is not None or ca is not None),
+            timeout=timeout,
+            attempt_timeout=attempt_timeout,
+            resend_window=resend_window,
+            discover=discover,
+            token=token,
+            ca=ca,
+        )
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Ends the client's streams and connections."""
+        while self._streams:
+            await self._streams.popitem()[1].close()
+        await self._transport.close()
+
+    async def get(
+        self, id: str, *, mode: Mode | None = None, timeout: float | None = None
+    ) -> Object | None:
+        """Returns the object, or None if it is absent."""
+        try:
+            response = await self._read(object_path(id), mode, timeout)
+        except NotFound:
+            return None
+        headers, position = response.headers, None
+        if "nomad-position" in headers:
+            position = Position(*map(float, headers["nomad-position"].split(",")))
+        content_type, expires_at = headers.get("content-type"), int(headers.get("nomad-expires", 0))
+        return Object(
+            id, response.body, response.version, content_type, expires_at or None, position
+        )
+
+    async def put(
+        self,
+        id: str,
+        value: Value,
+        *,
+        content_type: str | None = None,
+        ttl: int | None = None,
+        position: Point | None = None,
+        if_version: str | None = None,
+        must_exist: bool = False,
+        must_not_exist: bool = False,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> str:
+        """Stores bytes, text or JSON, and returns the new version."""
+        body, default_type = encode_value(value)
+        required = condition(if_version, must_exist, must_not_exist)
+        headers = {"content-type": content_type or default_type, **required, **expiry(ttl)}
+        if position is not None:
+            headers["nomad-position"] = ",".join(map(str, encode_point(position).values()))
+        mode = mode or ("safe" if required else self._mode)
+        request = write("PUT", id, "", mode, headers, body)
+        return (await self._send(request, timeout)).version
+
+    async def delete(
+        self,
+        id: str,
+        *,
+        if_version: str | None = None,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Returns whether the object existed."""
+        required = condition(if_version)
+        mode = mode or ("safe" if required else self._mode)
+        try:
+            await self._send(write("DELETE", id, "", mode, required), timeout)
+        except NotFound:
+            return False
+        return True
+
+    async def increment(
+        self,
+        id: str,
+        by: int = 1,
+        *,
+        pointer: str | None = None,
+        min: int | None = None,
+        max: int | None = None,
+        ttl: int | None = None,
+        if_version: str | None = None,
+        must_exist: bool = False,
+        timeout: float | None = None,
+    ) -> int:
+        """Adds to the value, or to its JSON member at `pointer`, and returns the result."""
+        edit: _wire.NewIncrement = {"by": by, "pointer": pointer, "min": min, "max": max}
+        headers = {**JSON, **condition(if_version, must_exist), **expiry(ttl)}
+        request = write("POST", id, "/increment", "safe", headers, to_json(edit))
+        result: _wire.Incremented = (await self._send(request, timeout)).json()
+        return result["number"]
+
+    async def patch(
+        self,
+        id: str,
+        merge_patch: object,
+        *,
+        ttl: int | None = None,
+        if_version: str | None = None,
+        timeout: float | None = None,
+    ) -> str:
+        """Applies a JSON merge patch (RFC 7396), and returns the new version."""
+        media_type = {"content-type": "application/merge-patch+json"}
+        headers = {**media_type, **condition(if_version), **expiry(ttl)}
+        request = write("PATCH", id, "", "safe", headers, to_json(merge_patch))
+        return (await self._send(request, timeout)).version
+
+    async def touch(
+        self, id: str, ttl: int, *, if_version: str | None = None, timeout: float | None = None
+    ) -> str:
+        """Sets the expiry, or with 0 removes it, and returns the new version."""
+        headers = {**condition(if_version), **(expiry(ttl) if ttl else {"nomad-expires": "0"})}
+        request = write("POST", id, "/touch", "safe", headers)
+        return (await self._send(request, timeout)).version
+
+    async def update(
+        self,
+        id: str,
+        fn: Callable[[Object | None], Value | Awaitable[Value]],
+        *,
+        timeout: float | None = None,
+    ) -> str:
+        """Replaces the value with `fn(object or None)`, and returns the new version.
+
+        `fn` runs again whenever another writer was faster. An exception from it ends the call.
+        """
+        deadline, attempts = self._transport.deadline(timeout), 0
+        while time.monotonic() < deadline:
+            old = await self.get(id, mode="safe", timeout=deadline - time.monotonic())
+            new = fn(old)
+            body, content_type = encode_value(await new if inspect.isawaitable(new) else new)
+            headers = {"content-type": content_type, **condition(None, must_not_exist=True)}
+            if old is not None:
+                headers = {
+                    "content-type": old.content_type or content_type,
+                    "nomad-expires": str(old.expires_at or 0),
+                    **condition(old.version),
+                }
+            request = write("PUT", id, "", "safe", headers, body)
+            try:
+                return (await self._transport.send(request, deadline)).version
+            except (PreconditionFailed, Invalid) as error:
+                # The node refuses an expiry that has passed since the read.
+                if isinstance(error, Invalid) and error.field not in ("ttl", "nomad-expires"):
+                    raise
+            attempts += 1
+            await asyncio.sleep(min(backoff(attempts), deadline - time.monotonic()))
+        raise Unavailable(f"other writers of {id!r:.80} were faster in all {attempts} attempts")
+
+    async def batch(
+        self,
+        operations: Iterable[Operation],
+        *,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> builtins.list[Result]:
+        """Runs up to 1,000 independent operations. Check the `error` of each result."""
+        operations = [*operations]
+        is_conditional = any(isinstance(it, Operation) and has_condition(it) for it in operations)
+        mode = mode or ("safe" if is_conditional else self._mode)
+        request = _requests.several(operations, mode, in_batch=True)
+        response = await self._send(request, timeout)
+        batch: _wire.BatchResults = response.json()
+        results = decode_results(operations, batch["results"], was_resent=response.was_resent)
+        if any(result.error for result in results):
+            # An operation may still be executed, so its key does not mark a time in the past.
+            self._transport.last_keys.pop(request.id, None)
+        return results
+
+    async def transaction(
+        self, operations: Iterable[Operation], *, timeout: float | None = None
+    ) -> builtins.list[Result]:
+        """Runs up to 64 operations, all or none. An error has the index in `operation`."""
+        operations = [*operations]
+        response = await self._send(_requests.several(operations, "safe", in_batch=False), timeout)
+        committed: _wire.CommittedTransaction = response.json()
+        return decode_results(operations, committed["results"], was_resent=False)
+
+    async def move(
+        self,
+        id: str,
+        position: Point,
+        *,
+        ttl: int | None = None,
+        upsert: bool = False,
+        mode: Mode | Literal["live"] | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Changes the position. With `upsert`, a missing object is created with an empty value."""
+        suffix = with_query("/position", {"upsert": upsert or None})
+        headers, body = {**JSON, **expiry(ttl)}, to_json(encode_point(position))
+        await self._send(write("PUT", id, suffix, mode or self._mode, headers, body), timeout)
+
+    async def list(
+        self, prefix: str = "", *, page_size: int = 100, timeout: float | None = None
+    ) -> AsyncIterator[ObjectInfo]:
+        """Iterates over the objects of the whole network, by id."""
+        query = {"scope": "network", "prefix": prefix or None, "limit": page_size}
+        page: _wire.ObjectPage
+        async for page in self._pages("/objects", query, None, None, timeout):
+            for item in page["items"]:
+                yield decode_info(item)
+
+    def nearby(
+        self,
+        centre: Point | str,
+        radius: float | None = None,
+        *,
+        limit: int | None = None,
+        prefix: str = "",
+        values: bool = False,
+        page_size: int = 100,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Entry]:
+        """Iterates over the objects around a point or another object, nearest first."""
+        query: dict[str, object] = {"radius": radius, "prefix": prefix or None}
+        if isinstance(centre, str):
+            query["around"] = centre
+        else:
+            point = encode_point(centre)
+            query |= {"x": point["x"], "y": point["y"]}
+        return self._hits("/nearby", query, None, limit, values, page_size, mode, timeout)
+
+    def within(
+        self,
+        area: Area,
+        *,
+        limit: int | None = None,
+        prefix: str = "",
+        values: bool = False,
+        page_size: int = 100,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Entry]:
+        """Iterates over the objects in an area, by id."""
+        query, body = {"prefix": prefix or None}, to_json(query_area(area))
+        return self._hits("/within", query, body, limit, values, page_size, mode, timeout)
+
+    async def count(
+        self,
+        area: Area,
+        *,
+        prefix: str = "",
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Returns the number of objects in an area."""
+        query = {"prefix": prefix or None, "count": True, "partial": "refuse"}
+        pages: AsyncIterator[_wire.PlacePage]
+        pages = self._pages("/within", query, to_json(query_area(area)), mode, timeout)
+        return sum([page.get("count") or 0 async for page in pages])
+
+    def watch(
+        self,
+        selector: Selector | None = None,
+        *,
+        prefix: str = "",
+        values: bool = False,
+        snapshot: bool = True,
+        kinds: Iterable[str] = (),
+        max_hz: float | None = None,
+        margin: float | None = None,
+        dwell: float = 0,
+    ) -> AsyncWatch:
+        """Watches ids, an area, or else all objects with the prefix."""
+        options = {"snapshot": snapshot, "kinds": [*kinds], "dwellMs": round(dwell * 1000)}
+        start = start_request(
+            selector, prefix, values, {**options, "maxHz": max_hz, "margin": margin}
+        )
+        return AsyncWatch(self._transport, self._streams, start, values)
+
+    def view(
+        self,
+        selector: Selector | None = None,
+        *,
+        prefix: str = "",
+        values: bool = False,
+        max_hz: float | None = None,
+        margin: float | None = None,
+    ) -> AsyncView:
+        """Returns a map of the objects that such a watch selects. It updates itself."""
+        watch = self.watch(selector, prefix=prefix, values=values, max_hz=max_hz, margin=margin)
+        return AsyncView(self._transport, self._streams, watch)
+
+    def positions(self) -> AsyncPositionStream:
+        """Returns a stream for the live moves of objects that move many times a second."""
+        return AsyncPositionStream(self._transport, self._streams)
+
+    async def _send(self, request: Request, timeout: float | None) -> Response:
+        return await self._transport.send(request, self._transport.deadline(timeout))
+
+    async def _read(
+        self, target: str, mode: Mode | None, timeout: float | None, body: bytes | None = None
+    ) -> Response:
+        method, headers = ("GET", {}) if body is None else ("POST", JSON)
+        headers = {**headers, "nomad-mode": mode or self._mode}
+        return await self._send(Request(method, target, Resend.READ, headers, body), timeout)
+
+    async def _pages(
+        self,
+        path: str,
+        query: Mapping[str, object],
+        body: bytes | None,
+        mode: Mode | None,
+        timeout: float | None,
+    ) -> AsyncIterator[Any]:
+        cursor = None
+        while True:
+            target = with_query(path, {**query, "cursor": cursor})
+            page = (await self._read(target, mode, timeout, body)).json()
+            yield page
+            if (cursor := page.get("next")) is None:
+                return
+
+    async def _hits(
+        self,
+        path: str,
+        query: Mapping[str, object],
+        body: bytes | None,
+        limit: int | None,
+        values: bool,
+        page_size: int,
+        mode: Mode | None,
+        timeout: float | None,
+    ) -> AsyncIterator[Entry]:
+        if limit == 0:
+            return
+        size = page_size if limit is None else min(limit, page_size)
+        query = {**query, "limit": size, "value": values or None, "partial": "refuse"}
+        numbers = itertools.count(1)
+        page: _wire.PlacePage
+        async for page in self._pages(path, query, body, mode, timeout):
+            for item in page["items"]:
+                yield decode_hit(item, values)
+                if next(numbers) == limit:
+                    return

@@ -1,0 +1,195 @@
+"""What calls take and return, and its conversion from and to the wire types."""
+
+import base64
+import json
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Literal, TypeAlias, TypeVar
+
+from . import _wire
+from ._errors import Invalid
+
+T = TypeVar("T")
+
+Mode: TypeAlias = Literal["safe", "fast"]
+Value: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
+"""Bytes, text, or anything else that has a JSON form."""
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """On Earth, `x` is the longitude and `y` the latitude."""
+
+    x: float
+    y: float
+    z: float | None = None
+
+    @classmethod
+    def earth(cls, *, lon: float, lat: float, z: float | None = None) -> "Position":
+        return cls(lon, lat, z)
+
+    @property
+    def lon(self) -> float:
+        return self.x
+
+    @property
+    def lat(self) -> float:
+        return self.y
+
+
+Point: TypeAlias = Position | Sequence[float]
+"""A position, or `(x, y)` or `(x, y, z)`."""
+
+
+class _Decodable:
+    __slots__ = ()
+    value: bytes | None
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8."""
+        if self.value is None:
+            raise Invalid("there is no value; pass values=True, and get those above 16 KiB")
+        return self.value.decode()
+
+    @property
+    def json(self) -> Any:
+        """The value as JSON, parsed anew on each access."""
+        return json.loads(self.text)
+
+
+@dataclass(frozen=True, slots=True)
+class Object(_Decodable):
+    id: str
+    value: bytes
+    version: str
+    content_type: str | None
+    expires_at: int | None
+    """Unix seconds."""
+    position: Position | None
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectInfo:
+    """An object in a listing."""
+
+    id: str
+    version: str
+    size: int
+    content_type: str | None
+    expires_at: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Entry(_Decodable):
+    """A hit of a query, or an object in a view."""
+
+    id: str
+    version: str
+    position: Position | None
+    distance: float | None
+    value: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
+class Event(_Decodable):
+    """An event of a watch. Those that are about no object have the id ""."""
+
+    kind: str
+    id: str = ""
+    version: str | None = None
+    position: Position | None = None
+    distance: float | None = None
+    value: bytes | None = None
+    cause: str | None = None
+    missing: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RefusedMove:
+    id: str
+    code: str
+    message: str
+
+
+def present(members: Mapping[str, T | None]) -> dict[str, T]:
+    return {name: value for name, value in members.items() if value is not None}
+
+
+def to_json(document: object) -> bytes:
+    try:
+        text = json.dumps(document, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+        return text.encode()
+    except (TypeError, ValueError) as error:
+        raise Invalid(f"an argument has no JSON form: {error}") from None
+
+
+def to_utf8(text: str) -> bytes:
+    try:
+        return text.encode()
+    except (AttributeError, UnicodeError):
+        raise Invalid(f"{text!r:.80} is not Unicode text") from None
+
+
+def encode_value(value: Value) -> tuple[bytes, str]:
+    """Returns the bytes and their default content type."""
+    if value is None:
+        raise Invalid("the value is None; give bytes, text or JSON, or delete the object")
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value), "application/octet-stream"
+    if isinstance(value, str):
+        return to_utf8(value), "text/plain; charset=utf-8"
+    return to_json(value), "application/json"
+
+
+def encode_point(point: Point) -> _wire.Point:
+    given: Any = point
+    if isinstance(point, Position):
+        given = (point.x, point.y) if point.z is None else (point.x, point.y, point.z)
+    try:
+        is_valid = len(given) in (2, 3) and all(map(math.isfinite, given))
+    except TypeError:
+        is_valid = False
+    if not is_valid:
+        raise Invalid(f"the position {point!r:.80} is not 2 or 3 finite numbers")
+    x, y, *z = map(float, given)
+    return {"x": x, "y": y, "z": z[0]} if z else {"x": x, "y": y}
+
+
+def decode_point(point: _wire.Point | None) -> Position | None:
+    return None if point is None else Position(point["x"], point["y"], point.get("z"))
+
+
+def decode_object(item: _wire.GameObject) -> Object:
+    value, position = base64.b64decode(item["value"]), decode_point(item.get("position"))
+    content_type, expires_at = item.get("contentType"), item["ttl"] or None
+    return Object(item["id"], value, item["version"], content_type, expires_at, position)
+
+
+def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
+    content_type, expires_at = item.get("contentType"), item["ttl"] or None
+    return ObjectInfo(item["id"], item["version"], item["size"], content_type, expires_at)
+
+
+def decode_hit(item: _wire.PlaceItem, has_value: bool) -> Entry:
+    value = base64.b64decode(item.get("value") or "") if has_value else None
+    position = decode_point(item["position"])
+    return Entry(item["id"], item["version"], position, item.get("distance"), value)
+
+
+def decode_event(event: _wire.WatchEvent, has_values: bool) -> Event:
+    state = event.get("object") or _wire.WatchedObject()
+    has_value = (
+        has_values and event["kind"] in ("put", "enter", "inside") and not event.get("valueOmitted")
+    )
+    return Event(
+        event["kind"],
+        event.get("id", ""),
+        state.get("version"),
+        decode_point(state.get("position")),
+        event.get("distance"),
+        base64.b64decode(state.get("value") or "") if has_value else None,
+        event.get("cause"),
+        tuple(event.get("missing", ())),
+    )

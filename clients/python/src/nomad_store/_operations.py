@@ -1,0 +1,157 @@
+"""The operations of batches and transactions, and their results."""
+
+import base64
+import math
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+from . import _wire
+from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, kind_of_status, unknown
+from ._model import Object, Point, Value, decode_object, encode_point, encode_value, present
+
+
+@dataclass(frozen=True)
+class _Conditional:
+    id: str
+    if_version: str | None = field(default=None, kw_only=True)
+    must_exist: bool = field(default=False, kw_only=True)
+    must_not_exist: bool = field(default=False, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Get(_Conditional):
+    pass
+
+
+@dataclass(frozen=True)
+class Check(_Conditional):
+    """Only tests its condition. For transactions."""
+
+
+@dataclass(frozen=True)
+class Put(_Conditional):
+    value: Value
+    content_type: str | None = field(default=None, kw_only=True)
+    ttl: int | None = field(default=None, kw_only=True)
+    position: Point | None = field(default=None, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Delete(_Conditional):
+    pass
+
+
+@dataclass(frozen=True)
+class Increment(_Conditional):
+    by: int = 1
+    pointer: str | None = field(default=None, kw_only=True)
+    min: int | None = field(default=None, kw_only=True)
+    max: int | None = field(default=None, kw_only=True)
+    ttl: int | None = field(default=None, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Patch(_Conditional):
+    merge_patch: object
+    ttl: int | None = field(default=None, kw_only=True)
+
+
+@dataclass(frozen=True)
+class Touch(_Conditional):
+    ttl: int
+
+
+Operation: TypeAlias = Get | Check | Put | Delete | Increment | Patch | Touch
+
+
+@dataclass(frozen=True)
+class Result:
+    """The result of one operation. Only in a batch can it have an `error`."""
+
+    version: str | None = None
+    number: int | None = None
+    object: Object | None = None
+    error: NomadError | None = None
+
+
+def is_write(operation: Operation) -> bool:
+    return not isinstance(operation, Get | Check)
+
+
+def has_condition(operation: Operation) -> bool:
+    return operation.if_version is not None or operation.must_exist or operation.must_not_exist
+
+
+def _expiry(ttl: int | None) -> int | None:
+    if ttl is not None and ttl < 1:
+        raise Invalid(f"the ttl {ttl} is below 1 s; omit it for no expiry")
+    return None if ttl is None else math.ceil(time.time() + ttl)
+
+
+def _members(operation: Operation) -> tuple[str, dict[str, object]]:
+    match operation:
+        case Get():
+            return "get", {}
+        case Check():
+            return "check", {}
+        case Delete():
+            return "delete", {}
+        case Put(position=position):
+            value, content_type = encode_value(operation.value)
+            members = {
+                "value": base64.b64encode(value).decode(),
+                "contentType": operation.content_type or content_type,
+                "ttl": _expiry(operation.ttl),
+                "position": None if position is None else encode_point(position),
+            }
+            return "put", present(members)
+        case Increment(by=by, pointer=pointer, min=low, max=high, ttl=ttl):
+            edit = {"by": by, "pointer": pointer, "min": low, "max": high, "ttl": _expiry(ttl)}
+            return "increment", present(edit)
+        case Patch(merge_patch=patch, ttl=ttl):
+            return "patch", {"patch": patch, **present({"ttl": _expiry(ttl)})}
+        case Touch(ttl=ttl):
+            return "touch", {"ttl": _expiry(ttl) if ttl else 0}
+    raise Invalid(f"{operation!r:.80} is not an operation such as Get, Put or Increment")
+
+
+def encode_operation(operation: Operation, *, in_batch: bool) -> dict[str, object]:
+    name, members = _members(operation)
+    # A node ignores the conditions that a batch does not support.
+    if in_batch and (
+        (operation.if_version is not None and not is_write(operation))
+        or (operation.must_exist and name != "increment")
+        or (operation.must_not_exist and name != "put")
+    ):
+        raise Invalid(
+            f"a batch cannot check the condition of the {name} of {operation.id!r:.80}; "
+            "use a transaction"
+        )
+    condition: dict[str, object] = {
+        "version": operation.if_version,
+        "mustExist": operation.must_exist or None,
+        "create" if in_batch else "mustNotExist": operation.must_not_exist or None,
+    }
+    return {name: {"id": operation.id, **members, **present(condition)}}
+
+
+def decode_results(
+    operations: Sequence[Operation], results: Sequence[_wire.ShownResult], *, was_resent: bool
+) -> list[Result]:
+    pairs = zip(operations, results, strict=True)
+    return [_decode_result(operation, result, was_resent) for operation, result in pairs]
+
+
+def _decode_result(operation: Operation, result: _wire.ShownResult, was_resent: bool) -> Result:
+    status, found = result["status"], result.get("object")
+    if status < 400 or (status == 404 and isinstance(operation, Get | Delete)):
+        decoded = None if found is None else decode_object(found)
+        return Result(result.get("version"), result.get("number"), decoded)
+    kind = kind_of_status(status)
+    if kind is OutcomeUnknown and not is_write(operation):
+        kind = Unavailable
+    detail, code = result.get("detail") or f"status {status}", result.get("code")
+    error = kind(detail, code=code, status=status, field=result.get("field"))
+    return Result(error=unknown(error) if was_resent and is_write(operation) else error)

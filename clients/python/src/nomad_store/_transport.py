@@ -1,0 +1,287 @@
+"""Sends requests: discovery, failover, deadlines and the retry rules of clients/README.md."""
+
+import asyncio
+import enum
+import json
+import math
+import secrets
+import ssl
+import time
+from collections import OrderedDict
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import httpx
+
+from . import _wire
+from ._credentials import Authority, Tokens, TokenSource, authorization, tls_context
+from ._errors import (
+    Invalid,
+    NomadError,
+    NotDone,
+    OutcomeUnknown,
+    Unauthenticated,
+    Unavailable,
+    kind_of_status,
+    recast,
+    unknown,
+)
+from ._nodes import Nodes, backoff
+
+CALLS_MAX = 64
+"""Calls in flight. Further ones wait for their turn, until their deadline."""
+DISCOVERY_INTERVAL_S = 60.0
+DISCOVERY_RETRY_S = 1.0
+LAST_KEYS_MAX = 1024
+REQUEST_ID = "nomad-request-id"
+
+
+class Resend(enum.Enum):
+    """What may follow an attempt that a node may have executed."""
+
+    READ = enum.auto()
+    UNTIL_DEADLINE = enum.auto()
+    WITHIN_WINDOW = enum.auto()
+    NEVER = enum.auto()
+
+
+@dataclass(frozen=True)
+class Request:
+    method: str
+    target: str
+    """The path and query after /nomad/v1."""
+    resend: Resend
+    headers: Mapping[str, str] = field(default_factory=dict)
+    body: bytes | None = None
+    id: str = ""
+    """The object that a write is about, or its first one."""
+
+
+@dataclass(frozen=True)
+class Response:
+    headers: httpx.Headers
+    body: bytes
+    was_resent: bool
+    """Whether an earlier attempt may have been executed too."""
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+    @property
+    def version(self) -> str:
+        return self.headers["etag"].removeprefix("W/").strip('"')
+
+
+class Failure(Exception):
+    """A failed attempt. Its error is `OutcomeUnknown` if the node may have executed it."""
+
+    def __init__(self, error: NomadError, retry_after: float = 0) -> None:
+        super().__init__(str(error))
+        self.error = error
+        self.retry_after = retry_after
+
+    @classmethod
+    def of_response(cls, node: str, status: int, retry_after: str, body: bytes) -> "Failure":
+        try:
+            problem: _wire.Problem = json.loads(body)
+            operation = problem.get("operation")
+            error = kind_of_status(status)(
+                problem["detail"],
+                code=problem["code"],
+                status=status,
+                field=problem.get("field"),
+                operation=operation["index"] if operation else None,
+                request_id=problem.get("requestId"),
+            )
+        except (ValueError, LookupError, AttributeError, TypeError):
+            message = f"the response of {node}, with status {status}, is not from a nomad node"
+            return cls(OutcomeUnknown(message, status=status))
+        return cls(error, int(retry_after) if status == 429 and retry_after.isdecimal() else 0)
+
+
+def describe(node: str, error: BaseException) -> str:
+    if isinstance(error, TimeoutError):
+        return f"{node} has not responded in time"
+    return f"the connection to {node} has failed: {str(error) or type(error).__name__}"
+
+
+def announce_resend(age_s: float, previous_key: str | None) -> dict[str, str]:
+    """Returns the header with which a node refuses a write whose key it may have forgotten."""
+    age_ms = str(math.ceil(age_s * 1000))
+    return {"nomad-resend": f"{age_ms},{previous_key}" if previous_key else age_ms}
+
+
+class Transport:
+    def __init__(
+        self,
+        addresses: Nodes,
+        *,
+        timeout: float,
+        attempt_timeout: float,
+        resend_window: float,
+        discover: bool,
+        token: TokenSource | None,
+        ca: Authority | None,
+    ) -> None:
+        if not (timeout > 0 and attempt_timeout > 0 and resend_window >= 0):
+            raise Invalid(
+                f"timeout ({timeout}) and attempt_timeout ({attempt_timeout}) must be above 0, "
+                f"and resend_window ({resend_window}) at least 0"
+            )
+        self.nodes = addresses
+        self.tokens = Tokens(token)
+        self.attempt_timeout = attempt_timeout
+        self._timeout = timeout
+        self._resend_window = resend_window
+        self._next_discovery = -math.inf if discover else math.inf
+        uses_tls = any(node.startswith("https:") for node in addresses.all)
+        # Loading the system's authorities takes tens of milliseconds.
+        self.tls = tls_context(ca) if uses_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.last_keys: OrderedDict[str, str] = OrderedDict()
+        """The key of the last successful write of each recently written id."""
+        self._calls = asyncio.Semaphore(CALLS_MAX)
+        limits = httpx.Limits(max_connections=None, keepalive_expiry=30)
+        self._http = httpx.AsyncClient(
+            verify=self.tls, timeout=None, limits=limits, trust_env=False
+        )
+
+    def deadline(self, timeout: float | None = None) -> float:
+        return time.monotonic() + (self._timeout if timeout is None else timeout)
+
+    def check_open(self) -> None:
+        if self._http.is_closed:
+            raise Invalid("the client is closed; create a new one")
+
+    async def close(self) -> None:
+        await self._http.aclose()
+
+    async def send(self, request: Request, deadline: float) -> Response:
+        for name, value in request.headers.items():
+            if not (value.isascii() and value.isprintable() and value == value.strip()):
+                raise Invalid(f"the {name} {value!r:.80} is not printable, trimmed ASCII")
+        if time.monotonic() >= deadline:
+            raise Unavailable("the deadline has passed before the request was sent")
+        try:
+            async with asyncio.timeout(deadline - time.monotonic()):
+                await self._calls.acquire()
+        except TimeoutError:
+            raise Unavailable(f"{CALLS_MAX} other calls were in flight throughout") from None
+        try:
+            return await self._send_with_retries(request, deadline)
+        finally:
+            self._calls.release()
+
+    async def _send_with_retries(self, request: Request, deadline: float) -> Response:
+        key = None if request.resend is Resend.READ else secrets.token_hex(16)
+        window = {Resend.WITHIN_WINDOW: self._resend_window, Resend.NEVER: 0}
+        is_uncertain, has_new_token, attempts, last_start = False, False, 0, deadline
+        previous_key, first_start = self.last_keys.get(request.id), time.monotonic()
+        while True:
+            if not is_uncertain:
+                await self.discover(deadline)
+            node, token, started = self.nodes.current, None, time.monotonic()
+            attempts += 1
+            try:
+                token = await self.token(deadline)
+                headers = authorization(token) | ({REQUEST_ID: key} if key else {})
+                if is_uncertain and request.resend is Resend.WITHIN_WINDOW:
+                    headers |= announce_resend(time.monotonic() - first_start, previous_key)
+                response = await self._attempt(node, request, headers, deadline)
+                if key is not None:
+                    self._remember(request.id, key)
+                return Response(response.headers, response.content, is_uncertain)
+            except Failure as failure:
+                error, delay = failure.error, max(failure.retry_after, backoff(attempts))
+            error.request_id = error.request_id or key
+            may_retry = self.react(node, error, token, has_new_token)
+            has_new_token |= isinstance(error, Unauthenticated)
+            if isinstance(error, OutcomeUnknown) and key is not None:
+                is_uncertain = True
+                last_start = min(last_start, started + window.get(request.resend, math.inf))
+            if key is None and error.code == "INTERNAL":
+                raise recast(error, Unavailable, "the node has failed")
+            if may_retry and time.monotonic() + delay < last_start:
+                await asyncio.sleep(delay)
+                if time.monotonic() < last_start:
+                    continue
+            if is_uncertain:
+                raise unknown(error)
+            if may_retry and not isinstance(error, Unauthenticated):
+                summary = f"gave up at the deadline, after {attempts} attempts. The last"
+                raise recast(error, Unavailable, summary)
+            raise error
+
+    def _remember(self, id: str, key: str) -> None:
+        self.last_keys[id] = key
+        self.last_keys.move_to_end(id)
+        if len(self.last_keys) > LAST_KEYS_MAX:
+            self.last_keys.popitem(last=False)
+
+    def react(self, node: str, error: NomadError, token: str | None, has_new_token: bool) -> bool:
+        """Changes the node or the token after an error. Returns whether a retry may succeed."""
+        if isinstance(error, Unauthenticated):
+            return error.code is not None and self.tokens.forget(token) and not has_new_token
+        if isinstance(error, NotDone) and not isinstance(error, Unavailable):
+            return False
+        if error.status != 429:
+            self.nodes.leave(node)
+        return True
+
+    async def token(self, deadline: float) -> str | None:
+        try:
+            self.check_open()
+            async with asyncio.timeout(deadline - time.monotonic()):
+                return await self.tokens.get()
+        except TimeoutError:
+            raise Failure(Unavailable("the token callback has not returned in time")) from None
+        except NomadError as error:
+            raise Failure(error) from None
+
+    async def _attempt(
+        self, node: str, request: Request, headers: Mapping[str, str], deadline: float
+    ) -> httpx.Response:
+        is_sent = False
+
+        async def trace(step: str, _: object) -> None:
+            nonlocal is_sent
+            is_sent |= step.endswith("send_request_headers.started")
+
+        try:
+            async with asyncio.timeout(min(self.attempt_timeout, deadline - time.monotonic())):
+                response = await self._http.request(
+                    request.method,
+                    f"{node}/nomad/v1{request.target}",
+                    headers={**request.headers, **headers},
+                    content=request.body,
+                    extensions={"trace": trace},
+                )
+        except httpx.InvalidURL as error:
+            raise Failure(Invalid(f"the request does not fit into a URL: {error}")) from None
+        except (httpx.HTTPError, OSError) as error:
+            kind = OutcomeUnknown if is_sent else Unavailable
+            raise Failure(kind(describe(node, error))) from None
+        if response.is_success and REQUEST_ID in response.headers:
+            return response
+        retry_after = response.headers.get("retry-after", "")
+        raise Failure.of_response(node, response.status_code, retry_after, response.content)
+
+    async def discover(self, deadline: float) -> None:
+        """Reads the nodes' addresses if they are due, in at most half of the time left."""
+        now, node = time.monotonic(), self.nodes.current
+        if now < self._next_discovery:
+            return
+        self._next_discovery = now + DISCOVERY_RETRY_S
+        deadline = (now + deadline) / 2
+        try:
+            request, token = Request("GET", "/groups", Resend.READ), await self.token(deadline)
+            response = await self._attempt(node, request, authorization(token), deadline)
+        except Failure as failure:
+            if isinstance(failure.error, Unavailable | OutcomeUnknown):
+                self.nodes.leave(node)
+            return
+        with suppress(ValueError, LookupError):
+            table: _wire.Groups = response.json()
+            self.nodes.learn(it["rest"] for group in table["groups"] for it in group["nodes"])
+            self._next_discovery = now + DISCOVERY_INTERVAL_S

@@ -1,0 +1,898 @@
+# Generated from the OpenAPI document by clients/python/generate. Do not edit.
+
+from __future__ import annotations
+
+from typing import Any, NotRequired, TypeAlias, TypedDict
+
+
+class AskedCircle(TypedDict):
+    radius: float
+    x: float
+    y: float
+
+
+class AskedGroup(TypedDict):
+    name: str
+    state: str
+
+
+class Away(TypedDict):
+    cell: str
+    full: bool
+
+
+class BatchIncrement(TypedDict):
+    by: NotRequired[int | None]
+    id: str
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+    mustExist: NotRequired[bool | None]
+    pointer: NotRequired[str | None]
+    ttl: NotRequired[int | None]
+    version: NotRequired[str | None]
+
+
+class BatchPatch(TypedDict):
+    id: str
+    patch: Any
+    ttl: NotRequired[int | None]
+    version: NotRequired[str | None]
+
+
+class BatchTouch(TypedDict):
+    id: str
+    ttl: int
+    version: NotRequired[str | None]
+
+
+class ChangeStatus(TypedDict):
+    joining: list[str]
+    leaving: list[str]
+    lost: list[str]
+    replicationFactor: int
+    waitsFor: list[str]
+
+
+class Done(TypedDict):
+    result: bool
+
+
+class Existence(TypedDict):
+    mustExist: NotRequired[bool | None]
+    mustNotExist: NotRequired[bool | None]
+
+
+class FeatureProperties(TypedDict):
+    distance: NotRequired[float | None]
+    home: str
+    id: str
+    positionVersion: str
+    value: NotRequired[str | None]
+    version: str
+
+
+class GroupDensity(TypedDict):
+    group: str
+    objects: int
+    squares: list[list[int]]
+
+
+class Health(TypedDict):
+    nodeId: str
+    status: str
+
+
+class HomeItem(TypedDict):
+    epoch: str
+    group: str
+
+
+class Identity(TypedDict):
+    credential: str
+    expiresAt: NotRequired[str | None]
+    grants: list[str]
+    subject: NotRequired[str | None]
+
+
+class Incremented(TypedDict):
+    number: int
+    numberText: str
+    version: str
+
+
+Integer: TypeAlias = int | str
+
+
+class IntentItem(TypedDict):
+    lock: str
+    primary: NotRequired[str | None]
+    startedAtMs: int
+    write: bool
+
+
+class Killed(TypedDict):
+    killed: str
+
+
+class Leaving(TypedDict):
+    group: NotRequired[str | None]
+
+
+class LedgerEntry(TypedDict):
+    id: str
+    ttl: int
+
+
+class LedgerStatus(TypedDict):
+    complete: bool
+    keeps: bool
+    objects: int
+    replicas: int
+    underReplicated: NotRequired[int | None]
+    underReplicatedIds: list[str]
+    underReplicatedSince: NotRequired[int | None]
+
+
+class LogLevel(TypedDict):
+    level: str
+
+
+class LostObjects(TypedDict):
+    atLeast: bool
+    bytes: int
+    copies: int
+    deleted: int
+    unpublished: int
+    withoutValue: int
+
+
+class MemberAddress(TypedDict):
+    grpc: str
+    node: str
+    rest: str
+
+
+class Migration(TypedDict):
+    migration: bool
+
+
+class MoveResult(TypedDict):
+    code: NotRequired[str | None]
+    detail: NotRequired[str | None]
+    durability: str
+    positionVersion: NotRequired[str | None]
+    status: int
+    warnings: NotRequired[list[str]]
+
+
+class MoveResults(TypedDict):
+    results: list[MoveResult]
+
+
+class NamedObject(TypedDict):
+    id: str
+
+
+class NetworkGroup(TypedDict):
+    memberCount: int
+    name: str
+    reachable: bool
+    slots: int
+    state: str
+    unreachableSince: NotRequired[int | None]
+
+
+class NewCapture(TypedDict):
+    actor: NotRequired[str | None]
+    limit: int
+    object: NotRequired[str | None]
+    own: NotRequired[bool | None]
+    request: NotRequired[str | None]
+
+
+class NewHome(TypedDict):
+    group: str
+
+
+class NewIncrement(TypedDict):
+    by: NotRequired[int | None]
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+    pointer: NotRequired[str | None]
+
+
+class NewMove(TypedDict):
+    detail: NotRequired[str | None]
+    id: str
+    x: float
+    y: float
+    z: NotRequired[float | None]
+
+
+class NewOperation2(TypedDict):
+    get: NamedObject
+
+
+class NewOperation4(TypedDict):
+    increment: BatchIncrement
+
+
+class NewOperation5(TypedDict):
+    patch: BatchPatch
+
+
+class NewOperation6(TypedDict):
+    touch: BatchTouch
+
+
+class NewPoint(TypedDict):
+    x: float
+    y: float
+    z: NotRequired[float | None]
+
+
+class NewPosition(TypedDict):
+    detail: NotRequired[str | None]
+    x: float
+    y: float
+    z: NotRequired[float | None]
+
+
+class NewRetrievalMode(TypedDict):
+    mode: str
+
+
+class NewRevocation(TypedDict):
+    node: NotRequired[str | None]
+    subject: NotRequired[str | None]
+
+
+class NewStorageMode(TypedDict):
+    mode: str
+
+
+class ObjectItem(TypedDict):
+    contentType: NotRequired[str | None]
+    creationTime: int
+    id: str
+    lastModified: int
+    size: int
+    ttl: int
+    version: str
+
+
+class ObjectPage(TypedDict):
+    items: list[ObjectItem]
+    next: NotRequired[str | None]
+    otherGroups: NotRequired[int | None]
+
+
+class OldObject(TypedDict):
+    id: str
+    version: NotRequired[str | None]
+
+
+class OutboxStatus(TypedDict):
+    bytes: int
+    drained: int
+    entries: int
+    merging: int
+    oldest: NotRequired[int | None]
+    retried: int
+
+
+class Percentiles(TypedDict):
+    p50: int
+    p99: int
+
+
+class Point(TypedDict):
+    x: float
+    y: float
+    z: NotRequired[float | None]
+
+
+class PointGeometry(TypedDict):
+    coordinates: list[float]
+    type: str
+
+
+class PositionDocument(Point):
+    detail: NotRequired[str]
+    positionVersion: str
+
+
+class PositionStatus(TypedDict):
+    x: float
+    y: float
+
+
+class ProblemOperation(TypedDict):
+    currentVersion: NotRequired[str | None]
+    id: NotRequired[str | None]
+    index: int
+
+
+class ReadObject(TypedDict):
+    id: str
+    version: NotRequired[str | None]
+
+
+class Ready(TypedDict):
+    ready: bool
+
+
+class RecordItem(TypedDict):
+    at: int
+    home: HomeItem
+    kind: str
+    version: str
+
+
+class RepairBegun(TypedDict):
+    members: int
+
+
+class RepairStatusShown(TypedDict):
+    cleared: int
+    compared: int
+    comparingWith: NotRequired[str | None]
+    differing: int
+    expired: int
+    failed: int
+    keptFor: NotRequired[str | None]
+    keptTombstones: int
+    lastCompared: NotRequired[int | None]
+    left: int
+    oldest: NotRequired[int | None]
+    ordered: int
+    repaired: int
+    runningSince: NotRequired[int | None]
+
+
+class ReplicaItem(TypedDict):
+    nodeId: str
+    state: str
+    version: NotRequired[str | None]
+
+
+class ReplicationFactor(TypedDict):
+    replicationFactor: int
+
+
+class RestartCause(TypedDict):
+    at: int
+    text: str
+
+
+class RetrievalModeSet(TypedDict):
+    retrievalMode: str
+
+
+class RevocationItem(TypedDict):
+    node: NotRequired[str | None]
+    revokedAt: str
+    subject: NotRequired[str | None]
+
+
+class RevocationPage(TypedDict):
+    items: list[RevocationItem]
+    next: NotRequired[str | None]
+
+
+class RevocationReceipt(TypedDict):
+    members: int
+    nodes: int
+    revokedAt: str
+
+
+class SecurityStatus(TypedDict):
+    anonymousRequests: int
+    certificateExpiresAt: NotRequired[int | None]
+    isExposed: bool
+    mode: str
+    plainConnections: int
+
+
+class SettingsStatus(TypedDict):
+    migration: bool
+    replicationFactor: int
+    retrievalMode: str
+    storageMode: str
+
+
+class SideItem(TypedDict):
+    group: str
+    size: NotRequired[int | None]
+    version: str
+
+
+class SilentAddress(TypedDict):
+    address: str
+    reason: str
+    since: int
+
+
+Step = TypedDict(
+    'Step',
+    {
+        'at': int,
+        'batch': int,
+        'detail': NotRequired[str | None],
+        'from': str,
+        'kind': str,
+        'object': NotRequired[str | None],
+        'outcome': str,
+        'parent': NotRequired[str | None],
+        'request': str,
+        'runMicros': int,
+        'seq': int,
+        'span': str,
+        'to': str,
+        'waitMicros': int,
+    },
+)
+
+
+class Steps(TypedDict):
+    next: int
+    steps: list[Step]
+
+
+class StorageModeSet(TypedDict):
+    storageMode: str
+
+
+class StoreStatus(TypedDict):
+    damaged: int
+    diskBytes: int
+    durability: str
+    fsyncs: int
+    liveBytes: int
+    recoveries: int
+    state: str
+    waiting: int
+    writes: int
+
+
+class TransactionDelete(OldObject, Existence):
+    pass
+
+
+class TransactionIncrement(TypedDict):
+    by: NotRequired[int | None]
+    id: str
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+    mustExist: NotRequired[bool | None]
+    pointer: NotRequired[str | None]
+    ttl: NotRequired[int | None]
+    version: NotRequired[str | None]
+    mustNotExist: NotRequired[bool | None]
+
+
+class TransactionOperation4(TypedDict):
+    delete: TransactionDelete
+
+
+class TransactionOperation5(TypedDict):
+    increment: TransactionIncrement
+
+
+class TransactionPatch(BatchPatch, Existence):
+    pass
+
+
+class TransactionRead(ReadObject, Existence):
+    pass
+
+
+class TransactionTouch(BatchTouch, Existence):
+    pass
+
+
+class WatchStatus(TypedDict):
+    active: int
+    connections: int
+    degraded: int
+    liveObjects: int
+    objects: int
+
+
+class WatchedObject(TypedDict):
+    contentType: NotRequired[str]
+    position: NotRequired[Point | None]
+    positionDetail: NotRequired[str | None]
+    positionVersion: NotRequired[str | None]
+    ttl: NotRequired[int]
+    value: NotRequired[str | None]
+    version: NotRequired[str | None]
+
+
+WayItem = TypedDict(
+    'WayItem',
+    {
+        'from': str,
+        'to': str,
+    },
+)
+
+
+class WorldSides(TypedDict):
+    height: float
+    kind: str
+    minX: float
+    minY: float
+    width: float
+
+
+class ActorReading(TypedDict):
+    causes: list[RestartCause]
+    dropped: int
+    failed: int
+    handled: int
+    mailbox: int
+    name: str
+    parent: NotRequired[str | None]
+    restarts: int
+    runMicros: Percentiles
+    state: str
+    waitMicros: Percentiles
+
+
+class ActorTree(TypedDict):
+    actors: list[ActorReading]
+
+
+class AskedArea(TypedDict):
+    bbox: NotRequired[list[float] | None]
+    circle: NotRequired[AskedCircle | None]
+    geofence: NotRequired[str | None]
+    geojson: NotRequired[dict[str, Any]]
+    polygon: NotRequired[list[list[float]] | None]
+
+
+class Capture(TypedDict):
+    kept: int
+    limit: int
+    steps: list[Step]
+
+
+class ConflictItem(TypedDict):
+    cause: str
+    foundAt: int
+    id: str
+    key: str
+    lost: SideItem
+    stayed: SideItem
+
+
+class ConflictList(TypedDict):
+    items: list[ConflictItem]
+    next: NotRequired[str | None]
+
+
+class DensityStatus(TypedDict):
+    cells: int
+    groups: list[GroupDensity]
+    pageSize: int
+
+
+class Feature(TypedDict):
+    geometry: PointGeometry
+    id: str
+    properties: FeatureProperties
+    type: str
+
+
+class FeatureCollection(TypedDict):
+    complete: bool
+    count: NotRequired[int | None]
+    directoryAgeMs: int
+    features: list[Feature]
+    groups: list[AskedGroup]
+    next: NotRequired[str | None]
+    type: str
+    warnings: NotRequired[list[str]]
+
+
+class GameObject(TypedDict):
+    contentType: NotRequired[str | None]
+    creationTime: int
+    id: str
+    lastModified: int
+    position: NotRequired[Point | None]
+    positionDetail: NotRequired[str | None]
+    positionVersion: NotRequired[str | None]
+    ttl: int
+    value: str
+    version: str
+
+
+class GroupSummary(TypedDict):
+    capacity: int
+    epoch: int
+    memberCount: int
+    members: int
+    name: str
+    nodes: list[MemberAddress]
+    reachable: bool
+    site: PositionStatus
+    slots: int
+    state: str
+    superPeer: NotRequired[str | None]
+    unreachableSince: NotRequired[int | None]
+
+
+class Groups(TypedDict):
+    groups: list[GroupSummary]
+    network: NotRequired[str | None]
+    root: NotRequired[str | None]
+    version: int
+
+
+class HolderItem(TypedDict):
+    answers: bool
+    entries: list[HomeItem]
+    nodeId: str
+    record: NotRequired[RecordItem | None]
+
+
+class LostGroup(TypedDict):
+    countedBy: int
+    group: str
+    lostSince: NotRequired[int | None]
+    nodes: int
+    objects: LostObjects
+    untold: int
+
+
+class LostGroupStatus(TypedDict):
+    group: str
+    silentMs: int
+    site: PositionStatus
+
+
+class MemberStatus(TypedDict):
+    lastSeen: NotRequired[int | None]
+    name: NotRequired[str | None]
+    nodeId: str
+    peer: str
+    position: PositionStatus
+    rest: str
+    role: str
+    state: str
+    storage: str
+    voter: bool
+
+
+class NewObject(TypedDict):
+    contentType: NotRequired[str | None]
+    creationTime: NotRequired[Integer | None]
+    id: str
+    lastModified: NotRequired[Integer | None]
+    position: NotRequired[NewPoint | None]
+    positionDetail: NotRequired[str | None]
+    ttl: NotRequired[Integer | None]
+    value: NotRequired[str | None]
+    version: NotRequired[str | None]
+
+
+class NewOperation3(TypedDict):
+    delete: OldObject
+
+
+class NewPut(NewObject):
+    create: NotRequired[bool]
+
+
+class ObjectLocation(TypedDict):
+    expiresAt: NotRequired[int | None]
+    holders: list[HolderItem]
+    home: NotRequired[HomeItem | None]
+    intent: NotRequired[IntentItem | None]
+    onItsWay: NotRequired[WayItem | None]
+    replicas: list[ReplicaItem]
+    version: NotRequired[str | None]
+
+
+class PlaceItem(TypedDict):
+    distance: NotRequired[float | None]
+    home: str
+    id: str
+    position: Point
+    positionVersion: str
+    value: NotRequired[str | None]
+    version: str
+
+
+class PlacePage(TypedDict):
+    complete: bool
+    count: NotRequired[int | None]
+    directoryAgeMs: int
+    groups: list[AskedGroup]
+    items: list[PlaceItem]
+    next: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
+
+
+class PlacedNode(TypedDict):
+    cell: NotRequired[str | None]
+    name: NotRequired[str | None]
+    nodeId: str
+    position: PositionStatus
+    role: str
+    state: str
+
+
+class Problem(TypedDict):
+    code: str
+    detail: str
+    field: NotRequired[str | None]
+    operation: NotRequired[ProblemOperation | None]
+    requestId: str
+    status: int
+    title: str
+    type: str
+
+
+class ShownResult(TypedDict):
+    code: NotRequired[str | None]
+    detail: NotRequired[str | None]
+    durability: str
+    field: NotRequired[str | None]
+    number: NotRequired[int | None]
+    numberText: NotRequired[str | None]
+    object: NotRequired[GameObject | None]
+    status: int
+    version: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
+
+
+class Status(TypedDict):
+    at: int
+    awaitedGroup: NotRequired[str | None]
+    away: NotRequired[Away | None]
+    capacity: int
+    change: NotRequired[ChangeStatus | None]
+    clockAheadMs: int
+    conflicts: int
+    connections: int
+    connectionsMax: int
+    epoch: int
+    group: NotRequired[str | None]
+    groups: list[NetworkGroup]
+    knownGroups: int
+    ledger: LedgerStatus
+    majority: bool
+    members: list[MemberStatus]
+    name: NotRequired[str | None]
+    network: str
+    nodeId: str
+    open: bool
+    outbox: OutboxStatus
+    overlay: list[str]
+    permanent: bool
+    pid: int
+    position: PositionStatus
+    ready: bool
+    reason: NotRequired[str | None]
+    repair: RepairStatusShown
+    requestsInHand: int
+    residentBytes: int
+    role: str
+    security: SecurityStatus
+    settings: SettingsStatus
+    silentBootstrap: list[SilentAddress]
+    state: str
+    store: StoreStatus
+    superPeer: NotRequired[str | None]
+    term: int
+    tolerates: int
+    underReplicatedObjects: NotRequired[int | None]
+    uptimeSeconds: int
+    version: str
+    warnings: list[str]
+    watches: WatchStatus
+    world: WorldSides
+
+
+class TransactionOperation1(TypedDict):
+    get: TransactionRead
+
+
+class TransactionOperation2(TypedDict):
+    check: TransactionRead
+
+
+class TransactionOperation6(TypedDict):
+    patch: TransactionPatch
+
+
+class TransactionOperation7(TypedDict):
+    touch: TransactionTouch
+
+
+class TransactionPut(NewPut, Existence):
+    pass
+
+
+class WatchEvent(TypedDict):
+    cause: NotRequired[str]
+    code: NotRequired[str]
+    distance: NotRequired[float | None]
+    ended: NotRequired[bool]
+    id: NotRequired[str]
+    kind: str
+    message: NotRequired[str]
+    missing: NotRequired[list[str]]
+    object: NotRequired[WatchedObject | None]
+    token: NotRequired[str | None]
+    valueOmitted: NotRequired[bool]
+    watch: NotRequired[int]
+
+
+class BatchResults(TypedDict):
+    results: list[ShownResult]
+
+
+class Cell(TypedDict):
+    capacity: int
+    corners: list[PositionStatus]
+    group: str
+    members: int
+    neighbours: list[str]
+    nodes: NotRequired[list[PlacedNode] | None]
+    site: PositionStatus
+    superPeer: NotRequired[str | None]
+
+
+class CommittedTransaction(TypedDict):
+    replayed: bool
+    results: list[ShownResult]
+
+
+class NewOperation1(TypedDict):
+    put: NewPut
+
+
+NewOperation: TypeAlias = (
+    NewOperation1
+    | NewOperation2
+    | NewOperation3
+    | NewOperation4
+    | NewOperation5
+    | NewOperation6
+)
+
+
+class TransactionOperation3(TypedDict):
+    put: TransactionPut
+
+
+TransactionOperation: TypeAlias = (
+    TransactionOperation1
+    | TransactionOperation2
+    | TransactionOperation3
+    | TransactionOperation4
+    | TransactionOperation5
+    | TransactionOperation6
+    | TransactionOperation7
+)
+
+
+class World(TypedDict):
+    cells: list[Cell]
+    group: NotRequired[str | None]
+    groups: list[NetworkGroup]
+    lost: list[LostGroupStatus]
+    nodeId: str
+    world: WorldSides
+
+
+class NewBatch(TypedDict):
+    operations: list[NewOperation]
+
+
+class NewTransaction(TypedDict):
+    operations: list[TransactionOperation]
