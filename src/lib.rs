@@ -30,6 +30,17 @@
 //! # }
 //! ```
 //!
+//! # Features
+//!
+//! All are on by default, and [`Node`] and [`Store`] need none of them.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `cli` | the `nomad` binary |
+//! | `web` | the pages for browsers: the entry page, the map, the Swagger UI and the demo's game |
+//! | `otlp` | the binary's export of traces to `otlp.endpoint` |
+//! | `jemalloc` | jemalloc as the binary's allocator |
+//!
 //! # Crates
 //!
 //! Each directory under `src/` is a crate, so the compiler enforces the layering.
@@ -72,7 +83,7 @@ pub use nomad_core::{
         ExitCause, ObjectEventKind, ResumeToken, Ring, Selector, WatchError, WatchEvent, WatchSpec,
         WatchedObject,
     },
-    world::{Area, Bounds, Circle, Position, Shape},
+    world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape},
 };
 pub use nomad_node::{
     Node, NodeAddresses, NodeStatus, OperationReceipt, StartError, StartOptions, Transaction,
@@ -120,6 +131,7 @@ pub mod storage {
     };
 }
 
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use nomad_cli as cli;
 #[doc(hidden)]

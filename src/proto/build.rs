@@ -15,8 +15,9 @@ const PROTOS: [&str; 7] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=../../proto");
-    let descriptors = protox::compile(PROTOS, ["../../proto"])?;
+    // A link to the repository's `proto/`, which `cargo package` replaces with the files.
+    println!("cargo:rerun-if-changed=proto");
+    let descriptors = protox::compile(PROTOS, ["proto"])?;
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out_dir.join("nomad_descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()

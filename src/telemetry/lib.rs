@@ -8,6 +8,7 @@
 
 mod json;
 mod level;
+#[cfg_attr(not(feature = "otlp"), path = "no_otlp.rs")]
 mod otlp;
 
 use std::{
@@ -16,15 +17,10 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use opentelemetry::trace::{
-    SpanContext, SpanId as OtelSpanId, TraceContextExt as _, TraceFlags, TraceId as OtelTraceId,
-    TraceState,
-};
 use tracing::{Level, Metadata, Span, Subscriber, level_filters::LevelFilter};
-use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::{
     EnvFilter, Layer,
-    filter::{FilterExt as _, FilterFn, ParseError, filter_fn},
+    filter::{FilterExt as _, ParseError, filter_fn},
     fmt::{MakeWriter, format::JsonFields},
     layer::{Filter, SubscriberExt as _},
     registry::LookupSpan,
@@ -68,7 +64,14 @@ pub enum TelemetryError {
         /// The parse error.
         source: ParseError,
     },
+    /// An endpoint is set, but the build has no exporter.
+    #[cfg(not(feature = "otlp"))]
+    #[error(
+        "otlp.endpoint is {0}, but this build cannot export traces; unset it, or build with the feature `otlp`"
+    )]
+    NoExporter(String),
     /// The exporter rejected its settings.
+    #[cfg(feature = "otlp")]
     #[error("traces cannot be exported to otlp.endpoint {endpoint}: {source}")]
     Export {
         /// The configured endpoint.
@@ -168,16 +171,6 @@ where
     Ok(wanted.and(quiet))
 }
 
-/// Selects nomad's own spans and events for export.
-fn export_filter() -> FilterFn {
-    let ours = |metadata: &Metadata<'_>| {
-        let target = metadata.target();
-        (target == "nomad" || target.starts_with("nomad::"))
-            && *metadata.level() <= LevelFilter::INFO
-    };
-    filter_fn(ours as fn(&Metadata<'_>) -> bool).with_max_level_hint(LevelFilter::INFO)
-}
-
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let text = panic.payload_as_str().unwrap_or("a non-string payload");
     let location = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -199,32 +192,11 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 #[must_use]
 pub fn attach_to_trace(span: Span, cx: TraceContext, own: SpanId) -> Span {
     if EXPORTING.load(Relaxed) && !span.is_disabled() {
-        set_trace_parent(&span, cx, own);
+        otlp::set_trace_parent(&span, cx, own);
     }
     span
 }
 
-fn set_trace_parent(span: &Span, cx: TraceContext, own: SpanId) {
-    let flags = if cx.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
-    let parent = SpanContext::new(
-        OtelTraceId::from(cx.trace.0),
-        OtelSpanId::from(cx.span.0),
-        flags,
-        true,
-        TraceState::default(),
-    );
-    let mut context = opentelemetry::Context::new();
-    if parent.is_valid() {
-        context = context.with_remote_span_context(parent);
-    }
-    otlp::with_span_ids(cx.trace, own, || {
-        // This fails for a span that the export layer does not track, which needs no parent.
-        if span.set_parent(context).is_ok() {
-            // Starts the span, which assigns its ids.
-            let _ = span.context();
-        }
-    });
-}
-
 #[cfg(test)]
+#[cfg(feature = "otlp")]
 mod tests;

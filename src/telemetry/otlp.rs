@@ -8,7 +8,10 @@ use std::{
 
 use opentelemetry::{
     KeyValue,
-    trace::{SpanId as OtelSpanId, TraceId as OtelTraceId, TracerProvider as _},
+    trace::{
+        SpanContext, SpanId as OtelSpanId, TraceContextExt as _, TraceFlags,
+        TraceId as OtelTraceId, TraceState, TracerProvider as _,
+    },
 };
 use opentelemetry_otlp::WithExportConfig as _;
 use opentelemetry_sdk::{
@@ -19,12 +22,17 @@ use opentelemetry_sdk::{
         SpanExporter,
     },
 };
-use tracing::{Subscriber, info, warn};
-use tracing_subscriber::{Layer, registry::LookupSpan};
+use tracing::{Metadata, Span, Subscriber, info, level_filters::LevelFilter, warn};
+use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+use tracing_subscriber::{
+    Layer,
+    filter::{FilterFn, filter_fn},
+    registry::LookupSpan,
+};
 
-use super::{TelemetryError, export_filter};
+use super::TelemetryError;
 use nomad_config::OtlpConfig;
-use nomad_core::model::trace::{SpanId, TraceId};
+use nomad_core::model::trace::{SpanId, TraceContext, TraceId};
 
 /// How long shutdown waits for the collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -115,6 +123,39 @@ impl TelemetryGuard {
     }
 }
 
+/// Selects nomad's own spans and events for export.
+fn export_filter() -> FilterFn {
+    let ours = |metadata: &Metadata<'_>| {
+        let target = metadata.target();
+        (target == "nomad" || target.starts_with("nomad::"))
+            && *metadata.level() <= LevelFilter::INFO
+    };
+    filter_fn(ours as fn(&Metadata<'_>) -> bool).with_max_level_hint(LevelFilter::INFO)
+}
+
+/// Gives `span` the trace and the parent in `cx`, and the id `own`.
+pub(super) fn set_trace_parent(span: &Span, cx: TraceContext, own: SpanId) {
+    let flags = if cx.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
+    let parent = SpanContext::new(
+        OtelTraceId::from(cx.trace.0),
+        OtelSpanId::from(cx.span.0),
+        flags,
+        true,
+        TraceState::default(),
+    );
+    let mut context = opentelemetry::Context::new();
+    if parent.is_valid() {
+        context = context.with_remote_span_context(parent);
+    }
+    with_span_ids(cx.trace, own, || {
+        // This fails for a span that the export layer does not track, which needs no parent.
+        if span.set_parent(context).is_ok() {
+            // Starts the span, which assigns its ids.
+            let _ = span.context();
+        }
+    });
+}
+
 /// An exporter that logs when exports start to fail and when they recover; the library logs
 /// neither.
 #[derive(Debug)]
@@ -154,7 +195,7 @@ thread_local! {
 }
 
 /// Assigns these ids to the span started by `start`.
-pub(super) fn with_span_ids(trace: TraceId, own: SpanId, start: impl FnOnce()) {
+fn with_span_ids(trace: TraceId, own: SpanId, start: impl FnOnce()) {
     NEXT.set(Some((trace, own)));
     start();
     NEXT.set(None);

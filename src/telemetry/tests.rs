@@ -5,11 +5,12 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use opentelemetry::trace::{SpanId as OtelSpanId, TraceId as OtelTraceId};
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 use serde_json::Value;
 use tracing::subscriber::with_default;
 
-use super::*;
+use super::{otlp::set_trace_parent, *};
 use nomad_core::model::trace::TraceId;
 
 #[derive(Debug, Clone, Default)]

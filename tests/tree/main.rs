@@ -8,6 +8,7 @@
 mod compose;
 mod config;
 mod documents;
+mod features;
 mod platforms;
 mod protocols;
 mod tidy;
@@ -27,14 +28,15 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
     files(dir, &["rs"])
 }
 
-/// Returns the files below `dir` with one of these extensions, without hidden and built ones.
+/// Returns the files below `dir` with one of these extensions, without hidden, built and linked ones.
 fn files(dir: &Path, endings: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let Ok(entries) = fs::read_dir(dir) else { return found };
     for entry in entries {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
-        if name.starts_with('.') || name == "target" || name == "node_modules" {
+        if path.is_symlink() || name.starts_with('.') || name == "target" || name == "node_modules"
+        {
             continue;
         }
         if path.is_dir() {

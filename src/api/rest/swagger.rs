@@ -1,0 +1,75 @@
+//! The Swagger UI, which shows the OpenAPI document.
+
+use std::{
+    io::Read as _,
+    sync::{Arc, LazyLock},
+};
+
+use flate2::read::GzDecoder;
+use http::{HeaderValue, StatusCode, header};
+use utoipa_swagger_ui::Config;
+use warp::reply::Response;
+
+use super::{
+    json::shorten,
+    request::{RestRequest, RestResult},
+    response,
+    route::RestRoute,
+};
+use crate::error::{ApiError, ErrorCode};
+
+pub static SWAGGER: RestRoute = RestRoute::get(&["GET /swagger/{file}"]).with_any_query();
+pub static SWAGGER_UI: RestRoute =
+    RestRoute::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
+pub static SWAGGER_BARE: RestRoute = RestRoute::get(&["GET /swagger"]).with_any_query();
+pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"]).with_any_query();
+
+/// Serves a file of the Swagger UI.
+pub async fn swagger(request: RestRequest) -> Response {
+    let result = file(&request);
+    request.respond_untraced(result)
+}
+
+fn file(request: &RestRequest) -> RestResult {
+    static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
+        Arc::new(Config::from("/nomad/openapi.json").validator_url("none").deep_linking(true))
+    });
+    let name = request.name()?;
+    let found = utoipa_swagger_ui::serve(&name, Arc::clone(&CONFIG));
+    let file = found.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    let file = file.ok_or_else(|| {
+        let detail = format!("the Swagger UI has no file {:?}", shorten(&name));
+        ApiError::new(ErrorCode::NotFound, detail)
+    })?;
+    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    let takes_gzip = accepted.is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"));
+    let mut response = match file.gzpipped && !takes_gzip {
+        true => Response::new(unpack(&file.bytes)?.into()),
+        false => Response::new(file.bytes.into_owned().into()),
+    };
+    let headers = response.headers_mut();
+    if let Ok(kind) = HeaderValue::try_from(file.content_type) {
+        headers.insert(header::CONTENT_TYPE, kind);
+    }
+    headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
+    if file.gzpipped && takes_gzip {
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    Ok(response)
+}
+
+/// Decompresses an embedded file for a client that does not accept gzip.
+fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
+    let mut bytes = Vec::new();
+    let read = GzDecoder::new(packed).read_to_end(&mut bytes);
+    read.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    Ok(bytes)
+}
+
+/// Redirects to the Swagger UI.
+pub async fn to_swagger(request: RestRequest) -> Response {
+    let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
+    let page = HeaderValue::from_static("/swagger/index.html");
+    response.headers_mut().insert(header::LOCATION, page);
+    request.respond_untraced(Ok(response))
+}
