@@ -1,0 +1,17 @@
+# The node of nomad-store.service. To check a change: nomad-store config check --config /etc/nomad-store/config.yaml
+
+node:
+  dataDir: /var/lib/nomad-store
+  # Whoever reaches a node without a network key has full access. Give it a key before you set 0.0.0.0 here.
+  listen: 127.0.0.1
+  ports:
+    rest: 8080
+    peer: 6731
+    storage: 6735
+    overlay: 4001
+  storage:
+    cacheBytes: 256MiB
+    minFreeBytes: 1GiB
+
+log:
+  format: json
