@@ -1,14 +1,24 @@
-# Override for two groups of three in one network: adds two nodes, and each super-peer leads a group.
+# Override for two groups of three in one network: adds two nodes. Each super-peer leads a group, whose cell is the
+# western or the eastern half of the world.
 #
 #   docker compose -f deploy/docker-compose.yml -f deploy/docker-compose.two-groups.yml up
-#   curl http://localhost:8080/nomad/v1/groups
+#   curl http://localhost:8080/nomad/v1/world
 
-x-of-three: &of-three
-  environment:
-    NODE_MAXPEERS: "3"
+x-west: &west
+  NODE_MAXPEERS: "3"
+  NODE_GROUP_VORONOIGROUPING: "true"
+  NODE_POSITION_X: "2.5"
+  NODE_POSITION_Y: "5"
+
+x-east: &east
+  <<: *west
+  NODE_POSITION_X: "7.5"
+
+# A peer joins the nearest group that it finds, so it searches for longer than a super-peer takes to found one.
+x-peer: &peer
+  BOOTSTRAP_DISCOVERYWINDOW: 12s
 
 x-node: &node
-  <<: *of-three
   image: nomad
   pull_policy: never
   restart: unless-stopped
@@ -18,17 +28,23 @@ x-node: &node
   security_opt: [no-new-privileges]
 
 services:
-  super-peer: *of-three
-  peer-1: *of-three
-  peer-2: *of-three
-  peer-3: *of-three
+  super-peer:
+    environment: *west
+  peer-1:
+    environment: {<<: [*west, *peer]}
+  peer-2:
+    environment: {<<: [*west, *peer]}
   super-peer-2:
     <<: *node
     command: [start, --type, super-peer]
+    environment: *east
     ports: ["8084:8080", "6739:6735"]
     volumes: ["super-peer-2:/var/lib/nomad"]
+  peer-3:
+    environment: {<<: [*east, *peer]}
   peer-4:
     <<: *node
+    environment: {<<: [*east, *peer]}
     ports: ["8085:8080", "6740:6735"]
     volumes: ["peer-4:/var/lib/nomad"]
 

@@ -27,7 +27,8 @@ pub(super) fn run(args: StartArgs) -> Result<ExitCode, CliError> {
     let flags: Vec<_> = data_dir.into_iter().chain(bootstrap).collect();
     let read = move || load_config(args.config.clone(), flags.clone());
     let loaded = read()?;
-    let permanent = args.role == RoleArg::SuperPeer;
+    let is_named = args.super_peer_named.is_some_and(|it| loaded.config.node.name == Some(it));
+    let permanent = args.role == RoleArg::SuperPeer || is_named;
     let options = StartOptions {
         permanent,
         rejoin_as_new: args.rejoin_as_new,

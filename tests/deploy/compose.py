@@ -1,5 +1,6 @@
 """The compose files: the nodes find each other each time, what one takes all have, and nothing is left behind."""
 
+import json
 import os
 import signal
 import sys
@@ -67,6 +68,14 @@ def two_groups():
     return len(groups) == 6 and len(set(groups)) == 2 and all(groups.count(group) == 3 for group in groups)
 
 
+def two_cells():
+    """Returns whether the world has a western and an eastern cell, each with its own three nodes."""
+    code, body = ask(NODES[0], "/nomad/v1/world")
+    cells = [cell for cell in json.loads(body)["cells"] if cell["corners"]] if code == 200 else []
+    found = sorted((cell["site"]["x"], [node["position"]["x"] for node in cell["nodes"] or []]) for cell in cells)
+    return found == [(2.5, [2.5] * 3), (7.5, [7.5] * 3)]
+
+
 def main():
     """Tries each file."""
     for number in range(int(os.environ.get("NOMAD_STARTS", "3"))):
@@ -83,7 +92,8 @@ def main():
     files = [*BASE, "-f", "deploy/docker-compose.two-groups.yml"]
     start(files, [])
     wait("six nodes are two groups", 60, two_groups)
-    say("two groups of three")
+    wait("each group has a cell", 30, two_cells)
+    say("two groups of three, with two cells")
     down(files)
 
 

@@ -1,12 +1,16 @@
 """The manifests are what Kubernetes takes, and hold together; the unit of systemd is closed; the compose files and the rules for
 Prometheus can be read."""
 
+import json
 import shutil
+import subprocess
 import sys
 
 import yaml
 
 from kit import ROOT, run, say
+
+CHART = ROOT / "deploy/helm/nomad-store"
 
 
 def rendered(folder):
@@ -20,25 +24,62 @@ def by_kind(documents, kind):
     return {document["metadata"]["name"]: document for document in documents if document["kind"] == kind}
 
 
-def main():
-    """Checks each kustomization."""
-    for folder in sorted((ROOT / "deploy/kubernetes").iterdir()):
-        text = rendered(folder)
-        path = ROOT / f"target/deploy/{folder.name}.yaml"
-        path.write_text(text)
-        documents = list(yaml.safe_load_all(text))
-        run("kubernetes-validate", "--strict", path)
-        [nodes] = by_kind(documents, "StatefulSet").values()
+def chart(*settings):
+    """Returns the documents of the Helm chart, with these values set."""
+    return run("helm", "template", "nomad", CHART, "--namespace=default", *(f"--set-json={setting}" for setting in settings))
+
+
+def check(name, text):
+    """Checks the documents of one deployment."""
+    path = ROOT / f"target/deploy/{name.replace('/', '-')}.yaml"
+    path.write_text(text)
+    documents = [document for document in yaml.safe_load_all(text) if document]
+    run("kubernetes-validate", "--strict", path)
+    services = by_kind(documents, "Service")
+    for set_name, nodes in by_kind(documents, "StatefulSet").items():
         labels = nodes["spec"]["template"]["metadata"]["labels"]
-        services = by_kind(documents, "Service")
         headless = services[nodes["spec"]["serviceName"]]["spec"]
         if headless["clusterIP"] != "None" or not headless["publishNotReadyAddresses"]:
-            sys.exit(f"{folder.name}: nodes that are not ready do not find each other")
+            sys.exit(f"{name}: nodes that are not ready do not find each other")
         selectors = [service["spec"]["selector"] for service in services.values()]
-        selectors += [budget["spec"]["selector"]["matchLabels"] for budget in by_kind(documents, "PodDisruptionBudget").values()]
+        selectors.append(by_kind(documents, "PodDisruptionBudget")[set_name]["spec"]["selector"]["matchLabels"])
+        selectors += [spread["labelSelector"]["matchLabels"] for spread in nodes["spec"]["template"]["spec"].get("topologySpreadConstraints", [])]
         if any(not selector.items() <= labels.items() for selector in selectors):
-            sys.exit(f"{folder.name}: a selector does not select the pods")
-        say(f"kubernetes/{folder.name}: {len(documents)} documents are valid")
+            sys.exit(f"{name}: a selector does not select the pods")
+        if set_name not in by_kind(documents, "Role")["nomad"]["rules"][0]["resourceNames"]:
+            sys.exit(f"{name}: the pods of {set_name} may not read it")
+    for job in by_kind(documents, "CronJob").values():
+        labels = job["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"]
+        if any(service["spec"]["selector"].items() <= labels.items() for service in services.values()):
+            sys.exit(f"{name}: a service selects the pods of a job")
+    say(f"{name}: {len(documents)} documents are valid")
+
+
+def check_chart():
+    """Checks the chart with several values, and that it refuses those that cannot work."""
+    run("helm", "lint", "--strict", CHART)
+    check("helm/default", chart())
+    check("helm/open", chart('networkKeySecret=""', 'zoneSpread="DoNotSchedule"', 'storage.className="fast"'))
+    check("helm/earth", chart('env={"NODE_WORLD_KIND": "earth"}', 'groups=[{"name": "1", "replicas": 5, "position": [-74, 40.7]}]', "backup.enabled=false"))
+    group = {"name": "a", "replicas": 3, "position": [1, 1]}
+    refused = {
+        "both at 1,1": [group, {**group, "name": "b"}],
+        "two groups are named a": [group, {**group, "position": [2, 2]}],
+        "maxPeers is 16": [{**group, "replicas": 17}],
+        "52 characters": [{**group, "name": "a" * 50}],
+        "position": [{**group, "position": [1]}],
+    }
+    for reason, groups in refused.items():
+        done = subprocess.run(["helm", "template", "nomad", CHART, f"--set-json=groups={json.dumps(groups)}"], capture_output=True, text=True)
+        if done.returncode == 0 or reason not in done.stderr:
+            sys.exit(f"{groups} is not refused with {reason!r}: {done.stderr}")
+
+
+def main():
+    """Checks each kustomization, and the chart."""
+    for folder in sorted((ROOT / "deploy/kubernetes").iterdir()):
+        check(f"kubernetes/{folder.name}", rendered(folder))
+    check_chart()
 
     # What is shown of a unit that is not installed goes to standard output, with the sum at its end.
     sum_line = run("systemd-analyze", "security", "--offline=true", ROOT / "deploy/systemd/nomad.service").splitlines()[-1]

@@ -91,7 +91,7 @@ def check_stateful_set(secrets, metrics_token):
         check_names(of.pods[0].host, [*names, endpoint["tlsConfig"]["serverName"]])
         statefulset.under_load("4 to 3", of, lambda: (of.scale(3), wait("three pods are the group", 30, of.group)))
 
-    statefulset.play(played, scenario)
+    statefulset.play(scenario, played)
 
 
 def main():

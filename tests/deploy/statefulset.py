@@ -5,6 +5,7 @@ manifest has them, the hook before a stop, the grace period, the order of a roll
 write all the while: an operation counts from its first try to its success.
 """
 
+import itertools
 import json
 import random
 import re
@@ -31,15 +32,17 @@ FAILING = 2.0
 class StatefulSet:
     """The set, its pods, and what is told of it at the address where its pods ask."""
 
-    def __init__(self, documents):
-        [self.manifest] = by_kind(documents, "StatefulSet").values()
+    addresses = itertools.count(10)
+
+    def __init__(self, documents, name="nomad"):
+        self.name = name
+        self.manifest = by_kind(documents, "StatefulSet")[name]
         spec = self.manifest["spec"]
         self.pod = spec["template"]["spec"]
         [self.container] = self.pod["containers"]
         self.headless = f"{spec['serviceName']}.default.svc"
         self.replicas = 0
         self.pods = {}
-        self.last_address = 9
         # The folder that stands for each Secret, by name.
         self.secrets = {}
         self.is_over = False
@@ -80,15 +83,15 @@ class StatefulSet:
 class Proxy(BaseHTTPRequestHandler):
     """Tells pods of their set, as the container beside them does."""
 
-    of = None
+    sets = ()
 
     def do_GET(self):
         """Answers."""
-        is_known = self.path == "/apis/apps/v1/namespaces/default/statefulsets/nomad"
-        self.send_response(200 if is_known else 404)
+        found = [of for of in self.sets if self.path == f"/apis/apps/v1/namespaces/default/statefulsets/{of.name}"]
+        self.send_response(200 if found else 404)
         self.end_headers()
-        spec = {**self.of.manifest["spec"], "replicas": self.of.replicas}
-        self.wfile.write(json.dumps({**self.of.manifest, "spec": spec} if is_known else {}).encode())
+        for of in found:
+            self.wfile.write(json.dumps({**of.manifest, "spec": {**of.manifest["spec"], "replicas": of.replicas}}).encode())
 
     def log_message(self, *_):
         """Says nothing."""
@@ -105,13 +108,13 @@ class Pod:
 
     def start(self):
         """Makes the container, with a new address."""
-        self.set.last_address += 1
-        address = f"{SUBNET}.{self.set.last_address}"
-        known = {"POD_IP": address, "POD_NAMESPACE": "default", "POD_NAME": self.name}
+        address = f"{SUBNET}.{next(self.set.addresses)}"
+        fields = {"status.podIP": address, "metadata.namespace": "default", "metadata.name": self.name}
+        known = {}
         settings = []
         for variable in self.set.container["env"]:
             name = variable["name"]
-            value = variable.get("value", known.get(name, ""))
+            value = variable["value"] if "value" in variable else fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             # In a pod the proxy is at the pod's own address, here at that of the bridge.
             value = value.replace("127.0.0.1:8001", f"{SUBNET}.1:{PROXY_PORT}")
             known[name] = re.sub(r"\$\((\w+)\)", lambda found: known[found[1]], value)
@@ -123,10 +126,10 @@ class Pod:
             folder = self.set.secrets[volume["secret"]["secretName"]]
             settings += ["--volume", f"{folder}:{mounts[volume['name']]['mountPath']}:ro"]
         podman(
-            "run", "-d", "--replace", "--name", f"{NETWORK}-{self.ordinal}", "--hostname", self.name,
+            "run", "-d", "--replace", "--name", f"{NETWORK}-{self.name}", "--hostname", self.name,
             "--network", NETWORK, "--ip", address, "--network-alias", self.set.headless,
             "--user", f"{context['runAsUser']}:{context['runAsGroup']}", "--read-only", "--cap-drop=all",
-            "--volume", f"{NETWORK}-{self.ordinal}:{mount['mountPath']}", *settings, "nomad",
+            "--volume", f"{NETWORK}-{self.name}:{mount['mountPath']}", *settings, "nomad", *self.set.container.get("args", []),
         )  # fmt: skip
         self.host = f"{address}:8080"
         self.is_running = True
@@ -162,7 +165,7 @@ class Pod:
         grace = self.set.pod["terminationGracePeriodSeconds"]
         begun = time.monotonic()
         hook = self.set.container.get("lifecycle", {}).get("preStop")
-        name = f"{NETWORK}-{self.ordinal}"
+        name = f"{NETWORK}-{self.name}"
         if hook:
             command = ["podman", "exec", name, *hook["exec"]["command"]]
             done = subprocess.run(command, capture_output=True, text=True, timeout=grace)
@@ -290,29 +293,30 @@ def main(of):
         fail(f"the group was {group}, and is {after}")
 
 
-def clear():
+def clear(sets):
     """Removes all that the play has made."""
-    names = [f"{NETWORK}-{ordinal}" for ordinal in range(8)]
+    names = [f"{NETWORK}-{of.name}-{ordinal}" for of in sets for ordinal in range(8)]
     podman("rm", "-f", *names, check=False)
     podman("volume", "rm", "-f", *names, check=False)
     podman("network", "rm", "-f", NETWORK, check=False)
 
 
-def play(played, scenario):
-    """Runs a scenario on a set, and removes all afterwards."""
-    Proxy.of = played
+def play(scenario, *sets):
+    """Runs a scenario on some sets, and removes all afterwards."""
+    Proxy.sets = sets
     proxy = ThreadingHTTPServer(("0.0.0.0", PROXY_PORT), Proxy)
     threading.Thread(target=proxy.serve_forever, daemon=True).start()
-    clear()
+    clear(sets)
     try:
         podman("network", "create", "--subnet", f"{SUBNET}.0/24", NETWORK)
-        scenario(played)
+        scenario(*sets)
     finally:
-        played.is_over = True
-        clear()
+        for of in sets:
+            of.is_over = True
+        clear(sets)
     if FAILURES:
         sys.exit(f"{len(FAILURES)} failures")
 
 
 if __name__ == "__main__":
-    play(StatefulSet(list(yaml.safe_load_all(rendered(ROOT / "deploy/kubernetes/base")))), main)
+    play(main, StatefulSet(list(yaml.safe_load_all(rendered(ROOT / "deploy/kubernetes/base")))))

@@ -120,6 +120,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: NODE_LISTEN, value: 0.0.0.0}
             - {name: NODE_NETWORKHOSTNAMES_PEERSERVER, value: $(POD_IP)}
             - {name: NODE_NETWORKHOSTNAMES_SUPERPEERSERVER, value: $(POD_IP)}

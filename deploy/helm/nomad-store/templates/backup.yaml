@@ -1,0 +1,76 @@
+{{- if .Values.backup.enabled }}
+{{- /* Not the nodes' labels, by which the services select. */}}
+{{- $labels := printf "app.kubernetes.io/name: nomad-backup, app.kubernetes.io/instance: %q" .Release.Name }}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ .Release.Name }}-backup
+  labels: { {{ $labels }} }
+  annotations: {helm.sh/resource-policy: keep}
+spec: {{- include "nomad.claim" .Values.backup.storage | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ .Release.Name }}-backup
+  labels: { {{ $labels }} }
+spec:
+  schedule: {{ .Values.backup.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: {{ int .Values.backup.deadlineSeconds }}
+      template:
+        metadata:
+          labels: { {{ $labels }} }
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext: {{- include "nomad.podSecurity" . | nindent 12 }}
+          initContainers:
+            - name: shell
+              image: {{ .Values.backup.shellImage | quote }}
+              command: [/bin/busybox, sh, -c, cp /bin/busybox /tools/ && /tools/busybox --install -s /tools]
+              securityContext: {{ include "nomad.containerSecurity" . }}
+              volumeMounts:
+                - {name: tools, mountPath: /tools}
+          containers:
+            - name: backup
+              image: {{ .Values.image | quote }}
+              # Only a complete snapshot gets its name, and only then are older ones deleted.
+              command:
+                - /tools/sh
+                - -c
+                - |
+                  set -eu -o pipefail
+                  cd /backup
+                  nomad snapshot | gzip > incomplete
+                  sync incomplete
+                  mv incomplete "`date -u +%Y%m%dT%H%M%SZ`.snapshot.gz"
+                  ls -r *.snapshot.gz | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm
+              env:
+                - {name: PATH, value: "/usr/bin:/tools"}
+                - name: NOMAD_URL
+                  value: http{{ if .Values.networkKeySecret }}s{{ end }}://{{ .Release.Name }}-client:8080
+                {{- if .Values.networkKeySecret }}
+                - {name: SECURITY_NETWORKKEY, value: /etc/nomad/secrets/network.key}
+                {{- end }}
+              resources:
+                requests: {cpu: 100m, memory: 64Mi}
+                limits: {memory: 1Gi}
+              securityContext: {{ include "nomad.containerSecurity" . }}
+              volumeMounts:
+                - {name: tools, mountPath: /tools, readOnly: true}
+                - {name: backup, mountPath: /backup}
+                {{- if .Values.networkKeySecret }}
+                - {name: network-key, mountPath: /etc/nomad/secrets, readOnly: true}
+                {{- end }}
+          volumes:
+            - {name: tools, emptyDir: {sizeLimit: 16Mi}}
+            - {name: backup, persistentVolumeClaim: {claimName: {{ .Release.Name }}-backup}}
+            {{- if .Values.networkKeySecret }}
+            - {{ include "nomad.keyVolume" . }}
+            {{- end }}
+{{- end }}

@@ -1,0 +1,45 @@
+#   nomad network init secrets
+#   kubectl create secret generic nomad-network --from-file=secrets/network.key
+#   helm install nomad deploy/helm/nomad-store --set image=registry.example.org/nomad:1
+
+# deploy/build-image.sh builds it.
+image: nomad:latest
+
+# One StatefulSet each, named RELEASE-NAME. A group's cell is the part of the world that is nearest to its position.
+# A position is [x, y], or on the Earth [longitude, latitude].
+groups:
+  - {name: west, replicas: 3, position: [2.5, 5]}
+  - {name: east, replicas: 3, position: [7.5, 5]}
+
+# The most pods that a group can be scaled to. A group takes it when it is founded.
+maxPeers: 16
+
+# Configuration keys for all nodes, as environment variables with quoted values, such as NODE_WORLD_KIND: "earth".
+env: {}
+
+# The Secret with network.key. With "" the network is open: any pod of the namespace has full access.
+networkKeySecret: nomad-network
+
+# Each group's pods are spread over zones and over machines. With DoNotSchedule, a pod waits instead of crowding a zone.
+zoneSpread: ScheduleAnyway
+
+# Of each node. The class "" is the cluster's default.
+storage: {size: 1Gi, className: ""}
+resources:
+  requests: {cpu: 100m, memory: 256Mi}
+  limits: {memory: 1Gi}
+
+# Snapshots of all groups, in the volume claim RELEASE-backup, which an uninstall retains.
+backup:
+  enabled: true
+  schedule: "0 3 * * *"
+  # The number of snapshots to retain.
+  keep: 7
+  # A backup that takes longer fails.
+  deadlineSeconds: 21600
+  storage: {size: 10Gi, className: ""}
+  # Supplies the shell that nomad's image lacks. Its /bin/busybox must be statically linked.
+  shellImage: docker.io/library/busybox:1.37-musl
+
+# Of the sidecar through which a terminating pod reads its StatefulSet.
+kubectlImage: registry.k8s.io/kubectl:v1.33.0
