@@ -171,6 +171,9 @@ pub(super) enum CliError {
     /// `nomad dev` was asked for zero nodes.
     #[error("--peers 0 and --super-peers 0 make a network of no nodes")]
     NoNodes,
+    /// `nomad dev --demo` in a build without the web pages.
+    #[error("--demo needs the web pages, which this build lacks; build with the feature `web`")]
+    NoWebPages,
     /// `nomad dev` was asked for too many nodes.
     #[error("a network of {count} nodes is more than the {max} that run in one process")]
     TooManyNodes { count: u32, max: u32 },
@@ -204,6 +207,7 @@ impl CliError {
             | Self::NoValue
             | Self::NoOperations
             | Self::NoNodes
+            | Self::NoWebPages
             | Self::TooManyNodes { .. }
             | Self::Credentials(_)
             | Self::Config(_) => USAGE,
