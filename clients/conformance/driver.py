@@ -1,0 +1,147 @@
+"""The driver of the Python clients: `driver.py sync` or `driver.py asyncio`."""
+
+import asyncio
+import dataclasses
+import inspect
+import json
+import re
+import sys
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Any
+
+import nomad_store as nomad
+
+Json = dict[str, Any]
+
+OPERATIONS: dict[str, Callable[..., nomad.Operation]] = {
+    "get": nomad.Get,
+    "check": nomad.Check,
+    "put": nomad.Put,
+    "delete": nomad.Delete,
+    "increment": nomad.Increment,
+    "patch": nomad.Patch,
+    "touch": nomad.Touch,
+}
+
+AREAS: dict[str, Callable[[Any], object]] = {
+    "box": lambda it: nomad.Box(*it),
+    "circle": lambda it: nomad.Circle(it[:2], it[2]),
+    "polygon": nomad.Polygon,
+    "geojson": nomad.GeoJson,
+    "fence": nomad.Fence,
+    "around": lambda it: nomad.Around(*it),
+}
+
+
+def arguments(request: Json) -> Json:
+    """Converts a request's members into keyword arguments."""
+    converted = {}
+    for member, value in request.items():
+        name = re.sub("[A-Z]", lambda upper: "_" + upper[0].lower(), member)
+        if name.endswith("_ms"):
+            name, value = name.removesuffix("_ms"), value / 1000
+        elif name == "area":
+            [(shape, parameters)] = value.items()
+            value = AREAS[shape](parameters)
+        elif name == "operations":
+            value = [OPERATIONS[it["op"]](**arguments(it)) for it in value]
+        converted["merge_patch" if name == "patch" else name] = value
+    del converted["op"]
+    return converted
+
+
+def encode(value: Any) -> object:
+    if isinstance(value, bytes):
+        return value.decode()
+    if isinstance(value, nomad.Position):
+        return [it for it in dataclasses.astuple(value) if it is not None]
+    if isinstance(value, nomad.NomadError):
+        kind = type(value).__name__
+        return dict(kind=kind, message=str(value), code=value.code, operation=value.operation)
+    return {
+        re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
+        for field in dataclasses.fields(value)
+    }
+
+
+class Driver:
+    def __init__(self, is_sync: bool) -> None:
+        self.is_sync = is_sync
+        self.client: Any = None
+        self.streams: dict[str, Any] = {}
+
+    async def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        if self.is_sync:
+            return await asyncio.to_thread(function, *args, **kwargs)
+        result = function(*args, **kwargs)
+        return await result if inspect.isawaitable(result) else result
+
+    async def collect(self, items: Any) -> list[Any]:
+        if isinstance(items, AsyncIterator):
+            return [item async for item in items]
+        return await asyncio.to_thread(list, items)
+
+    async def close(self) -> None:
+        if self.client is not None:
+            await self.call(self.client.close)
+        self.streams.clear()
+
+    async def respond(self, request: Json) -> Json:
+        try:
+            return {"ok": await self.execute(request["op"], arguments(request))}
+        except nomad.NomadError as error:
+            return {"error": error}
+
+    async def execute(self, op: str, given: Json) -> object:
+        client, streams = self.client, self.streams
+        match op:
+            case "connect":
+                await self.close()
+                if "token_file" in given:
+                    given["token"] = Path(given.pop("token_file")).read_text
+                create = nomad.Client if self.is_sync else nomad.AsyncClient
+                self.client = create(given.pop("addresses"), ca=given.pop("ca_file", None), **given)
+            case "parallel":
+                return await asyncio.gather(*map(self.respond, given["requests"]))
+            case "update":
+
+                def append(old: nomad.Object | None) -> str:
+                    return f"{old.text if old else ''}{given['append']}"
+
+                return await self.call(client.update, given["id"], append)
+            case "list":
+                return [info.id for info in await self.collect(client.list(**given))]
+            case "nearby":
+                centre = given.pop("position", None) or given.pop("id")
+                return await self.collect(client.nearby(centre, **given))
+            case "within":
+                return await self.collect(client.within(**given))
+            case "watch" | "view":
+                if op in streams:
+                    await self.call(streams.pop(op).close)
+                selector = given.pop("area", None) or given.pop("ids", None)
+                streams[op] = await self.call(getattr(client, op), selector, **given)
+            case "next":
+                return await self.call(next if self.is_sync else anext, streams["watch"])
+            case "entries":
+                view = streams["view"]
+                return {"isCurrent": view.is_current, "entries": list(view.values())}
+            case "send" | "flush":
+                if "positions" not in streams:
+                    streams["positions"] = await self.call(client.positions)
+                return await self.call(getattr(streams["positions"], op), **given)
+            case _:
+                return await self.call(getattr(client, op), **given)
+        return None
+
+
+async def main() -> None:
+    driver = Driver(is_sync={"sync": True, "asyncio": False}[sys.argv[1]])
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        print(json.dumps(await driver.respond(json.loads(line)), default=encode), flush=True)
+    await driver.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

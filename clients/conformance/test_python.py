@@ -1,0 +1,160 @@
+"""What only the Python clients have."""
+
+import asyncio
+import logging
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import nomad_store as nomad
+from nodes import eventually, run_nomad
+from nomad_store._nodes import Nodes
+from nomad_store._view import Entries
+
+
+@pytest.fixture
+def store(group):
+    with nomad.Client(group.address) as store:
+        yield store
+
+
+def test_values_are_bytes_text_or_json(store):
+    for value, content_type, decoded in [
+        (bytes(range(256)), "application/octet-stream", "value"),
+        ("ä", "text/plain; charset=utf-8", "text"),
+        ({"ä": [1, None, 2**60]}, "application/json", "json"),
+    ]:
+        store.put("python:value", value)
+        found = store.get("python:value")
+        assert (getattr(found, decoded), found.content_type) == (value, content_type)
+
+
+def test_bad_arguments_are_invalid_and_change_nothing(store):
+    id = "python:invalid"
+    for call in [
+        lambda: store.put(id, None),
+        lambda: store.put(id, {1, 2}),
+        lambda: store.put(id, float("nan")),
+        lambda: store.put(id, bytes(5 << 20)),
+        lambda: store.put("\ud800", "x"),
+        lambda: store.put("x" * 100_000, "x"),
+        lambda: store.put(id, "x", content_type="a\r\nb: c"),
+        lambda: store.put(id, "x", position=(1,)),
+        lambda: store.put(id, "x", position="1,2"),
+        lambda: store.put(id, "x", ttl=0),
+        lambda: store.put(id, "x", mode="quick"),
+        lambda: store.put(id, "x", if_version=""),
+        lambda: store.put(id, "x", must_exist=True, must_not_exist=True),
+        lambda: store.update(id, lambda _: None),
+        lambda: store.batch([{"put": id}]),
+        lambda: store.transaction([nomad.Put(id, "x", ttl=-1)]),
+        lambda: store.count(nomad.Around(id, 1)),
+        lambda: store.watch([]),
+    ]:
+        with pytest.raises(nomad.Invalid):
+            call()
+    assert store.get(id) is None
+
+
+@pytest.mark.parametrize(
+    "address", ["", [], "ftp://a", "a:port", "a:99999", "http://a/path", "https://me:hunter2@a"]
+)
+def test_bad_address_is_invalid(address):
+    with pytest.raises(nomad.Invalid) as raised:
+        nomad.Client(address)
+    assert "hunter2" not in str(raised.value)
+
+
+def test_discovered_addresses_are_bounded_and_keep_tls():
+    nodes = Nodes("seed:1", is_secure=True)
+    nodes.learn(["http://plain:1", "", *(f"[::1]:{port}" for port in range(1, 100))])
+    assert nodes.all == ["https://seed:1", *(f"https://[::1]:{port}" for port in range(1, 65))]
+
+
+def test_view_drops_what_a_new_snapshot_lacks():
+    entries = Entries()
+    for kind, id, ids, is_current in [
+        ("enter", "a", "a", False),
+        ("enter", "b", "ab", False),
+        ("snapshotEnd", "", "ab", True),
+        ("gap", "", "ab", False),
+        ("enter", "b", "ab", False),
+        ("degraded", "", "ab", False),
+        ("snapshotEnd", "", "b", False),
+        ("recovered", "", "b", True),
+    ]:
+        entries.apply(nomad.Event(kind, id))
+        assert (list(entries.by_id), entries.is_current) == (list(ids), is_current)
+
+
+def test_update_function_may_call_the_client_and_raise(store):
+    store.put("python:source", "x")
+    store.update("python:copy", lambda _: store.get("python:source").text)
+    with pytest.raises(ZeroDivisionError):
+        store.update("python:copy", lambda _: 1 / 0)
+    assert store.get("python:copy").text == "x"
+
+
+def test_update_starts_again_if_the_object_expires_meanwhile(store):
+    id = "python:expiring"
+    store.put(id, "old", ttl=1)
+
+    def outlast(old):
+        if old is not None:
+            eventually(lambda: time.time() > old.expires_at and store.get(id) is None, True)
+        return "stale" if old else "new"
+
+    store.update(id, outlast)
+    assert (store.get(id).text, store.get(id).expires_at) == ("new", None)
+
+
+def test_close_ends_a_waiting_watch_and_the_thread(group):
+    threads = set(threading.enumerate())
+    store = nomad.Client(group.address)
+    [thread] = set(threading.enumerate()) - threads
+    watch, view = store.watch("python:silent"), store.view("python:silent")
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(list, watch)
+        store.get("python:silent")
+        store.close()
+        assert all(event.id == "" for event in waiting.result())
+    assert not thread.is_alive()
+    for call in [lambda: store.get("a"), lambda: len(view)]:
+        with pytest.raises(nomad.Invalid, match="closed"):
+            call()
+
+
+def test_watch_goes_on_after_a_cancelled_wait(group):
+    async def main():
+        async with nomad.AsyncClient(group.address) as store:
+            watch = await store.watch("python:late")
+            while (await anext(watch)).kind != "snapshotEnd":
+                pass
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(watch), 0.01)
+            await store.put("python:late", "x")
+            assert await anext(it.kind async for it in watch if it.id) == "put"
+
+    asyncio.run(main())
+
+
+def test_calls_share_a_token_that_is_never_logged(secure, secrets, caplog):
+    key = ["--network-key", secrets / "network.key"]
+    token, calls = run_nomad("token", "create", "python", "--grant", "admin", *key).strip(), []
+
+    async def fetch_token():
+        calls.append(await asyncio.sleep(0))
+        return token
+
+    async def main():
+        ca = (secrets / "ca.crt").read_text()
+        async with nomad.AsyncClient(secure.address, token=fetch_token, ca=ca) as store:
+            numbers = await asyncio.gather(*(store.increment("python") for _ in range(70)))
+            assert sorted(numbers) == list(range(1, 71))
+            assert list(await store.view("python")) == ["python"]
+
+    with caplog.at_level(logging.DEBUG):
+        asyncio.run(main())
+    assert len(calls) == 1 and caplog.text and token not in caplog.text
