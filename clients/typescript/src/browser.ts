@@ -1,0 +1,42 @@
+// The entry point for browsers, and the type declarations of both entry points.
+
+import { BaseClient } from "./client.js";
+import type { Platform } from "./platform.js";
+import type { Settings } from "./settings.js";
+
+export * from "./exports.js";
+
+const browser: Platform = {
+  request({ method, url, headers, body }) {
+    const controller = new AbortController();
+    // With `keepalive`, a page can delete its objects as it closes.
+    const options = { method, headers, body, signal: controller.signal, keepalive: method === "DELETE" };
+    const response = fetch(url, { ...options, cache: "no-store", redirect: "manual" }).then(async (incoming) => ({
+      status: incoming.status,
+      header: (name: string) => incoming.headers.get(name) ?? undefined,
+      body: new Uint8Array(await incoming.arrayBuffer()),
+    }));
+    return { response, maybeSent: true, abort: () => controller.abort() };
+  },
+
+  openSocket(url, protocols, { onOpen, onMessage, onClose }) {
+    const socket = new WebSocket(url, protocols);
+    socket.onopen = onOpen;
+    socket.onmessage = ({ data }) => onMessage(String(data));
+    socket.onclose = ({ code, reason }) => onClose(code, reason);
+    return socket;
+  },
+
+  close() {},
+};
+
+/** A client of a nomad network. */
+export class Client extends BaseClient {
+  /**
+   * Creates a client, and sends nothing.
+   * @param address one or several of `host:port`, `http://host:port` and `https://host:port`
+   */
+  constructor(address: string | readonly string[], settings: Settings = {}) {
+    super(address, settings, browser);
+  }
+}

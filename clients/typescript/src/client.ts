@@ -1,0 +1,290 @@
+// The calls of the client. clients/README.md defines them for all languages.
+
+import { NotFound, PreconditionFailed, Unavailable } from "./errors.js";
+import { type Area, type Position, queryArea, toPoint } from "./geometry.js";
+import { type Hit, type StoredObject, hitOf, objectOfResponse, versionOf } from "./objects.js";
+import {
+  type Condition, type IncrementOptions, type Operation, type OperationResult, type PutOptions,
+  batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isWrite, transactionOperation,
+} from "./operations.js";
+import type { HttpResponse, Platform } from "./platform.js";
+import { PositionStream } from "./positions.js";
+import { type Deadline, backoffMs } from "./scope.js";
+import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
+import { type Call, type Resend, Transport, parseJson } from "./transport.js";
+import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
+import { View, type ViewOptions } from "./view.js";
+import { Watch, type WatchOptions } from "./watch.js";
+import type { components } from "./wire.js";
+
+type Schemas = components["schemas"];
+type Headers = Record<string, string>;
+type IfVersion = Pick<Condition, "ifVersion">;
+type Request = Omit<Call<unknown>, "decode" | "isApplied">;
+
+export type Identity = Schemas["Identity"];
+export type World = Schemas["WorldSides"];
+
+export interface MoveOptions extends CallOptions {
+  mode?: Mode | "live";
+  /** Whole seconds from now. Without it, the expiry stays. */
+  ttl?: number;
+  /** Creates a missing object, with an empty value. */
+  upsert?: boolean;
+}
+
+export interface ListOptions extends CallOptions {
+  prefix?: string;
+  /** Items per request; default 100. */
+  pageSize?: number;
+}
+
+export interface ListedObject {
+  id: string;
+  version: string;
+  sizeBytes: number;
+  contentType?: string;
+  /** In Unix seconds. */
+  expiresAt?: number;
+}
+
+export interface CountOptions extends ModeOptions {
+  prefix?: string;
+}
+
+export interface QueryOptions extends CountOptions, ListOptions {
+  /** Ends the iterator after this many hits. */
+  limit?: number;
+  values?: boolean;
+}
+
+export interface NearbyOptions extends QueryOptions {
+  radius?: number;
+}
+
+const PAGE_SIZE = 100;
+
+function jsonRequest(method: string, path: string, body: unknown, headers: Headers = {}): Request {
+  return { method, path, headers: { "Content-Type": "application/json", ...headers }, body: toBytes(toJson(body)) };
+}
+
+const ttlHeader = (ttl?: number): Headers => ttl === undefined ? {} : { "Nomad-Ttl": String(checkInteger("ttl", ttl, 1)) };
+
+const resendOf = (mode: string, { ifVersion }: IfVersion = {}): Resend => (
+  mode !== "safe" ? "never" : ifVersion === undefined ? "withinWindow" : "untilDeadline"
+);
+
+/** Returns a handler that turns `NotFound` into a result. */
+const ifAbsent = <T>(result: T) => (error: unknown): T => {
+  if (error instanceof NotFound) return result;
+  throw error;
+};
+
+export class BaseClient {
+  readonly #transport: Transport;
+  readonly #mode: Mode;
+
+  protected constructor(address: string | readonly string[], settings: Settings, platform: Platform) {
+    this.#transport = new Transport(typeof address === "string" ? [address] : address, settings, platform);
+    this.#mode = checkMode(settings.mode ?? "safe");
+  }
+
+  /** Returns the object, or undefined if it is absent. */
+  async get(id: string, options: ModeOptions = {}): Promise<StoredObject | undefined> {
+    return await this.#get(id, this.#modeOf(options), this.#transport.deadline(options));
+  }
+
+  /** Creates or replaces an object, and returns its version. */
+  async put(id: string, value: Value, options: PutOptions & ModeOptions = {}): Promise<string> {
+    return await this.#put(id, value, options, ttlHeader(options.ttl), this.#transport.deadline(options));
+  }
+
+  /** Returns whether the object existed. */
+  async delete(id: string, options: IfVersion & ModeOptions = {}): Promise<boolean> {
+    const mode = this.#modeOf(options, conditionOf(options) !== undefined), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
+    return await this.#call({ method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options) }, options, () => true).catch(ifAbsent(false));
+  }
+
+  /** Adds to an integer, which starts at 0, and returns the result. Above 2^53, only a `bigint` is exact. */
+  increment(id: string, options: IncrementOptions & CallOptions & { by: bigint }): Promise<bigint>;
+  increment(id: string, options?: IncrementOptions & CallOptions & { by?: number }): Promise<number>;
+  async increment(id: string, options: IncrementOptions & CallOptions = {}): Promise<number | bigint> {
+    const request = jsonRequest("POST", `${objectPath(id)}/increment`, incrementBody(options), ttlHeader(options.ttl));
+    const number = await this.#edit(id, request, options, (response) => BigInt(parseJson<Schemas["Incremented"]>(response).numberText));
+    return typeof options.by === "bigint" ? number : Number(number);
+  }
+
+  /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
+  async patch(id: string, patch: Value, options: IfVersion & CallOptions & { ttl?: number } = {}): Promise<string> {
+    const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
+    return await this.#edit(id, jsonRequest("PATCH", objectPath(id), patch, headers), options, versionOf);
+  }
+
+  /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
+  async touch(id: string, ttl: number, options: IfVersion & CallOptions = {}): Promise<string> {
+    const headers = checkInteger("ttl", ttl, 0) === 0 ? { "Nomad-Expires": "0" } : ttlHeader(ttl);
+    return await this.#edit(id, { method: "POST", path: `${objectPath(id)}/touch`, headers }, options, versionOf);
+  }
+
+  /**
+   * Replaces a value with `change(object)`, and returns the new version. If another write comes
+   * between, it calls `change` again. The expiry and the content type stay.
+   */
+  async update(id: string, change: (object: StoredObject | undefined) => Value | Promise<Value>, options: CallOptions = {}): Promise<string> {
+    const deadline = this.#transport.deadline(options);
+    for (let races = 1; ; races++) {
+      const object = await this.#get(id, "safe", deadline), value = await change(object);
+      const condition = object ? { ifVersion: object.version, contentType: object.contentType } : { mustNotExist: true };
+      try {
+        return await this.#put(id, value, condition, object?.expiresAt ? { "Nomad-Expires": String(object.expiresAt) } : {}, deadline);
+      } catch (error) {
+        if (!(error instanceof PreconditionFailed)) throw error;
+      }
+      const waitMs = backoffMs(races);
+      if (waitMs >= deadline.remainingMs) throw new Unavailable(`other writes have changed ${JSON.stringify(id)} during each of ${races} updates; allow more time`);
+      await this.#transport.scope.sleep(waitMs);
+    }
+  }
+
+  /** Executes up to 1,000 operations independently. Check the `error` of each result. */
+  async batch(operations: readonly Operation[], options: ModeOptions = {}): Promise<OperationResult[]> {
+    const mode = this.#modeOf(options, operations.some(conditionOf));
+    const request = jsonRequest("POST", "/nomad/v1/batch", { operations: operations.map(batchOperation) }, { "Nomad-Mode": mode });
+    return await this.#execute({ ...request, resend: batchResend(operations, mode === "safe") }, operations, options);
+  }
+
+  /** Executes up to 64 operations, all or none. A get has no `object` if the transaction had to be resent. */
+  async transaction(operations: readonly Operation[], options: CallOptions = {}): Promise<OperationResult[]> {
+    const request = jsonRequest("POST", "/nomad/v1/transaction", { operations: operations.map(transactionOperation) }, { "Nomad-Mode": "safe" });
+    return await this.#execute({ ...request, resend: operations.some(isWrite) ? "withinWindow" : undefined }, operations, options);
+  }
+
+  /** Changes an object's position, but not its value. */
+  async move(id: string, position: Position, options: MoveOptions = {}): Promise<void> {
+    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), body: Schemas["NewPosition"] = toPoint(position);
+    const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || undefined });
+    await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {});
+  }
+
+  /** Iterates over the whole network's objects by id, without their values. */
+  async *list(options: ListOptions = {}): AsyncGenerator<ListedObject, void> {
+    const query = { scope: "network", prefix: options.prefix, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
+    for await (const { items } of this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
+      for (const { id, version, size, contentType, ttl } of items) {
+        yield { id, version, sizeBytes: size, contentType: contentType ?? undefined, expiresAt: ttl || undefined };
+      }
+    }
+  }
+
+  /** Iterates over the objects around a position, or around the object with an id, nearest first. */
+  async *nearby(centre: Position | string, options: NearbyOptions = {}): AsyncGenerator<Hit, void> {
+    const origin = typeof centre === "string" ? { around: checkId(centre) } : { x: toPoint(centre).x, y: toPoint(centre).y };
+    const request = { method: "GET", path: "/nomad/v1/nearby", headers: { "Nomad-Mode": this.#modeOf(options) } };
+    yield* this.#hits(request, { ...origin, radius: options.radius }, options);
+  }
+
+  /** Iterates over the objects in an area, by id. */
+  async *within(area: Area, options: QueryOptions = {}): AsyncGenerator<Hit, void> {
+    yield* this.#hits(this.#withinRequest(area, options), {}, options);
+  }
+
+  /** Counts the objects in an area. */
+  async count(area: Area, options: CountOptions = {}): Promise<number> {
+    const query = { count: true, prefix: options.prefix, partial: "refuse" };
+    let sum = 0;
+    for await (const { count } of this.#pages<Schemas["PlacePage"]>(this.#withinRequest(area, options), query, options)) sum += count ?? 0;
+    return sum;
+  }
+
+  /** Returns the events of some ids, an area, or a prefix. The watch starts with its first event. */
+  watch(options: WatchOptions = {}): Watch {
+    return new Watch(this.#transport, options);
+  }
+
+  /** Returns a map of the selected objects that updates itself, once it has its snapshot. */
+  view(options: ViewOptions = {}): Promise<View> {
+    return View.open(this.#transport, options);
+  }
+
+  /** Opens a stream of live moves. */
+  positions(options: CallOptions = {}): Promise<PositionStream> {
+    return PositionStream.open(this.#transport, options);
+  }
+
+  /** Returns the kind and the bounds of the world. */
+  async world(options: CallOptions = {}): Promise<World> {
+    return await this.#call({ method: "GET", path: "/nomad/v1/world" }, options, (response) => parseJson<Schemas["World"]>(response).world);
+  }
+
+  /** Returns the subject and the grants of the token. */
+  async whoami(options: CallOptions = {}): Promise<Identity> {
+    return await this.#call({ method: "GET", path: "/nomad/v1/whoami" }, options, parseJson<Identity>);
+  }
+
+  /** Ends the client's calls, connections and streams. */
+  close(): void {
+    this.#transport.scope.close();
+  }
+
+  #modeOf({ mode }: ModeOptions, hasCondition = false): Mode {
+    return checkMode(mode ?? (hasCondition ? "safe" : this.#mode));
+  }
+
+  #call<T>(request: Request, options: CallOptions, decode: Call<T>["decode"]): Promise<T> {
+    return this.#transport.call({ ...request, decode }, this.#transport.deadline(options));
+  }
+
+  #get(id: string, mode: Mode, deadline: Deadline): Promise<StoredObject | undefined> {
+    const decode = (response: HttpResponse) => objectOfResponse(id, response);
+    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, decode }, deadline).catch(ifAbsent(undefined));
+  }
+
+  #put(id: string, value: Value, options: PutOptions & ModeOptions, expiry: Headers, deadline: Deadline): Promise<string> {
+    const mode = this.#modeOf(options, conditionOf(options) !== undefined), { bytes, contentType } = encodeValue(value, options.contentType);
+    const position = options.position && { "Nomad-Position": Object.values(toPoint(options.position)).join() };
+    const headers = { "Content-Type": contentType, "Nomad-Mode": mode, ...expiry, ...position, ...conditionHeaders(options) };
+    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, resend: resendOf(mode, options), decode: versionOf }, deadline);
+  }
+
+  #edit<T>(id: string, request: Request, options: Condition & CallOptions, decode: Call<T>["decode"]): Promise<T> {
+    const headers = { ...request.headers, "Nomad-Mode": "safe", ...conditionHeaders(options) };
+    return this.#call({ ...request, id, headers, resend: resendOf("safe", options) }, options, decode);
+  }
+
+  #execute(request: Request, operations: readonly Operation[], options: CallOptions): Promise<OperationResult[]> {
+    // The caller may reuse its array while the call runs.
+    const sent = [...operations];
+    return this.#transport.call({
+      ...request,
+      id: sent[0]?.id,
+      decode: (response, wasUncertain) => decodeResults(sent, parseJson(response), wasUncertain, response.header("nomad-request-id")),
+      isApplied: (results) => results.every(({ error }) => !error),
+    }, this.#transport.deadline(options));
+  }
+
+  #withinRequest(area: Area, options: ModeOptions): Request {
+    return jsonRequest("POST", "/nomad/v1/within", queryArea(area), { "Nomad-Mode": this.#modeOf(options) });
+  }
+
+  async *#pages<Page extends { next?: string | null }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
+    let cursor: string | undefined;
+    do {
+      const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson<Page>);
+      yield page;
+      cursor = page.next ?? undefined;
+    } while (cursor !== undefined);
+  }
+
+  async *#hits(request: Request, origin: Query, options: QueryOptions): AsyncGenerator<Hit, void> {
+    const { prefix, values = false, pageSize = PAGE_SIZE } = options;
+    let left = options.limit === undefined ? Infinity : checkInteger("limit", options.limit, 0);
+    if (left === 0) return;
+    const query = { ...origin, prefix, value: values || undefined, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
+    for await (const { items } of this.#pages<Schemas["PlacePage"]>(request, query, options)) {
+      for (const item of items) {
+        yield hitOf(item, values);
+        if (--left === 0) return;
+      }
+    }
+  }
+}

@@ -1,0 +1,14 @@
+// The public items besides `Client`.
+
+export type { CountOptions, Identity, ListedObject, ListOptions, MoveOptions, NearbyOptions, QueryOptions, World } from "./client.js";
+export {
+  EditRefused, Invalid, NomadError, NotDone, NotFound, OutcomeUnknown, PermissionDenied, PreconditionFailed, Unauthenticated, Unavailable,
+} from "./errors.js";
+export { type Area, type Around, Point, type Position } from "./geometry.js";
+export type { Entry, Hit, StoredObject } from "./objects.js";
+export type { Condition, IncrementOptions, Operation, OperationResult, PutOptions } from "./operations.js";
+export type { PositionStream, RefusedMove } from "./positions.js";
+export type { CallOptions, Mode, ModeOptions, Settings } from "./settings.js";
+export type { Value } from "./values.js";
+export type { View, ViewOptions } from "./view.js";
+export type { EventKind, ObjectEventKind, Watch, WatchEvent, WatchOptions } from "./watch.js";

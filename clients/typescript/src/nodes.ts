@@ -1,0 +1,50 @@
+// The nodes that a client uses.
+
+import { Invalid } from "./errors.js";
+import type { components } from "./wire.js";
+
+const DISCOVERED_MAX = 64;
+
+/** Returns the origin of an address, or undefined if it is malformed or has more than an origin. */
+function originOf(address: string, scheme: string): string | undefined {
+  try {
+    const url = new URL(address.includes("://") ? address : `${scheme}//${address}`);
+    return /^https?:$/.test(url.protocol) && url.href === `${url.origin}/` ? url.origin : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+export class Nodes {
+  /** The origin of the node in use. */
+  current: string;
+  /** The given origins, then the discovered ones. */
+  all: readonly string[];
+  readonly #given: readonly string[];
+  readonly #scheme: string;
+
+  constructor(addresses: readonly string[], isSecure: boolean) {
+    this.all = this.#given = [...new Set(addresses.map((address) => {
+      const origin = originOf(address, isSecure ? "https:" : "http:");
+      if (origin) return origin;
+      // A user name, query or fragment may hold a secret.
+      const shown = /[@?#]/.test(address) ? "with a user, query or fragment" : JSON.stringify(address);
+      throw new Invalid(`the address ${shown} is invalid; write host:port, http://host:port or https://host:port`);
+    }))];
+    const [first] = this.#given;
+    if (!first) throw new Invalid("there is no address; give at least one, such as localhost:8080");
+    this.current = first;
+    this.#scheme = new URL(first).protocol;
+  }
+
+  /** Goes to the next node, unless a concurrent call has already left the failed one. */
+  leave(failed: string): void {
+    if (this.current === failed) this.current = this.all[(this.all.indexOf(failed) + 1) % this.all.length] ?? failed;
+  }
+
+  /** Replaces the discovered nodes. A node lists its own group first. */
+  update({ groups }: components["schemas"]["Groups"]): void {
+    const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? []);
+    this.all = [...new Set([...this.#given, ...listed])].slice(0, this.#given.length + DISCOVERED_MAX);
+  }
+}

@@ -1,0 +1,87 @@
+// What reads, queries and watches return.
+
+import { Invalid } from "./errors.js";
+import { Point, decodePoint } from "./geometry.js";
+import type { HttpResponse } from "./platform.js";
+import { fromBase64, toText } from "./values.js";
+import type { components } from "./wire.js";
+
+type Schemas = components["schemas"];
+
+/** Decodes a value. Both methods throw `Invalid` if the value was not requested, or a watch has omitted it. */
+export interface Decoders {
+  text(): string;
+  json<T = unknown>(): T;
+}
+
+/** An object in a view. */
+export interface Entry extends Decoders {
+  readonly id: string;
+  readonly version?: string;
+  readonly position?: Point;
+  /** From the centre of a circle, as of the object's last event. */
+  readonly distance?: number;
+  /** Only with `values`. A watch omits one of more than 16 KiB. */
+  readonly value?: Uint8Array;
+}
+
+/** An object that a query has found. */
+export interface Hit extends Entry {
+  readonly version: string;
+  readonly position: Point;
+}
+
+export interface StoredObject extends Decoders {
+  readonly id: string;
+  readonly value: Uint8Array;
+  readonly version: string;
+  readonly contentType?: string;
+  /** In Unix seconds. */
+  readonly expiresAt?: number;
+  readonly position?: Point;
+}
+
+class Item implements Decoders {
+  declare readonly id?: string;
+  declare readonly value?: Uint8Array;
+
+  text(): string {
+    if (this.value) return toText(this.value);
+    throw new Invalid(`the value of ${JSON.stringify(this.id)} was not sent: pass values: true, or get the object if it has more than 16 KiB`);
+  }
+
+  json<T>(): T {
+    return JSON.parse(this.text()) as T;
+  }
+}
+
+export const withDecoders = <T extends object>(fields: T): T & Decoders => Object.assign(new Item(), fields);
+
+export function versionOf(response: HttpResponse): string {
+  const etag = response.header("etag");
+  if (!etag) throw new Error("it has no ETag");
+  // A proxy that compresses the body makes the tag weak.
+  return etag.replace(/^W\/|"/g, "");
+}
+
+export function objectOfResponse(id: string, response: HttpResponse): StoredObject {
+  const [x, y, z] = response.header("nomad-position")?.split(",").map(Number) ?? [];
+  return withDecoders({
+    id,
+    value: response.body,
+    version: versionOf(response),
+    contentType: response.header("content-type"),
+    expiresAt: Number(response.header("nomad-expires")) || undefined,
+    position: x === undefined || y === undefined ? undefined : new Point(x, y, z),
+  });
+}
+
+export function objectOfJson({ id, value, version, contentType, ttl, position }: Schemas["GameObject"]): StoredObject {
+  const point = position ? decodePoint(position) : undefined;
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point });
+}
+
+export function hitOf({ id, version, position, distance, value }: Schemas["PlaceItem"], hasValues: boolean): Hit {
+  const bytes = hasValues ? fromBase64(value ?? "") : undefined;
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes });
+}

@@ -1,0 +1,156 @@
+// Conditions, and the operations of batches and transactions.
+
+import { Invalid, type NomadError, isUncertainStatus, outcomeUnknown, problemError } from "./errors.js";
+import { type Position, toPoint } from "./geometry.js";
+import { type StoredObject, objectOfJson } from "./objects.js";
+import type { Resend } from "./transport.js";
+import { type Value, checkHeader, checkId, checkInteger, encodeValue, toBase64 } from "./values.js";
+import type { components } from "./wire.js";
+
+type Schemas = components["schemas"];
+
+/** At most one of these. */
+export interface Condition {
+  ifVersion?: string;
+  mustExist?: boolean;
+  mustNotExist?: boolean;
+}
+
+export interface PutOptions extends Condition {
+  contentType?: string;
+  /** Whole seconds from now. Without it, the object does not expire. */
+  ttl?: number;
+  /** Without it, the object stays where it is. */
+  position?: Position;
+}
+
+export interface IncrementOptions extends Omit<Condition, "mustNotExist"> {
+  /** Default 1. */
+  by?: number | bigint;
+  /** A JSON Pointer to the member to change. Without it, the whole value is an integer. */
+  pointer?: string;
+  min?: number | bigint;
+  max?: number | bigint;
+  /** Whole seconds from now. Without it, the expiry stays. */
+  ttl?: number;
+}
+
+export type Operation = { id: string } & Condition & (
+  | { op: "get" | "check" | "delete" }
+  | { op: "put"; value: Value } & PutOptions
+  | { op: "increment" } & IncrementOptions
+  | { op: "patch"; patch: Value; ttl?: number }
+  | { op: "touch"; ttl: number }
+);
+
+export interface OperationResult {
+  version?: string;
+  /** The result of an increment, rounded above 2^53. */
+  number?: number;
+  /** The same, exact. */
+  bigint?: bigint;
+  /** The result of a get, unless the object is absent. */
+  object?: StoredObject;
+  /** Only in a batch. */
+  error?: NomadError;
+}
+
+/** A batch would ignore any other condition. */
+const BATCH_CONDITIONS: Record<string, readonly string[] | undefined> = {
+  get: [],
+  put: ["ifVersion", "mustNotExist"],
+  delete: ["ifVersion"],
+  increment: ["ifVersion", "mustExist"],
+  patch: ["ifVersion"],
+  touch: ["ifVersion"],
+};
+
+/** Returns the name of the condition, if there is one. */
+export function conditionOf({ ifVersion, mustExist, mustNotExist }: Condition): keyof Condition | undefined {
+  const given: (keyof Condition)[] = [];
+  if (ifVersion !== undefined && checkHeader("ifVersion", ifVersion)) given.push("ifVersion");
+  if (mustExist) given.push("mustExist");
+  if (mustNotExist) given.push("mustNotExist");
+  if (given.length > 1) throw new Invalid(`the call has the conditions ${given.join(" and ")}; give only one`);
+  return given[0];
+}
+
+export function conditionHeaders(condition: Condition): Record<string, string> {
+  switch (conditionOf(condition)) {
+    case "ifVersion": return { "If-Match": `"${condition.ifVersion}"` };
+    case "mustExist": return { "If-Match": "*" };
+    case "mustNotExist": return { "If-None-Match": "*" };
+    case undefined: return {};
+  }
+}
+
+/** A node takes integers as strings too, which JSON does not round. */
+function integer(name: string, value: number | bigint | undefined): number | undefined {
+  if (typeof value === "bigint") return String(value) as unknown as number;
+  if (value === undefined || Number.isSafeInteger(value)) return value;
+  throw new Invalid(`${name} is ${value}, but must be a whole number; above 2^53, give a bigint`);
+}
+
+export function incrementBody({ by, pointer, min, max }: IncrementOptions): Schemas["NewIncrement"] {
+  return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max) };
+}
+
+/** Rounds up, so that an object lives for at least its ttl. */
+const expiry = (ttl: number) => Math.ceil(Date.now() / 1000) + checkInteger("ttl", ttl, 1);
+
+export function transactionOperation(operation: Operation): Schemas["TransactionOperation"] {
+  const condition = conditionOf(operation);
+  const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
+  const target = { id: checkId(operation.id), version: operation.ifVersion, ...flag };
+  const ttlOf = ({ ttl }: { ttl?: number }) => ttl === undefined ? undefined : expiry(ttl);
+  switch (operation.op) {
+    case "get": return { get: target };
+    case "check": return { check: target };
+    case "delete": return { delete: target };
+    case "increment": return { increment: { ...target, ...incrementBody(operation), ttl: ttlOf(operation) } };
+    case "patch": return { patch: { ...target, patch: operation.patch, ttl: ttlOf(operation) } };
+    case "touch": return { touch: { ...target, ttl: operation.ttl === 0 ? 0 : expiry(operation.ttl) } };
+    case "put": {
+      const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
+      const position = operation.position && toPoint(operation.position);
+      return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
+    }
+    default: throw new Invalid(`op is ${JSON.stringify((operation as Operation).op)}, but must be get, put, delete, increment, patch, touch or check`);
+  }
+}
+
+export function batchOperation(operation: Operation): Schemas["TransactionOperation"] {
+  const { op } = operation, encoded = transactionOperation(operation), condition = conditionOf(operation), allowed = BATCH_CONDITIONS[op];
+  if (!allowed || (condition && !allowed.includes(condition))) {
+    throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${condition}` : ""}; use a transaction`);
+  }
+  return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
+}
+
+export const isWrite = ({ op }: Operation): boolean => op !== "get" && op !== "check";
+
+export function batchResend(operations: readonly Operation[], isSafe: boolean): Resend | undefined {
+  const written = operations.filter(isWrite).map(({ id }) => id);
+  if (written.length === 0) return undefined;
+  return isSafe && new Set(written).size === written.length ? "withinWindow" : "never";
+}
+
+export function decodeResults(
+  operations: readonly Operation[], { results }: Schemas["BatchResults"], wasUncertain: boolean, requestId?: string,
+): OperationResult[] {
+  return operations.map((operation, index) => {
+    const result = results[index];
+    if (!result) throw new Error("a result is missing");
+    const { status, code, detail, version, numberText, object } = result;
+    if (status === 404 && (operation.op === "get" || operation.op === "delete")) return {};
+    if (status >= 400) {
+      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId });
+      return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
+    }
+    return {
+      ...version && { version },
+      ...numberText && { number: Number(numberText), bigint: BigInt(numberText) },
+      ...object && { object: objectOfJson(object) },
+    };
+  });
+}

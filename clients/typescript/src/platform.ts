@@ -1,0 +1,42 @@
+// What the client needs from Node.js or a browser.
+
+export interface HttpRequest {
+  method: string;
+  url: string;
+  headers: Record<string, string>;
+  body?: Uint8Array<ArrayBuffer>;
+}
+
+export interface HttpResponse {
+  status: number;
+  /** Takes a name in lower case. */
+  header(name: string): string | undefined;
+  body: Uint8Array;
+}
+
+export interface Exchange {
+  response: Promise<HttpResponse>;
+  /** False only if it is certain that no byte of the request has left. */
+  readonly maybeSent: boolean;
+  abort(): void;
+}
+
+export interface SocketHandlers {
+  onOpen: () => void;
+  onMessage: (text: string) => void;
+  /** Also called if the socket never opens. */
+  onClose: (code: number, reason: string) => void;
+}
+
+export interface Socket {
+  send(text: string): void;
+  close(): void;
+  /** Stops or resumes reading. A browser cannot. */
+  setPaused?(isPaused: boolean): void;
+}
+
+export interface Platform {
+  request(request: HttpRequest): Exchange;
+  openSocket(url: string, protocols: string[], handlers: SocketHandlers): Socket;
+  close(): void;
+}

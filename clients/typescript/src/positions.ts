@@ -1,0 +1,135 @@
+// A stream of live moves.
+
+import { Invalid, OutcomeUnknown, Unavailable, streamError } from "./errors.js";
+import { type Point, type Position, toPoint } from "./geometry.js";
+import { Dialer, type Link, type Message } from "./link.js";
+import { Deadline, backoffMs } from "./scope.js";
+import type { CallOptions } from "./settings.js";
+import type { Transport } from "./transport.js";
+import { checkId } from "./values.js";
+
+const WAITING_MAX = 10_000;
+const MESSAGE_MOVES_MAX = 400;
+const REFUSED_MAX = 100;
+
+export interface RefusedMove {
+  id: string;
+  code: string;
+  message: string;
+}
+
+type Moves = Map<string, Point>;
+type Refusals = NonNullable<NonNullable<Message["acks"]>[number]["refused"]>;
+
+export class PositionStream {
+  readonly #transport: Transport;
+  readonly #dialer: Dialer;
+  #link: Link | undefined;
+  /** The newest unsent position of each id. */
+  readonly #waiting: Moves = new Map();
+  readonly #refused: RefusedMove[] = [];
+  #seq = 0;
+  /** Runs while there are unacknowledged moves. */
+  #sender: Promise<void> | undefined;
+  #failure: Error | undefined;
+
+  private constructor(transport: Transport, dialer: Dialer) {
+    this.#transport = transport;
+    this.#dialer = dialer;
+  }
+
+  static async open(transport: Transport, options: CallOptions): Promise<PositionStream> {
+    const deadline = transport.deadline(options);
+    const stream = new PositionStream(transport, new Dialer(transport, transport.scope.child(), deadline));
+    try {
+      stream.#link = await stream.#dialer.connect();
+      transport.checkOpen();
+    } catch (error) {
+      stream.close();
+      throw error;
+    }
+    stream.#dialer.onStarted();
+    stream.#dialer.onProgress();
+    return stream;
+  }
+
+  /** Moves an object soon. A newer position replaces one that is not sent yet. */
+  send(id: string, position: Position): void {
+    if (this.#dialer.scope.isClosed) throw this.#failure ?? new Invalid("the position stream is closed; open a new one");
+    if (this.#waiting.size >= WAITING_MAX && !this.#waiting.has(id)) {
+      throw new Unavailable(`the moves of ${WAITING_MAX} objects are waiting; await flush() before you send more`);
+    }
+    this.#waiting.set(checkId(id), toPoint(position));
+    this.#sender ??= this.#sendAll();
+  }
+
+  /** Waits until all moves are acknowledged. Returns those that were refused since the last flush, at most 100. */
+  async flush(options: CallOptions = {}): Promise<RefusedMove[]> {
+    const { remainingMs } = this.#transport.deadline(options);
+    const isSent = !this.#sender || await this.#transport.scope.wait(this.#sender.then(() => true), remainingMs);
+    if (this.#failure) throw this.#failure;
+    if (!isSent || (this.#dialer.scope.isClosed && this.#waiting.size > 0)) {
+      throw new OutcomeUnknown(`some moves are not acknowledged${this.#dialer.scope.isClosed ? ", and the stream is closed" : " yet; flush again"}`);
+    }
+    return this.#refused.splice(0);
+  }
+
+  /** Drops the moves that are not sent. */
+  close(): void {
+    this.#dialer.scope.close();
+  }
+
+  async #sendAll(): Promise<void> {
+    // Lets the caller add the rest of its moves to the first message.
+    await Promise.resolve();
+    try {
+      for (let stalls = 0; this.#waiting.size > 0;) {
+        // A node closes an idle stream, which is no reason to leave it.
+        const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#dialer.connect();
+        if (!link) break;
+        const moves: Moves = new Map();
+        for (const [id, position] of this.#waiting) {
+          this.#waiting.delete(id);
+          if (moves.set(id, position).size === MESSAGE_MOVES_MAX) break;
+        }
+        await this.#deliver(link, moves);
+        for (const [id, position] of moves) if (!this.#waiting.has(id)) this.#waiting.set(id, position);
+        stalls = moves.size > 0 && !link.isClosed ? stalls + 1 : 0;
+        if (stalls > 0) await this.#dialer.scope.sleep(backoffMs(stalls));
+      }
+    } catch (error) {
+      this.#failure = error as Error;
+      this.close();
+    }
+    this.#sender = undefined;
+  }
+
+  /** Sends one message, and leaves in `moves` those that must be sent again. */
+  async #deliver(link: Link, moves: Moves): Promise<void> {
+    try {
+      const refusals = await this.#exchange(link, moves);
+      const transient = refusals.filter(({ code }) => streamError(code) instanceof Unavailable), [first] = transient;
+      // A node that takes none of the moves may be cut off from the others.
+      if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.size) throw streamError(first.code, first.message);
+      const again = new Set(transient.map(({ id }) => id));
+      for (const id of moves.keys()) if (!again.has(id)) moves.delete(id);
+      for (const { id, code, message = "" } of refusals) {
+        if (!again.has(id) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
+      }
+      this.#dialer.onProgress();
+    } catch (error) {
+      this.#dialer.onFailure(link, error);
+    }
+  }
+
+  async #exchange(link: Link, moves: Moves): Promise<Refusals> {
+    const seq = ++this.#seq, deadline = new Deadline(this.#transport.attemptTimeoutMs);
+    link.send(JSON.stringify({ positions: { seq, moves: Array.from(moves, ([id, position]) => ({ id, position })) } }));
+    for (;;) {
+      const { acks = [], events = [] } = await link.receive(deadline.remainingMs);
+      const ack = acks.find((it) => it.seq === seq), error = events.find(({ kind }) => kind === "error");
+      if (ack) return ack.refused ?? [];
+      if (error) throw streamError(error.code, error.message);
+    }
+  }
+}

@@ -1,0 +1,109 @@
+// What the conformance suite cannot reach: arguments that only JavaScript has, and a browser's limits.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { buffer } from "node:stream/consumers";
+import { test } from "node:test";
+import { inspect } from "node:util";
+
+import { Client, Invalid, OutcomeUnknown, Unauthenticated, Unavailable } from "nomad-store";
+import { WebSocket, WebSocketServer } from "ws";
+
+import { Client as BrowserClient } from "../dist/browser.js";
+
+/** Starts a server that accepts and records every request, and returns a client of it. */
+async function start(t, { type = Client, scheme = "http", settings, onSocket } = {}) {
+  const requests = [];
+  const server = createServer(async (request, response) => {
+    requests.push({ headers: request.headers, body: [...await buffer(request)] });
+    response.writeHead(200, { "Nomad-Request-Id": "0", "ETag": '"v1"' }).end('{"numberText":"9007199254740993"}');
+  });
+  new WebSocketServer({ server }).on("connection", (socket) => socket.once("message", (text) => onSocket(socket, JSON.parse(text))));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const client = new type(`${scheme}://127.0.0.1:${server.address().port}`, { discover: false, ...settings });
+  t.after(() => {
+    client.close();
+    server.close().closeAllConnections();
+  });
+  return { client, requests };
+}
+
+const send = (socket, ...events) => socket.send(JSON.stringify({ events }));
+
+test("arguments that JSON or a URL would distort are refused, and nothing is sent", async (t) => {
+  const { client, requests } = await start(t);
+  const calls = [
+    () => client.put("a", undefined),
+    () => client.put("a", { hp: NaN }),
+    () => client.put("\ud800", ""),
+    () => client.put("a", "", { ifVersion: "" }),
+    () => client.put("a", "", { contentType: "text/plain\r\nX: y" }),
+    () => client.put("a", "", { position: { x: 1 } }),
+    () => client.put("a", "", { timeoutMs: Infinity }),
+    () => client.increment("a", { by: NaN }),
+    () => client.increment("a", { by: 2 ** 53 }),
+    () => client.touch("a"),
+    () => client.batch([{ op: "put", id: "a", value: "", mustExist: true }]),
+    () => client.transaction([{ op: "move", id: "a" }]),
+    () => client.count({ circle: [0, 0], radius: NaN }),
+    () => client.list({ prefix: "\ud800" }).next(),
+    () => client.view({ area: { bbox: [0, 0, 1, 1] } }),
+  ];
+  for (const call of calls) await assert.rejects(call, Invalid, String(call));
+  assert.deepEqual(requests, []);
+});
+
+test("values, positions and large integers keep their exact form", async (t) => {
+  const { client, requests } = await start(t);
+  await client.put("a", new Uint8Array([1, 2, 3, 4]).subarray(1, 3), { position: { lon: -0.12, lat: 51.5, z: 0 } });
+  await client.put("a", { a: 1 });
+  const [bytes, json] = requests;
+  assert.deepEqual([bytes.body, bytes.headers["content-type"], bytes.headers["nomad-position"]], [[2, 3], "application/octet-stream", "-0.12,51.5,0"]);
+  assert.deepEqual([String.fromCharCode(...json.body), json.headers["content-type"]], ['{"a":1}', "application/json"]);
+  assert.equal(await client.increment("a", { by: 1n }), 2n ** 53n + 1n);
+});
+
+test("neither a client nor its errors show a token or a password", async (t) => {
+  const { client } = await start(t, { settings: { token: "secret\nline" } });
+  for (const call of [() => client.get("a"), () => client.positions()]) {
+    await assert.rejects(call, (error) => error instanceof Unauthenticated && !inspect([error, client], { depth: null }).includes("secret"));
+  }
+  assert.throws(() => new Client("http://ada:secret@localhost"), (error) => error instanceof Invalid && !inspect(error).includes("secret"));
+});
+
+test("a write that gets no TLS session is not done in Node.js, and unknown in a browser", async (t) => {
+  for (const [type, expected] of [[Client, Unavailable], [BrowserClient, OutcomeUnknown]]) {
+    const { client } = await start(t, { type, scheme: "https", settings: { timeoutMs: 500 } });
+    await assert.rejects(client.increment("a"), expected);
+  }
+});
+
+test("closing a client ends a waiting watch, and refuses further calls", async (t) => {
+  const { client } = await start(t, { onSocket: (socket) => send(socket, { kind: "snapshotEnd" }) });
+  const watch = client.watch();
+  assert.equal((await watch.next()).value.kind, "snapshotEnd");
+  const waiting = watch.next();
+  client.close();
+  assert.ok((await waiting).done);
+  await assert.rejects(client.get("a"), Invalid);
+});
+
+test("a browser's watch that is not consumed drops its socket, and resumes later", async (t) => {
+  globalThis.WebSocket ??= WebSocket;
+  let dropped;
+  const onSocket = (socket, { start: { token } }) => {
+    if (token) return send(socket, { kind: "put", id: `after ${token}` });
+    dropped = once(socket, "close");
+    send(socket, { kind: "snapshotEnd" }, { kind: "bookmark", token: "first" });
+    for (let count = 0; count < 20; count++) send(socket, { kind: "move", id: "a", padding: " ".repeat(2 ** 20) });
+  };
+  const { client } = await start(t, { type: BrowserClient, onSocket });
+  const watch = client.watch(), kinds = [(await watch.next()).value.kind];
+  await dropped;
+  for await (const { kind, id } of watch) {
+    kinds.push(kind);
+    if (id === "after first") break;
+  }
+  assert.deepEqual(kinds, ["snapshotEnd", ...Array(16).fill("move"), "disconnected", "put"]);
+});
