@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let object = node.get("item:1", ReadOptions::safe()).await?.ok_or("item:1 is missing")?;
     println!("{}", String::from_utf8_lossy(&object.value));
     let nearest = SpatialQuery::near(Position { x: 2.0, y: 2.0 }, 1);
-    for hit in node.find_spatial(nearest, ReadOptions::safe()).await?.items {
+    for (_group, hit) in node.find_spatial(nearest, ReadOptions::safe()).await?.items {
         println!("{}", hit.id);
     }
     node.stop().await;
