@@ -1,0 +1,340 @@
+//! The driver of the conformance suite: one call of the client per line of standard input. The
+//! protocol is in `clients/conformance/README.md`.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use nomad_client::{
+    Area, Client, Entry, Error, EventKind, Mode, Object, OperationResult, Position, Positions,
+    Query, Selector, View, Watch, WatchBuilder,
+    op::{self, AnyOperation, Increment, Operation, Put},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct Request {
+    op: String,
+    addresses: Vec<String>,
+    mode: Option<Mode>,
+    timeout_ms: Option<u64>,
+    attempt_timeout_ms: Option<u64>,
+    resend_window_ms: Option<u64>,
+    discover: Option<bool>,
+    ca_file: Option<String>,
+    token_file: Option<String>,
+    id: String,
+    value: String,
+    content_type: Option<String>,
+    ttl: Option<u64>,
+    position: Option<Coordinates>,
+    if_version: Option<String>,
+    must_exist: bool,
+    must_not_exist: bool,
+    by: Option<i64>,
+    pointer: Option<String>,
+    min: Option<i64>,
+    max: Option<i64>,
+    patch: Value,
+    append: String,
+    operations: Vec<Request>,
+    requests: Vec<Request>,
+    upsert: bool,
+    prefix: String,
+    page_size: Option<usize>,
+    radius: Option<f64>,
+    limit: Option<usize>,
+    values: bool,
+    area: Option<AreaJson>,
+    ids: Option<Vec<String>>,
+    kinds: Vec<EventKind>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+struct Coordinates(f64, f64, #[serde(default)] Option<f64>);
+
+impl From<Coordinates> for Position {
+    fn from(Coordinates(x, y, z): Coordinates) -> Self {
+        Self { x, y, z }
+    }
+}
+
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum AreaJson {
+    Box(f64, f64, f64, f64),
+    Circle(f64, f64, f64),
+    Polygon(Vec<Coordinates>),
+    GeoJson(Value),
+    Fence(String),
+    Around(String, f64),
+}
+
+/// Applies an option to a builder if it is given.
+trait Optional: Sized {
+    fn optional<T>(self, option: Option<T>, set: impl FnOnce(Self, T) -> Self) -> Self {
+        match option {
+            Some(value) => set(self, value),
+            None => self,
+        }
+    }
+}
+
+impl<B> Optional for B {}
+
+fn required<T>(member: Option<T>, name: &str) -> T {
+    member.unwrap_or_else(|| panic!("the request needs {name}"))
+}
+
+impl Request {
+    fn ttl(&self) -> Option<Duration> {
+        self.ttl.map(Duration::from_secs)
+    }
+
+    fn area(&self) -> Area {
+        match required(self.area.clone(), "an area") {
+            AreaJson::Box(min_x, min_y, max_x, max_y) => Area::bbox((min_x, min_y), (max_x, max_y)),
+            AreaJson::Circle(x, y, radius) => Area::circle((x, y), radius),
+            AreaJson::Polygon(all) => Area::Polygon(all.into_iter().map(Into::into).collect()),
+            AreaJson::GeoJson(shape) => Area::GeoJson(shape),
+            AreaJson::Fence(id) => Area::Fence(id),
+            AreaJson::Around(id, radius) => Area::around(id, radius),
+        }
+    }
+
+    fn selector(&self) -> Selector {
+        match (&self.ids, &self.area) {
+            (Some(ids), _) => Selector::Ids(ids.clone()),
+            (None, Some(_)) => self.area().into(),
+            (None, None) => Selector::Prefix(self.prefix.clone()),
+        }
+    }
+
+    fn client(&self) -> Result<Client, Error> {
+        let ca = self.ca_file.as_ref().map(std::fs::read).transpose().map_err(Error::invalid)?;
+        Client::builder(&self.addresses)
+            .optional(self.mode, |it, mode| it.mode(mode))
+            .optional(self.timeout_ms, |it, ms| it.timeout(Duration::from_millis(ms)))
+            .optional(self.attempt_timeout_ms, |it, ms| {
+                it.attempt_timeout(Duration::from_millis(ms))
+            })
+            .optional(self.resend_window_ms, |it, ms| it.resend_window(Duration::from_millis(ms)))
+            .optional(self.discover, |it, discover| it.discover(discover))
+            .optional(ca, |it, pem| it.ca(pem))
+            .optional(self.token_file.clone(), |it, path| {
+                it.token_callback(move || {
+                    let text = tokio::fs::read_to_string(path.clone());
+                    async { text.await.map(|text| text.trim().to_owned()) }
+                })
+            })
+            .build()
+    }
+
+    fn condition<V, T>(&self, operation: Operation<V, T>) -> Operation<V, T> {
+        match &self.if_version {
+            Some(version) => operation.if_version(version),
+            None if self.must_exist => operation.must_exist(),
+            None if self.must_not_exist => operation.must_not_exist(),
+            None => operation,
+        }
+    }
+
+    fn put<T>(&self, put: Operation<Put, T>) -> Operation<Put, T> {
+        self.condition(put)
+            .optional(self.content_type.as_ref(), |it, kind| it.content_type(kind))
+            .optional(self.ttl(), |it, ttl| it.ttl(ttl))
+            .optional(self.position, |it, position| it.position(position))
+    }
+
+    fn increment<T>(&self, increment: Operation<Increment, T>) -> Operation<Increment, T> {
+        self.condition(increment)
+            .optional(self.pointer.as_ref(), |it, pointer| it.pointer(pointer))
+            .optional(self.min, |it, min| it.min(min))
+            .optional(self.max, |it, max| it.max(max))
+            .optional(self.ttl(), |it, ttl| it.ttl(ttl))
+    }
+
+    fn operation(&self) -> AnyOperation {
+        let id = &self.id;
+        match self.op.as_str() {
+            "get" => self.condition(op::get(id)).into(),
+            "check" => self.condition(op::check(id)).into(),
+            "put" => self.put(op::put(id, self.value.as_str())).into(),
+            "delete" => self.condition(op::delete(id)).into(),
+            "increment" => self.increment(op::increment(id, self.by.unwrap_or(1))).into(),
+            "patch" => self.condition(op::patch(id, self.patch.clone())).into(),
+            "touch" => self.condition(op::touch(id, required(self.ttl(), "a ttl"))).into(),
+            other => panic!("{other:?} is not an operation"),
+        }
+    }
+
+    fn query<K>(&self, query: Query<K>) -> Query<K> {
+        query
+            .prefix(&self.prefix)
+            .optional(self.limit, Query::limit)
+            .optional(self.page_size, Query::page_size)
+    }
+
+    fn filter<S>(&self, watch: WatchBuilder<S>) -> WatchBuilder<S> {
+        watch.prefix(&self.prefix).values(self.values)
+    }
+
+    /// Makes a call that involves no stream.
+    async fn call(&self, client: &Client) -> Result<Value, Error> {
+        let (id, operations) = (&self.id, self.operations.iter().map(Self::operation));
+        Ok(match self.op.as_str() {
+            "get" => json!(client.get(id).await?.map(object)),
+            "put" => self.put(client.put(id, self.value.as_str())).await?.into(),
+            "delete" => self.condition(client.delete(id)).await?.into(),
+            "increment" => self.increment(client.increment(id, self.by.unwrap_or(1))).await?.into(),
+            "patch" => self.condition(client.patch(id, self.patch.clone())).await?.into(),
+            "touch" => {
+                self.condition(client.touch(id, required(self.ttl(), "a ttl"))).await?.into()
+            }
+            "update" => {
+                let append = |old: Option<&Object>| {
+                    Ok(format!("{}{}", old.map_or(Ok(""), Object::text)?, self.append))
+                };
+                client.update(id, append).await?.into()
+            }
+            "batch" => (client.batch(operations).await?.into_iter())
+                .map(|it| it.map_or_else(|it| json!({ "error": error(&it) }), result))
+                .collect(),
+            "transaction" => {
+                client.transaction(operations).await?.into_iter().map(result).collect()
+            }
+            "move" => {
+                let call = client.move_to(id, required(self.position, "a position"));
+                call.upsert(self.upsert).optional(self.mode, |it, mode| it.mode(mode)).await?.into()
+            }
+            "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),
+            "nearby" => {
+                let query = self.position.map_or(client.nearby_object(id), |at| client.nearby(at));
+                let query = self.query(query).optional(self.radius, Query::radius);
+                query.values(self.values).await?.into_iter().map(entry).collect()
+            }
+            "within" => {
+                let query = self.query(client.within(self.area())).values(self.values);
+                query.await?.into_iter().map(entry).collect()
+            }
+            "count" => client.count(self.area(), &self.prefix).await?.into(),
+            other => panic!("{other:?} is not a call"),
+        })
+    }
+}
+
+#[derive(Default)]
+struct Driver {
+    client: Option<Client>,
+    watch: Option<Watch>,
+    view: Option<View>,
+    positions: Option<Positions>,
+}
+
+impl Driver {
+    async fn handle(&mut self, request: &Request) -> Result<Value, Error> {
+        if request.op == "connect" {
+            *self = Self::default();
+            self.client = Some(request.client()?);
+            return Ok(Value::Null);
+        }
+        let client = required(self.client.as_ref(), "a connect before it");
+        match request.op.as_str() {
+            "watch" => {
+                let watch = request.filter(client.watch(request.selector()));
+                self.watch = Some(watch.kinds(request.kinds.clone()).await?);
+            }
+            "next" => {
+                let watch = required(self.watch.as_mut(), "a watch");
+                let event = required(watch.next().await, "a watch that has not ended")?;
+                return Ok(json!({
+                    "kind": event.kind,
+                    "id": Some(event.id).filter(|id| !id.is_empty()),
+                    "version": event.version,
+                    "value": event.value.as_deref().map(String::from_utf8_lossy),
+                    "position": event.position.map(position),
+                    "distance": event.distance,
+                    "cause": event.cause,
+                }));
+            }
+            "view" => self.view = Some(request.filter(client.view(request.selector())).await?),
+            "entries" => {
+                let view = required(self.view.as_ref(), "a view");
+                let is_current = view.is_current();
+                let entries: Value = view.entries()?.into_iter().map(entry).collect();
+                return Ok(json!({ "isCurrent": is_current, "entries": entries }));
+            }
+            "send" | "flush" => {
+                let positions = match &mut self.positions {
+                    Some(positions) => positions,
+                    none => none.insert(client.positions().await?),
+                };
+                if request.op == "flush" {
+                    let refused = positions.flush().await?.into_iter();
+                    return Ok(refused.map(|it| json!({ "id": it.id, "code": it.code })).collect());
+                }
+                positions.send(&request.id, required(request.position, "a position"))?;
+            }
+            "parallel" => {
+                let results = join_all(request.requests.iter().map(|it| it.call(client))).await;
+                return Ok(results.into_iter().map(response).collect());
+            }
+            _ => return request.call(client).await,
+        }
+        Ok(Value::Null)
+    }
+}
+
+fn position(Position { x, y, z }: Position) -> Value {
+    [x, y].into_iter().chain(z).collect()
+}
+
+fn object(object: Object) -> Value {
+    json!({
+        "id": object.id,
+        "version": object.version,
+        "value": String::from_utf8_lossy(&object.value),
+        "position": object.position.map(position),
+        "contentType": object.content_type,
+        "expiresAt": object.expires_at,
+    })
+}
+
+fn entry(entry: Entry) -> Value {
+    json!({
+        "id": entry.id,
+        "version": entry.version,
+        "value": entry.value.as_deref().map(String::from_utf8_lossy),
+        "position": entry.position.map(position),
+        "distance": entry.distance,
+    })
+}
+
+fn result(result: OperationResult) -> Value {
+    json!({ "version": result.version, "number": result.number, "object": result.object.map(object) })
+}
+
+fn error(error: &Error) -> Value {
+    let (variant, detail) = (format!("{error:?}"), error.detail());
+    json!({
+        "kind": variant.split('(').next(),
+        "message": error.to_string(),
+        "code": detail.code,
+        "operation": detail.operation,
+    })
+}
+
+fn response(result: Result<Value, Error>) -> Value {
+    result.map_or_else(|it| json!({ "error": error(&it) }), |it| json!({ "ok": it }))
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> std::io::Result<()> {
+    let (mut lines, mut driver) = (BufReader::new(stdin()).lines(), Driver::default());
+    while let Some(line) = lines.next_line().await? {
+        println!("{}", response(driver.handle(&serde_json::from_str(&line)?).await));
+    }
+    Ok(())
+}

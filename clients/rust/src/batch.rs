@@ -1,0 +1,215 @@
+//! Batches and transactions.
+
+use std::collections::HashSet;
+
+use http::Method;
+
+use crate::{
+    Call, Client, Error, ErrorDetail, Mode, Object, Position,
+    attempts::Resend,
+    clock::unix_secs,
+    op::{AnyOperation, Condition, Increment, Operation, Patch, Put, Verb, ttl_secs},
+    transport::{Failure, Request, Response},
+    wire::{self, TransactionOperation as Encoded},
+};
+
+/// The result of one operation of a batch or a transaction.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct OperationResult {
+    /// The object's version, unless it is absent.
+    pub version: Option<String>,
+    /// The result of an increment.
+    pub number: Option<i64>,
+    /// The object of a get, unless it is absent. If a transaction was resent after it had
+    /// committed, its gets have only the `version`.
+    pub object: Option<Object>,
+}
+
+impl From<wire::OperationResult> for OperationResult {
+    fn from(result: wire::OperationResult) -> Self {
+        let wire::OperationResult { version, number, object, .. } = result;
+        Self { version, number, object: object.map(Into::into) }
+    }
+}
+
+impl Client {
+    /// Executes up to 1,000 operations, each of which succeeds or fails alone. Yields their results
+    /// in order. A get or a delete of an absent object is no error.
+    pub fn batch(
+        &self,
+        operations: impl IntoIterator<Item = AnyOperation>,
+    ) -> Call<'static, Vec<Result<OperationResult, Error>>> {
+        let operations: Vec<_> = operations.into_iter().map(|it| it.0).collect();
+        Call::new(self, |target| async move {
+            operations.iter().try_for_each(check_for_batch)?;
+            let mode = target.mode(operations.iter().any(|it| it.condition.is_some()));
+            let mut ids = HashSet::new();
+            let repeats_id = operations.iter().filter(is_write).any(|it| !ids.insert(&it.id));
+            let resend = match mode {
+                _ if ids.is_empty() => Resend::Read,
+                Mode::Safe if !repeats_id => Resend::WithinWindow,
+                _ => Resend::Never,
+            };
+            let request = mode.add_to(request("/nomad/v1/batch", &operations)?);
+            let decode = |response: Response, is_uncertain| {
+                let wire::BatchResults { results } = response.json()?;
+                let results = one_each(results, &operations)?.into_iter().zip(&operations);
+                let key = response.header("nomad-request-id");
+                Ok(results.map(|(result, it)| settle(result, it, is_uncertain, key)).collect())
+            };
+            let id = first_id(&operations);
+            let (results, key): (Vec<Result<OperationResult, Error>>, _) =
+                target.client.send(request, id, resend, target.deadline(), decode).await?;
+            // An operation that has failed may still be executed later.
+            target.client.remember(id, key.filter(|_| results.iter().all(Result::is_ok)));
+            Ok(results)
+        })
+    }
+
+    /// Executes up to 64 operations, all or none, and yields their results in order. If one fails,
+    /// its index is in [`ErrorDetail::operation`]. A transaction is always safe.
+    pub fn transaction(
+        &self,
+        operations: impl IntoIterator<Item = AnyOperation>,
+    ) -> Call<'static, Vec<OperationResult>> {
+        let operations: Vec<_> = operations.into_iter().map(|it| it.0).collect();
+        Call::new(self, |target| async move {
+            let writes = operations.iter().any(|it| is_write(&it));
+            let resend = if writes { Resend::WithinWindow } else { Resend::Read };
+            let request = request("/nomad/v1/transaction", &operations)?;
+            let decode = |response: Response| {
+                let wire::CommittedTransaction { results, .. } = response.json()?;
+                Ok(one_each(results, &operations)?.into_iter().map(Into::into).collect())
+            };
+            target
+                .client
+                .execute(request, first_id(&operations), resend, target.deadline(), decode)
+                .await
+        })
+    }
+}
+
+fn first_id(operations: &[Operation<Verb>]) -> &str {
+    operations.first().map_or("", |first| &first.id)
+}
+
+fn is_write(operation: &&Operation<Verb>) -> bool {
+    !matches!(operation.verb, Verb::Get | Verb::Check)
+}
+
+/// A batch has fewer conditions than a transaction, and would ignore some of the others.
+fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
+    let is_supported = match (&operation.verb, &operation.condition) {
+        (Verb::Check, _) | (Verb::Get, Some(_)) => false,
+        (_, None | Some(Condition::Version(_))) => true,
+        (verb, Some(Condition::Absent)) => matches!(verb, Verb::Put(_)),
+        (verb, Some(Condition::Exists)) => matches!(verb, Verb::Increment(_)),
+    };
+    is_supported.then_some(()).ok_or_else(|| {
+        let id = &operation.id;
+        Error::invalid(format!("a batch cannot test this condition on {id:?}; use a transaction"))
+    })
+}
+
+fn one_each(
+    results: Vec<wire::OperationResult>,
+    operations: &[Operation<Verb>],
+) -> Result<Vec<wire::OperationResult>, Failure> {
+    match results.len() == operations.len() {
+        true => Ok(results),
+        false => Err(Failure::unexpected("it does not have one result for each operation")),
+    }
+}
+
+fn settle(
+    result: wire::OperationResult,
+    operation: &Operation<Verb>,
+    is_uncertain: bool,
+    request_id: Option<&str>,
+) -> Result<OperationResult, Error> {
+    let is_absence = result.status == 404 && matches!(operation.verb, Verb::Get | Verb::Delete);
+    if result.status < 300 || is_absence {
+        return Ok(result.into());
+    }
+    let detail = Box::new(ErrorDetail {
+        message: result.detail.unwrap_or_default(),
+        code: result.code,
+        status: result.status.try_into().ok(),
+        request_id: request_id.map(str::to_owned),
+        operation: None,
+    });
+    match is_write(&operation) && (is_uncertain || matches!(result.status, 500 | 504)) {
+        true => Err(Error::OutcomeUnknown(detail)),
+        false => Err(Error::not_done(detail)),
+    }
+}
+
+/// The operations of a batch are a subset of those of a transaction, in the same JSON.
+fn request(path: &str, operations: &[Operation<Verb>]) -> Result<Request, Error> {
+    let operations = operations.iter().cloned().map(encode).collect::<Result<_, _>>()?;
+    Ok(Request::new(Method::POST, path).json(&wire::NewTransaction { operations }))
+}
+
+fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
+    let Operation { id, verb, condition, ttl, .. } = operation;
+    condition.iter().try_for_each(Condition::check)?;
+    let (version, must_exist, must_not_exist) = match condition {
+        None => (None, None, None),
+        Some(Condition::Version(version)) => (Some(version), None, None),
+        Some(Condition::Exists) => (None, Some(true), None),
+        Some(Condition::Absent) => (None, None, Some(true)),
+    };
+    let ttl = ttl.filter(|ttl| !(ttl.is_zero() && matches!(verb, Verb::Touch)));
+    let ttl = ttl.map(ttl_secs).transpose()?.map(|seconds| unix_secs().saturating_add(seconds));
+    Ok(match verb {
+        Verb::Get => {
+            Encoded::Get(wire::TransactionRead { id, version, must_exist, must_not_exist })
+        }
+        Verb::Check => {
+            Encoded::Check(wire::TransactionRead { id, version, must_exist, must_not_exist })
+        }
+        Verb::Delete => {
+            Encoded::Delete(wire::TransactionDelete { id, version, must_exist, must_not_exist })
+        }
+        Verb::Put(Put { value, position }) => {
+            let position = position.map(Position::checked).transpose()?;
+            Encoded::Put(wire::TransactionPut {
+                id,
+                value: Some(wire::Base64(value.bytes)),
+                content_type: Some(value.content_type),
+                position: position.map(|Position { x, y, z }| wire::NewPoint { x, y, z }),
+                ttl,
+                version,
+                must_exist,
+                create: must_not_exist.is_some(),
+                ..Default::default()
+            })
+        }
+        Verb::Increment(Increment(wire::NewIncrement { by, pointer, min, max })) => {
+            Encoded::Increment(wire::TransactionIncrement {
+                id,
+                by,
+                pointer,
+                min,
+                max,
+                ttl,
+                version,
+                must_exist,
+                must_not_exist,
+            })
+        }
+        Verb::Patch(Patch(patch)) => Encoded::Patch(wire::TransactionPatch {
+            id,
+            patch,
+            ttl,
+            version,
+            must_exist,
+            must_not_exist,
+        }),
+        Verb::Touch => {
+            let ttl = ttl.unwrap_or(0);
+            Encoded::Touch(wire::TransactionTouch { id, ttl, version, must_exist, must_not_exist })
+        }
+    })
+}

@@ -1,0 +1,34 @@
+//! Real time, and deadlines.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+/// Longer durations count as this, since an `Instant` can overflow.
+pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+/// A retry needs this much time before the deadline. With less, it would only time out, and make the
+/// outcome of a write unknown.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+
+#[expect(clippy::disallowed_methods, reason = "a client has no simulated clock")]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+#[expect(clippy::disallowed_methods, reason = "a client has no simulated clock")]
+pub(crate) fn unix_secs() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+pub(crate) fn after(duration: Duration) -> Instant {
+    now() + duration.min(FOREVER)
+}
+
+pub(crate) fn until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(now())
+}
+
+/// The longest wait that leaves time for another attempt; `None` if it is too late.
+pub(crate) fn slack(deadline: Instant) -> Option<Duration> {
+    until(deadline).checked_sub(ATTEMPT_MIN)
+}

@@ -1,0 +1,250 @@
+//! Operations on one object. The functions here make them for a [batch](crate::Client::batch) or a
+//! [transaction](crate::Client::transaction); the methods of [`Client`](crate::Client) with the same
+//! names make them to be awaited alone.
+
+use std::time::Duration;
+
+use crate::{Error, Mode, Position, Target, Value, wire::NewIncrement};
+
+/// An operation with the verb `V`. If `T` is a [`Target`], awaiting it executes it.
+#[derive(Debug, Clone)]
+#[must_use = "an operation does nothing until it is awaited, or is part of a call that is"]
+pub struct Operation<V, T = ()> {
+    pub(crate) id: String,
+    pub(crate) verb: V,
+    pub(crate) condition: Option<Condition>,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) target: T,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Version(String),
+    Exists,
+    Absent,
+}
+
+impl Condition {
+    /// A node would take an empty version for no condition, and a quote for the start of a list.
+    pub fn check(&self) -> Result<(), Error> {
+        let is_plain = |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
+        match self {
+            Self::Version(text) if text.is_empty() || !is_plain(text) => Err(Error::invalid(
+                format!("{text:?} is not a version; give one that a read or a write has returned"),
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The verb of [`get`].
+#[derive(Debug, Clone)]
+pub struct Get;
+
+/// The verb of [`check`].
+#[derive(Debug, Clone)]
+pub struct Check;
+
+/// The verb of [`put`].
+#[derive(Debug, Clone)]
+pub struct Put {
+    pub(crate) value: Value,
+    pub(crate) position: Option<Position>,
+}
+
+/// The verb of [`delete`].
+#[derive(Debug, Clone)]
+pub struct Delete;
+
+/// The verb of [`increment`].
+#[derive(Debug, Clone)]
+pub struct Increment(pub(crate) NewIncrement);
+
+/// The verb of [`patch`].
+#[derive(Debug, Clone)]
+pub struct Patch(pub(crate) serde_json::Value);
+
+/// The verb of [`touch`].
+#[derive(Debug, Clone)]
+pub struct Touch;
+
+fn new<V>(id: impl Into<String>, verb: V) -> Operation<V> {
+    Operation { id: id.into(), verb, condition: None, ttl: None, target: () }
+}
+
+/// Reads an object.
+pub fn get(id: impl Into<String>) -> Operation<Get> {
+    new(id, Get)
+}
+
+/// Only tests a condition, in a transaction.
+pub fn check(id: impl Into<String>) -> Operation<Check> {
+    new(id, Check)
+}
+
+/// Creates or replaces an object.
+pub fn put(id: impl Into<String>, value: impl Into<Value>) -> Operation<Put> {
+    new(id, Put { value: value.into(), position: None })
+}
+
+/// Deletes an object.
+pub fn delete(id: impl Into<String>) -> Operation<Delete> {
+    new(id, Delete)
+}
+
+/// Adds to an integer. A missing object or member starts at 0.
+pub fn increment(id: impl Into<String>, by: i64) -> Operation<Increment> {
+    new(id, Increment(NewIncrement { by: Some(by), ..NewIncrement::default() }))
+}
+
+/// Applies a JSON merge patch (RFC 7396).
+pub fn patch(id: impl Into<String>, merge_patch: serde_json::Value) -> Operation<Patch> {
+    new(id, Patch(merge_patch))
+}
+
+/// Sets an object's expiry to `ttl` from now. Zero removes it.
+pub fn touch(id: impl Into<String>, ttl: Duration) -> Operation<Touch> {
+    Operation { ttl: Some(ttl), ..new(id, Touch) }
+}
+
+/// An operation has one condition: the last one that was set.
+impl<V, T> Operation<V, T> {
+    /// Only if the object has this version.
+    pub fn if_version(self, version: impl Into<String>) -> Self {
+        Self { condition: Some(Condition::Version(version.into())), ..self }
+    }
+
+    /// Only if the object exists.
+    pub fn must_exist(self) -> Self {
+        Self { condition: Some(Condition::Exists), ..self }
+    }
+
+    /// Only if the object does not exist.
+    pub fn must_not_exist(self) -> Self {
+        Self { condition: Some(Condition::Absent), ..self }
+    }
+
+    pub(crate) fn with_target<U>(self, target: U) -> Operation<V, U> {
+        let Self { id, verb, condition, ttl, .. } = self;
+        Operation { id, verb, condition, ttl, target }
+    }
+}
+
+impl<V> Operation<V, Target> {
+    /// Overrides the client's deadline.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.target.timeout = timeout;
+        self
+    }
+}
+
+impl<T> Operation<Put, T> {
+    /// Replaces the content type that the value implies.
+    pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
+        self.verb.value.content_type = content_type.into();
+        self
+    }
+
+    /// Sets the position too.
+    pub fn position(mut self, position: impl Into<Position>) -> Self {
+        self.verb.position = Some(position.into());
+        self
+    }
+
+    /// Expires the object after this, rounded up to seconds. Without it, a put clears the expiry.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), ..self }
+    }
+}
+
+impl Operation<Put, Target> {
+    /// Overrides the client's mode.
+    pub fn mode(mut self, mode: Mode) -> Self {
+        self.target.mode = Some(mode);
+        self
+    }
+}
+
+impl Operation<Delete, Target> {
+    /// Overrides the client's mode.
+    pub fn mode(mut self, mode: Mode) -> Self {
+        self.target.mode = Some(mode);
+        self
+    }
+}
+
+impl<T> Operation<Increment, T> {
+    /// Adds to the JSON member at this pointer (RFC 6901), instead of to the whole value.
+    pub fn pointer(mut self, pointer: impl Into<String>) -> Self {
+        self.verb.0.pointer = Some(pointer.into());
+        self
+    }
+
+    /// Refuses a result below this.
+    pub fn min(mut self, min: i64) -> Self {
+        self.verb.0.min = Some(min);
+        self
+    }
+
+    /// Refuses a result above this.
+    pub fn max(mut self, max: i64) -> Self {
+        self.verb.0.max = Some(max);
+        self
+    }
+
+    /// Expires the object after this, rounded up to seconds.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), ..self }
+    }
+}
+
+impl<T> Operation<Patch, T> {
+    /// Expires the object after this, rounded up to seconds.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), ..self }
+    }
+}
+
+/// Rounds a ttl up to seconds.
+pub(crate) fn ttl_secs(ttl: Duration) -> Result<u64, Error> {
+    match ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)) {
+        0 => Err(Error::invalid("the ttl is zero; give at least a second, or none")),
+        seconds => Ok(seconds),
+    }
+}
+
+/// Any operation, as an element of a batch or a transaction. Make one with `into()`.
+#[derive(Debug, Clone)]
+pub struct AnyOperation(pub(crate) Operation<Verb>);
+
+#[derive(Debug, Clone)]
+pub(crate) enum Verb {
+    Get,
+    Check,
+    Put(Put),
+    Delete,
+    Increment(Increment),
+    Patch(Patch),
+    Touch,
+}
+
+macro_rules! into_any_operation {
+    ($($verb:ty => $convert:expr,)+) => {$(
+        impl From<Operation<$verb>> for AnyOperation {
+            fn from(Operation { id, verb, condition, ttl, target }: Operation<$verb>) -> Self {
+                let convert: fn($verb) -> Verb = $convert;
+                Self(Operation { id, verb: convert(verb), condition, ttl, target })
+            }
+        }
+    )+};
+}
+
+into_any_operation! {
+    Get => |_| Verb::Get,
+    Check => |_| Verb::Check,
+    Put => Verb::Put,
+    Delete => |_| Verb::Delete,
+    Increment => Verb::Increment,
+    Patch => Verb::Patch,
+    Touch => |_| Verb::Touch,
+}

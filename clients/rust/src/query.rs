@@ -1,0 +1,242 @@
+//! Listings and spatial queries, page by page.
+
+use std::time::Duration;
+
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use http::Method;
+
+use crate::{
+    Area, Call, Client, Entry, Error, Mode, Position, Target,
+    transport::{Failure, Refusal, Request, Response},
+    wire::{HitPage, ObjectItem, ObjectPage},
+};
+
+const PAGE_SIZE_DEFAULT: usize = 100;
+
+/// The items of a page, and the cursor of the next.
+type Page<T> = (Vec<T>, Option<String>);
+
+/// A query of the kind `K`. Awaiting it collects all results; `stream()` yields them page by page.
+#[derive(Debug, Clone)]
+#[must_use = "a query does nothing until it is awaited or streamed"]
+pub struct Query<K> {
+    kind: K,
+    request: Result<Request, Error>,
+    prefix: Option<String>,
+    limit: usize,
+    page_size: usize,
+    values: bool,
+    target: Target,
+}
+
+/// The kind of [`Client::list`].
+#[derive(Debug, Clone)]
+pub struct List;
+
+/// The kind of [`Client::nearby`].
+#[derive(Debug, Clone)]
+pub struct Nearby {
+    radius: Option<f64>,
+}
+
+/// The kind of [`Client::within`].
+#[derive(Debug, Clone)]
+pub struct Within;
+
+impl Client {
+    /// Lists the whole network's objects whose ids begin with `prefix`, by id, without values.
+    pub fn list(&self, prefix: impl Into<String>) -> Query<List> {
+        let request = Request::new(Method::GET, "/nomad/v1/objects?scope=network");
+        Query::new(self, List, Ok(request)).prefix(prefix)
+    }
+
+    /// Finds the objects near a point, nearest first.
+    pub fn nearby(&self, point: impl Into<Position>) -> Query<Nearby> {
+        let Position { x, y, .. } = point.into();
+        self.nearby_query([("x", Some(format!("{x:?}"))), ("y", Some(format!("{y:?}")))])
+    }
+
+    /// Finds the objects near another one, nearest first, without that one.
+    pub fn nearby_object(&self, id: impl Into<String>) -> Query<Nearby> {
+        self.nearby_query([("around", Some(id.into()))])
+    }
+
+    fn nearby_query<const N: usize>(&self, origin: [(&str, Option<String>); N]) -> Query<Nearby> {
+        let request = Request::new(Method::GET, "/nomad/v1/nearby?partial=refuse").query(origin);
+        Query::new(self, Nearby { radius: None }, Ok(request))
+    }
+
+    /// Finds the objects in an area, by id.
+    pub fn within(&self, area: Area) -> Query<Within> {
+        Query::new(self, Within, within_request(area))
+    }
+
+    /// Counts the objects in an area whose ids begin with `prefix`.
+    pub fn count(&self, area: Area, prefix: impl Into<String>) -> Call<'static, u64> {
+        let prefix = Some(prefix.into()).filter(|prefix| !prefix.is_empty());
+        Call::new(self, |target| async move {
+            let request = target.mode(false).add_to(within_request(area)?);
+            let request = request.query([("count", Some("true".to_owned())), ("prefix", prefix)]);
+            let decode = |response: Response| {
+                let HitPage { count, next, .. } = complete_page(&response)?;
+                Ok((count.ok_or_else(|| Failure::unexpected("it has no count"))?, next))
+            };
+            let (deadline, mut total, mut cursor) = (target.deadline(), 0, None);
+            loop {
+                let request = request.clone().query([("cursor", cursor)]);
+                let (count, next) = target.client.read(request, deadline, decode).await?;
+                (total, cursor) = (total + count, next);
+                if cursor.is_none() {
+                    return Ok(total);
+                }
+            }
+        })
+    }
+}
+
+fn within_request(area: Area) -> Result<Request, Error> {
+    Ok(Request::new(Method::POST, "/nomad/v1/within?partial=refuse").json(&area.for_query()?))
+}
+
+/// Decodes a page, which must not lack a group.
+fn complete_page(response: &Response) -> Result<HitPage, Failure> {
+    let page: HitPage = response.json()?;
+    // A count that has run out of time is incomplete too, but has a cursor.
+    let is_continued = page.count.is_some() && page.next.is_some();
+    if page.complete || (is_continued && page.groups.iter().all(|it| it.state == "answered")) {
+        return Ok(page);
+    }
+    let detail = "not all groups have responded to the query".to_owned();
+    Err(Refusal::of_code("UNAVAILABLE".to_owned(), detail).into())
+}
+
+impl<K> Query<K> {
+    fn new(client: &Client, kind: K, request: Result<Request, Error>) -> Self {
+        let (limit, page_size, target) = (usize::MAX, PAGE_SIZE_DEFAULT, Target::new(client));
+        Self { kind, request, prefix: None, limit, page_size, values: false, target }
+    }
+
+    /// Only the objects whose ids begin with this.
+    pub fn prefix(self, prefix: impl Into<String>) -> Self {
+        Self { prefix: Some(prefix.into()).filter(|prefix| !prefix.is_empty()), ..self }
+    }
+
+    /// Ends the query after this many results.
+    pub fn limit(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// The number of results per request; 100 by default.
+    pub fn page_size(self, page_size: usize) -> Self {
+        Self { page_size, ..self }
+    }
+
+    /// Overrides the client's deadline, for each page.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.target.timeout = timeout;
+        self
+    }
+
+    fn pages<T: Send + 'static>(
+        self,
+        decode: impl Fn(Response) -> Result<Page<T>, Failure> + Copy + Send + Sync + 'static,
+    ) -> BoxStream<'static, Result<T, Error>> {
+        let Self { request, prefix, limit, page_size, target, .. } = self;
+        let size = page_size.min(limit).to_string();
+        let request = request.map(|it| it.query([("prefix", prefix), ("limit", Some(size))]));
+        // The state is `None` after the last page.
+        let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| {
+            let (request, target) = (request.clone(), target.clone());
+            async move {
+                let Some(cursor) = cursor else { return Ok::<_, Error>(None) };
+                let request = request?.query([("cursor", cursor)]);
+                let (items, next) = target.client.read(request, target.deadline(), decode).await?;
+                Ok(Some((stream::iter(items).map(Ok), next.map(Some))))
+            }
+        });
+        pages.try_flatten().take(limit).boxed()
+    }
+
+    fn hits(mut self, radius: Option<f64>) -> BoxStream<'static, Result<Entry, Error>> {
+        let (mode, values) = (self.target.mode(false), self.values);
+        let radius = radius.map(|radius| format!("{radius:?}"));
+        let parameters = [("radius", radius), ("value", values.then(|| "true".to_owned()))];
+        self.request = self.request.map(|request| mode.add_to(request).query(parameters));
+        self.pages(move |response| {
+            let HitPage { items, next, .. } = complete_page(&response)?;
+            let hits = items.into_iter().map(|hit| Entry {
+                id: hit.id,
+                version: hit.version,
+                position: Some(hit.position.into()),
+                value: values.then(|| hit.value.unwrap_or_default().0),
+                distance: hit.distance,
+            });
+            Ok((hits.collect(), next))
+        })
+    }
+}
+
+impl Query<List> {
+    /// Yields the objects, and requests a page whenever the last one is used up.
+    pub fn stream(self) -> BoxStream<'static, Result<ObjectItem, Error>> {
+        self.pages(|response| response.json().map(|page: ObjectPage| (page.items, page.next)))
+    }
+}
+
+impl Query<Nearby> {
+    /// Only the objects within this distance. On Earth, in metres.
+    pub fn radius(self, radius: f64) -> Self {
+        Self { kind: Nearby { radius: Some(radius) }, ..self }
+    }
+
+    /// Yields the hits, and requests a page whenever the last one is used up.
+    pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
+        let radius = self.kind.radius;
+        self.hits(radius)
+    }
+}
+
+impl Query<Within> {
+    /// Yields the hits, and requests a page whenever the last one is used up.
+    pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
+        self.hits(None)
+    }
+}
+
+macro_rules! spatial_options {
+    ($($kind:ty),+) => {$(
+        impl Query<$kind> {
+            /// Whether the hits include the values.
+            pub fn values(self, values: bool) -> Self {
+                Self { values, ..self }
+            }
+
+            /// Overrides the client's mode.
+            pub fn mode(mut self, mode: Mode) -> Self {
+                self.target.mode = Some(mode);
+                self
+            }
+        }
+    )+};
+}
+
+spatial_options!(Nearby, Within);
+
+macro_rules! collect_when_awaited {
+    ($($kind:ty => $item:ty),+) => {$(
+        impl IntoFuture for Query<$kind> {
+            type Output = Result<Vec<$item>, Error>;
+            type IntoFuture = BoxFuture<'static, Self::Output>;
+
+            fn into_future(self) -> Self::IntoFuture {
+                Box::pin(self.stream().try_collect())
+            }
+        }
+    )+};
+}
+
+collect_when_awaited!(List => ObjectItem, Nearby => Entry, Within => Entry);

@@ -1,0 +1,126 @@
+//! Requests and responses.
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use http_body_util::Full;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+
+use super::Failure;
+
+/// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
+/// path.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b':');
+
+/// Percent-encodes a path segment or query value.
+pub fn encode(text: &str) -> String {
+    utf8_percent_encode(text, ENCODED).to_string()
+}
+
+/// A token that cannot be sent.
+#[derive(Debug, thiserror::Error)]
+#[error("a token must be one word of printable ASCII")]
+pub struct InvalidToken;
+
+/// Returns the `Authorization` header for a token. Its `Debug` output hides the token.
+pub fn bearer(token: &str) -> Result<HeaderValue, InvalidToken> {
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(InvalidToken);
+    }
+    let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| InvalidToken)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// A request that can be sent repeatedly, to any node.
+#[derive(Debug, Clone)]
+pub struct Request {
+    method: Method,
+    path: String,
+    headers: HeaderMap,
+    body: Bytes,
+}
+
+impl Request {
+    /// `path` must already be [encoded](encode).
+    pub fn new(method: Method, path: impl Into<String>) -> Self {
+        Self { method, path: path.into(), headers: HeaderMap::new(), body: Bytes::new() }
+    }
+
+    /// The path with the query string.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Sets a header.
+    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.insert(name, value);
+        self
+    }
+
+    /// Sets the `Authorization` header, if there is one.
+    pub fn authorization(mut self, value: Option<HeaderValue>) -> Self {
+        self.headers.extend(value.map(|value| (header::AUTHORIZATION, value)));
+        self
+    }
+
+    /// Sets the body.
+    pub fn body(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
+        self
+    }
+
+    pub(crate) fn json(self, body: &impl Serialize) -> Self {
+        let body = serde_json::to_vec(body).expect("the keys of all wire types are strings");
+        self.header(header::CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body)
+    }
+
+    /// Appends the parameters that have a value to the query string.
+    pub fn query<'a>(
+        mut self,
+        parameters: impl IntoIterator<Item = (&'a str, Option<String>)>,
+    ) -> Self {
+        for (name, value) in parameters {
+            let Some(value) = value else { continue };
+            let separator = if self.path.contains('?') { '&' } else { '?' };
+            self.path.push_str(&format!("{separator}{name}={}", encode(&value)));
+        }
+        self
+    }
+
+    pub(super) fn to_http(&self, base_url: &str) -> Result<http::Request<Full<Bytes>>, Failure> {
+        let url = format!("{base_url}{}", self.path);
+        let mut request = http::Request::new(Full::new(self.body.clone()));
+        *request.uri_mut() = url.parse().map_err(|source| Failure::InvalidUrl { url, source })?;
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = self.headers.clone();
+        Ok(request)
+    }
+}
+
+/// A successful response.
+#[derive(Debug)]
+pub struct Response {
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Response {
+    /// A header, if it is ASCII.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// The version in the `ETag` header.
+    pub fn version(&self) -> Option<&str> {
+        self.header(header::ETAG.as_str()).map(|tag| tag.trim_matches('"'))
+    }
+
+    pub(crate) fn require(&self, name: &str) -> Result<&str, Failure> {
+        self.header(name).ok_or_else(|| Failure::Unexpected(format!("it lacks the header {name}")))
+    }
+
+    pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Failure> {
+        serde_json::from_slice(&self.body).map_err(Failure::unexpected)
+    }
+}

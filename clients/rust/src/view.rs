@@ -1,0 +1,129 @@
+//! A local copy of the objects that a watch selects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::BoxFuture;
+use tokio::{sync::watch, time::timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{Client, Entry, Error, ErrorDetail, Event, EventKind, Selector, Watch, WatchBuilder};
+
+/// The selected objects, which a task keeps up to date until the view is dropped. The entries remain
+/// while it reconnects.
+#[derive(Debug)]
+pub struct View {
+    state: watch::Receiver<State>,
+    _task: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    entries: BTreeMap<String, Entry>,
+    /// After a gap: the entries that the new snapshot has not had yet.
+    unconfirmed: BTreeSet<String>,
+    has_caught_up: bool,
+    is_degraded: bool,
+    error: Option<Error>,
+}
+
+impl Client {
+    /// Yields a [`View`] of the selected objects, once it has their snapshot.
+    pub fn view(&self, selector: impl Into<Selector>) -> WatchBuilder<View> {
+        WatchBuilder::new(self, selector.into())
+    }
+}
+
+impl IntoFuture for WatchBuilder<View> {
+    type Output = Result<View, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let (deadline, mut state) = (self.target.deadline(), State::default());
+            let mut events = self.start(deadline).await?;
+            while !state.has_caught_up {
+                let Ok(Some(event)) = timeout_at(deadline, events.next()).await else {
+                    let late = "the snapshot has not arrived before the deadline";
+                    return Err(Error::Unavailable(ErrorDetail::new(late)));
+                };
+                state.apply(event?);
+            }
+            let (sender, state) = watch::channel(state);
+            Ok(View { state, _task: AbortOnDropHandle::new(tokio::spawn(follow(events, sender))) })
+        })
+    }
+}
+
+async fn follow(mut events: Watch, state: watch::Sender<State>) {
+    while let Some(event) = events.next().await {
+        state.send_modify(|state| match event {
+            Ok(event) => state.apply(event),
+            Err(error) => (state.error, state.has_caught_up) = (Some(error), false),
+        });
+    }
+}
+
+impl State {
+    fn apply(&mut self, event: Event) {
+        let Event { kind, id, version, position, value, distance, .. } = event;
+        match kind {
+            EventKind::Put | EventKind::Enter | EventKind::Inside => {
+                self.unconfirmed.remove(&id);
+                let version = version.unwrap_or_default();
+                self.entries.insert(id.clone(), Entry { id, version, position, value, distance });
+            }
+            EventKind::Move => {
+                if let Some(entry) = self.entries.get_mut(&id) {
+                    (entry.position, entry.distance) = (position, distance);
+                }
+            }
+            EventKind::Delete | EventKind::Expire | EventKind::Exit => {
+                self.entries.remove(&id);
+            }
+            EventKind::Gap => {
+                self.unconfirmed = self.entries.keys().cloned().collect();
+                self.has_caught_up = false;
+            }
+            EventKind::SnapshotEnd => {
+                for id in std::mem::take(&mut self.unconfirmed) {
+                    self.entries.remove(&id);
+                }
+                self.has_caught_up = true;
+            }
+            // The next node reports anew whether it is degraded.
+            EventKind::Disconnected => (self.has_caught_up, self.is_degraded) = (false, false),
+            EventKind::Degraded => self.is_degraded = true,
+            EventKind::Recovered => self.is_degraded = false,
+        }
+    }
+}
+
+impl View {
+    /// All entries, by id. Like every read, it fails if the watch has failed for good.
+    pub fn entries(&self) -> Result<Vec<Entry>, Error> {
+        self.read(|state| state.entries.values().cloned().collect())
+    }
+
+    /// One entry.
+    pub fn get(&self, id: &str) -> Result<Option<Entry>, Error> {
+        self.read(|state| state.entries.get(id).cloned())
+    }
+
+    /// False while the view reconnects or is degraded, and so may be out of date.
+    pub fn is_current(&self) -> bool {
+        let state = self.state.borrow();
+        state.has_caught_up && !state.is_degraded
+    }
+
+    /// Waits for an event since the last call.
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        // The task ends only after it has set the error.
+        let _ = self.state.changed().await;
+        self.read(|_| ())
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, Error> {
+        let state = self.state.borrow();
+        state.error.clone().map_or_else(|| Ok(read(&state)), Err)
+    }
+}
