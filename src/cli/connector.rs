@@ -1,47 +1,31 @@
-//! Opens a client's connections to one listener: decides on TLS and on the token, and explains a
+//! Decides from the flags whether a listener is reached with TLS and with a token, and explains a
 //! failed handshake.
 
-use std::{
-    error::Error,
-    fmt, io,
-    net::IpAddr,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{error::Error, fmt, net::IpAddr, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
-use http::{HeaderValue, Uri};
-use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use http::HeaderValue;
 use tonic::transport::Endpoint;
-use tower_service::Service;
 
 use super::{
     bench::{RestBase, Scheme},
     credentials::{Bearer, CredentialError, Credentials},
-    stream::ClientStream,
 };
+use nomad_client::transport::{self, BoxError, ClientStream, HandshakeBroken, Tls, Transport};
 use nomad_security::{
     NODE_DNS_NAME,
     client::ClientTls,
     rustls::{self, CertificateError},
 };
 
-type BoxError = Box<dyn Error + Send + Sync>;
-
 const USE_HTTP: &str = "if the node has no TLS, write http:// before its address, or give no \
                         authority or network key";
 
-/// Connects to one listener, whatever URI it is called with.
+/// The way to one listener, and the token for it.
 #[derive(Clone)]
 pub struct Connector {
     /// The listener, with the scheme in use.
     base: RestBase,
-    tls: Option<Arc<ClientTls>>,
-    /// The name that the certificate must have.
-    server_name: String,
-    /// The ALPN name of the HTTP version.
-    protocol: &'static [u8],
+    inner: transport::Connector,
     bearer: Option<Bearer>,
 }
 
@@ -82,7 +66,8 @@ impl Connector {
             host => host,
         };
         let server_name = server_name.to_owned();
-        Ok(Self { base, tls, server_name, protocol: b"http/1.1", bearer })
+        let tls = tls.map(|tls| Tls { config: tls.config(&[b"http/1.1"]), server_name });
+        Ok(Self { inner: transport::Connector::new(&base.authority, tls), base, bearer })
     }
 
     /// Returns the connector for gRPC, and the endpoint to use it with.
@@ -90,11 +75,15 @@ impl Connector {
     /// # Errors
     ///
     /// If the address is not valid in a URI.
-    pub fn for_grpc(self) -> Result<(Self, Endpoint), BoxError> {
+    pub fn for_grpc(self) -> Result<(transport::Connector, Endpoint), BoxError> {
         // tonic refuses `https` unless TLS is its own, so the scheme is only in the origin.
         let endpoint = Endpoint::from_shared(format!("http://{}", self.base.authority))?;
         let endpoint = endpoint.origin(self.base.to_string().parse()?);
-        Ok((Self { protocol: b"h2", ..self }, endpoint))
+        Ok((self.inner.with_protocol(b"h2"), endpoint))
+    }
+
+    pub(super) fn transport(&self) -> Transport {
+        Transport::new(self.inner.clone(), &self.base.path_prefix)
     }
 
     pub(super) fn base(&self) -> &RestBase {
@@ -119,36 +108,13 @@ impl Connector {
     ///
     /// Those of TCP and TLS.
     pub async fn connect(&self) -> Result<ClientStream, BoxError> {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        let stream = tcp.call(format!("http://{}", self.base.authority).parse()?).await?;
-        let Some(tls) = &self.tls else { return Ok(stream.into_inner().into()) };
-        match tls.connect(&self.server_name, stream.into_inner(), &[self.protocol]).await {
-            Ok(stream) => Ok(stream.into()),
-            Err(error) if tls_problem(&error).is_some() => Err(error.into()),
-            Err(error) => Err(format!("the TLS handshake broke off ({error}); {USE_HTTP}").into()),
-        }
+        self.inner.connect().await
     }
 }
 
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connector").field("base", &self.base).finish_non_exhaustive()
-    }
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<ClientStream>;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let connector = self.clone();
-        Box::pin(async move { connector.connect().await.map(TokioIo::new) })
     }
 }
 
@@ -164,15 +130,7 @@ fn is_loopback(host: &str) -> bool {
 
 /// If TLS is among the causes of an error, says what is wrong and what to do.
 pub(super) fn tls_problem(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut causes = std::iter::successors(Some(error), |&cause| {
-        // The source of an `io::Error` skips the error that it wraps.
-        match cause.downcast_ref::<io::Error>() {
-            Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-            None => cause.source(),
-        }
-    });
-    let error = causes.find_map(|cause| cause.downcast_ref::<rustls::Error>())?;
-    Some(match error {
+    Some(match transport::tls_cause(error)? {
         rustls::Error::InvalidMessage(_) => format!("it does not speak TLS; {USE_HTTP}"),
         rustls::Error::InvalidCertificate(problem) => certificate_problem(problem),
         rustls::Error::AlertReceived(alert) => format!(
@@ -181,6 +139,15 @@ pub(super) fn tls_problem(error: &(dyn Error + 'static)) -> Option<String> {
         ),
         error => error.to_string(),
     })
+}
+
+/// The way out if a handshake has ended without a TLS error; empty or begins with `; `.
+pub(super) fn handshake_hint(error: &(dyn Error + 'static)) -> String {
+    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
+    match causes.any(|cause| cause.is::<HandshakeBroken>()) {
+        true => format!("; {USE_HTTP}"),
+        false => String::new(),
+    }
 }
 
 fn certificate_problem(problem: &CertificateError) -> String {
@@ -231,7 +198,7 @@ mod tests {
         }
         assert_eq!(choice("http://node:1", &token), ("http://node:1".into(), true));
         match Connector::new(&RestBase::at("node:1"), &token) {
-            Ok(connector) => assert!(connector.tls.is_some()),
+            Ok(connector) => assert_eq!(connector.inner.to_string(), "https://node:1"),
             Err(error) => assert!(matches!(error, CredentialError::SystemAuthorities(_))),
         }
     }

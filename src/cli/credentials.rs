@@ -172,11 +172,10 @@ pub(super) fn read_token(from: &str, source: impl Read) -> Result<String, Creden
 }
 
 fn header_value(token: &str) -> Result<HeaderValue, CredentialError> {
-    let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|error| {
-        CredentialError::Token { from: "its text".to_owned(), reason: error.to_string() }
-    })?;
-    value.set_sensitive(true);
-    Ok(value)
+    nomad_client::transport::bearer(token).map_err(|error| CredentialError::Token {
+        from: "its text".to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 /// The source of the `Authorization` header.

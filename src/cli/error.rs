@@ -24,10 +24,6 @@ const PRECONDITION_FAILED: u8 = 3;
 /// No node is reachable, or it is temporarily unavailable.
 const UNAVAILABLE: u8 = 4;
 
-/// Statuses that indicate a retry may succeed.
-const TRANSIENT_STATUSES: [StatusCode; 3] =
-    [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
     /// No node was specified, and none runs locally.
@@ -222,7 +218,7 @@ impl CliError {
                 StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {
                     PRECONDITION_FAILED
                 }
-                status if TRANSIENT_STATUSES.contains(&status) => UNAVAILABLE,
+                _ if refused.is_transient() => UNAVAILABLE,
                 _ => FAILED,
             },
             Self::Bench(error) => error.exit_code(),
@@ -244,7 +240,7 @@ impl CliError {
 
     /// Whether a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::Refused { refused, .. } if TRANSIENT_STATUSES.contains(&refused.status))
+        matches!(self, Self::Refused { refused, .. } if refused.is_transient())
     }
 
     /// Whether the node returned 404.

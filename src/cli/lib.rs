@@ -39,7 +39,6 @@ mod snapshot;
 mod start;
 mod stateful_set;
 mod status;
-mod stream;
 mod systemd;
 mod trace;
 mod transaction;
@@ -67,8 +66,8 @@ use self::{
 pub use self::{
     connector::Connector,
     credentials::{CredentialError, Credentials},
-    stream::ClientStream,
 };
+pub use nomad_client::transport::ClientStream;
 use nomad_config::{self as config, Loaded, ProcessEnv, Sources};
 
 const MISPLACED_SECRET: &str = "an argument that looks like a key or a token is not valid there, \

@@ -87,7 +87,7 @@ fn page(found: &LostPage) -> String {
 }
 
 pub(super) async fn get(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
-    Ok(value(client, args).await?.body.into())
+    Ok(value(client, args).await?.body.to_vec())
 }
 
 /// Restores an entry's value to its object, and drops the entry.

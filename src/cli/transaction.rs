@@ -17,14 +17,19 @@ use super::{
     objects::{self, pretty},
     transaction_operation,
 };
+use nomad_client::transport::Retry;
 use nomad_core::model::{
     byte_order_mark,
     trace::{TraceContext, TraceId},
 };
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
-const ATTEMPTS_MAX: usize = 3;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY: Retry = Retry {
+    delay: Duration::from_millis(500),
+    within: Duration::MAX,
+    attempts_max: 3,
+    without_response: true,
+};
 
 /// `nomad txn`.
 #[derive(Debug, Args)]
@@ -128,24 +133,8 @@ async fn send(client: &ApiClient, key: TraceId, body: &[u8]) -> Result<CliRespon
         .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
         .header(REQUEST_ID, digits)
         .body(body.to_vec());
-    let (mut attempts, mut may_have_committed) = (0, false);
-    loop {
-        let error = match client.send(request.clone()).await {
-            Err(error) if error.is_transient() || error.is_unreachable() => error,
-            response => return response,
-        };
-        // A later 503 says nothing about this attempt.
-        may_have_committed |= match &error {
-            CliError::Refused { refused, .. } => refused.status == StatusCode::GATEWAY_TIMEOUT,
-            _ => true,
-        };
-        attempts += 1;
-        match (attempts == ATTEMPTS_MAX, may_have_committed) {
-            (true, true) => return Err(CliError::OutcomeUnknown { key, cause: Box::new(error) }),
-            (true, false) => return Err(error),
-            (false, _) => tokio::time::sleep(RETRY_DELAY).await,
-        }
-    }
+    let if_unknown = |cause| CliError::OutcomeUnknown { key, cause: Box::new(cause) };
+    client.send_with_retry(request, RETRY, if_unknown).await
 }
 
 fn describe(verb: &str, id: &str, result: &ResultJson) -> String {

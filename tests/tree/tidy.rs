@@ -38,7 +38,10 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
             "telemetry",
         ],
     ),
-    ("cli", &["core", "ports", "config", "api", "node", "proto", "telemetry", "security"]),
+    (
+        "cli",
+        &["core", "ports", "config", "api", "node", "proto", "telemetry", "security", "client"],
+    ),
 ];
 
 /// The part of a file before its tests: tests may use anything.

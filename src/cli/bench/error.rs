@@ -3,7 +3,10 @@
 use std::io;
 
 use super::{client::error_chain, plan_error::PlanError};
-use crate::{CredentialError, connector::tls_problem};
+use crate::{
+    CredentialError,
+    connector::{handshake_hint, tls_problem},
+};
 
 /// A load run failed to start or to finish.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +57,7 @@ impl BenchError {
         let address = address.to_owned();
         match tls_problem(error) {
             Some(reason) => Self::Tls { address, reason },
-            None => Self::Connect { address, reason: error_chain(error) },
+            None => Self::Connect { address, reason: error_chain(error) + &handshake_hint(error) },
         }
     }
 

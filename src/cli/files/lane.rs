@@ -151,7 +151,7 @@ fn settle(batch: Vec<Put>, results: Vec<PutResult>) -> (Vec<Outcome>, Vec<Put>, 
         if repeated_ids.contains(&put.id_hash) {
             again.push(put);
         } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            let refused = Box::new(CliRefusal { status, code, detail, field: None, request: None });
+            let refused = Box::new(CliRefusal { status, code, detail, ..CliRefusal::default() });
             let what = format!("import line {}", put.line);
             failure.get_or_insert(CliError::Refused { what, refused, hint: "" });
             repeated_ids.insert(put.id_hash);

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::restore::restore;
 use super::{
     args::SnapshotArgs,
-    bench::clock::now,
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
     format::print_status,
@@ -27,6 +26,7 @@ use super::{
     progress::Progress,
     status::{self, StatusPage},
 };
+use nomad_client::transport::Retry;
 use nomad_core::model::object::Version;
 
 /// The format that is written, and the only one that is read.
@@ -205,17 +205,11 @@ impl SavedObject {
 /// Retries transient errors, such as an election or overload, for a bounded time.
 pub(super) async fn send_with_retry(
     client: &ApiClient,
-    make_request: impl Fn() -> CliRequest,
+    make_request: impl FnOnce() -> CliRequest,
 ) -> Result<CliResponse, CliError> {
-    let until = now() + RETRY_TIMEOUT;
-    loop {
-        match client.send(make_request()).await {
-            Err(error) if error.is_transient() && now() < until => {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            response => return response,
-        }
-    }
+    let (delay, within) = (RETRY_DELAY, RETRY_TIMEOUT);
+    let retry = Retry { delay, within, attempts_max: usize::MAX, without_response: false };
+    client.send_with_retry(make_request(), retry, |error| error).await
 }
 
 #[cfg(test)]

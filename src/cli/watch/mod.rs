@@ -7,7 +7,6 @@ mod transcript;
 
 use std::time::Duration;
 
-use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use http::StatusCode;
 use tokio::runtime::Builder;
 
@@ -20,13 +19,11 @@ use super::{
     output, runtime,
     signals::Signals,
 };
+use nomad_client::transport::Backoff;
 use nomad_ports::{Clock as _, SystemClock};
 
 /// The longest silence of a healthy stream: a node sends a comment at this interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// The range of the delay between reconnections, before a jitter of up to the same again.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Runs `nomad watch` until it is complete, fails, is interrupted or has no reader.
 pub(super) fn run(args: &WatchArgs) -> Result<(), CliError> {
@@ -65,11 +62,11 @@ impl Watch<'_> {
     /// Connects and reconnects until the transcript is complete.
     async fn follow(&mut self) -> Result<(), CliError> {
         let clock = SystemClock::new();
-        let (mut delays, mut lost_at) = (backoff(), clock.monotonic());
+        let (mut delays, mut lost_at) = (Backoff::default(), clock.monotonic());
         while let Err(error) = self.stream().await {
             let was_established = std::mem::take(&mut self.transcript.is_established);
             if was_established {
-                (delays, lost_at, self.has_started) = (backoff(), clock.monotonic(), true);
+                (delays, lost_at, self.has_started) = (Backoff::default(), clock.monotonic(), true);
             }
             let outage = Duration::from_micros(clock.monotonic().since(lost_at));
             if !self.has_started || !is_retryable(&error) || outage > self.args.reconnect_for {
@@ -78,7 +75,7 @@ impl Watch<'_> {
             if was_established {
                 print_status(&format!("{}; reconnecting", one_line(&error.to_string())));
             }
-            tokio::time::sleep(delays.next().unwrap_or(BACKOFF_MAX)).await;
+            tokio::time::sleep(delays.next_delay()).await;
         }
         if self.args.until_snapshot && self.transcript.is_degraded {
             print_status("some members or groups did not respond: the result may be incomplete");
@@ -119,11 +116,6 @@ impl Watch<'_> {
         self.written_token.clone_from(&self.transcript.token);
         Ok(())
     }
-}
-
-fn backoff() -> ExponentialBackoff {
-    let delays = ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX);
-    delays.without_max_times().with_jitter().build()
 }
 
 fn is_retryable(error: &CliError) -> bool {
