@@ -36,7 +36,29 @@ Examples:
   nomad bench --preload --mix move=9,nearby=1 --world 100x100
       moves and nearby queries in a world of that size
   nomad bench --preload --rate 2000 --duration 1m --output json
-      latency at 2000 requests per second, as JSON";
+      latency at 2000 requests per second, as JSON
+  nomad bench --clean
+      deletes the objects that these runs have left behind";
+
+/// The flags that only a load takes.
+const LOAD_FLAGS: [&str; 16] = [
+    "protocol",
+    "storage",
+    "api",
+    "mix",
+    "world",
+    "origin",
+    "value_size_bytes",
+    "key_count",
+    "preload",
+    "concurrency",
+    "connections",
+    "duration",
+    "warmup",
+    "rate",
+    "mode",
+    "seed",
+];
 
 /// Loads a node and reports throughput and latency percentiles.
 ///
@@ -68,6 +90,9 @@ pub struct BenchArgs {
     /// Print progress each second even if standard error is not a terminal.
     #[arg(long)]
     pub progress: bool,
+    /// Send no load, but delete the objects of all earlier runs with this --key-prefix.
+    #[arg(long, conflicts_with_all = LOAD_FLAGS)]
+    pub clean: bool,
 }
 
 impl BenchArgs {
@@ -202,7 +227,7 @@ mod tests {
         let examples = EXAMPLES.lines().filter_map(|line| line.trim().strip_prefix("nomad bench "));
         let parsed: Vec<_> =
             examples.map(|line| parse(&line.split(' ').collect::<Vec<_>>()).unwrap()).collect();
-        assert_eq!(parsed.len(), 4);
+        assert_eq!(parsed.len(), 5);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::{
     report::{LatencyKind, LatencyReport, OpReport},
     run_until,
 };
+use crate::format::pluralize;
 
 /// Runs the load that `args` describe and writes the report to `out`. `find` supplies the address
 /// if the flags name none (see [`BenchArgs::plan`]). If `stop` completes (Ctrl-C), the report
@@ -118,6 +119,14 @@ impl BenchReport {
         }
         if self.errors.contains_key("NOT_FOUND") && !plan.preload {
             let _ = writeln!(text, "get and update need the key space: fill it with --preload");
+        }
+        if self.objects_left > 0 {
+            let _ = writeln!(
+                text,
+                "left {} behind; nomad bench --clean --key-prefix {:?} removes them",
+                pluralize(self.objects_left, "object"),
+                plan.key_prefix
+            );
         }
         text
     }

@@ -11,10 +11,10 @@ use crate::{
     client::ApiClient,
     cwd,
     error::CliError,
-    node_address, runtime, status,
+    node_address, output, runtime, status,
 };
 
-/// Runs the load that the flags describe.
+/// Runs the load that the flags describe, or deletes what earlier ones have left.
 pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
     runtime(Builder::new_multi_thread())?.block_on(async {
         let BenchCommand { load: mut args, data_dir, credentials } = args;
@@ -23,25 +23,27 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
             // `--data-dir` takes precedence over `NOMAD_URL`.
             args.url = None;
         }
+        let url = args.url.as_deref().filter(|url| !url.is_empty());
+        let connection = || {
+            let url = url.map(str::parse).transpose().map_err(CliError::BadUrl)?;
+            Ok::<_, CliError>(ConnectionArgs {
+                url,
+                data_dir,
+                timeout: args.load.timeout,
+                credentials,
+            })
+        };
+        if args.clean {
+            let base = node_address::find(&connection()?, None, &cwd()?)?;
+            let client = ApiClient::new(base, args.load.credentials.clone(), args.load.timeout)?;
+            return output::write(&bench::clean::run(&client, &args).await?);
+        }
         let named = match args.protocol() {
             // REST may have been selected by `--protocol`, without a URL.
-            BenchProtocol::Rest => args.url.as_ref().is_some_and(|url| !url.is_empty()),
+            BenchProtocol::Rest => url.is_some(),
             BenchProtocol::Grpc => args.storage.is_some(),
         };
-        let found = if named {
-            String::new()
-        } else {
-            let url = args
-                .url
-                .as_deref()
-                .filter(|url| !url.is_empty())
-                .map(str::parse)
-                .transpose()
-                .map_err(CliError::BadUrl)?;
-            let connection =
-                ConnectionArgs { url, data_dir, timeout: args.load.timeout, credentials };
-            find(&args, connection).await?
-        };
+        let found = if named { String::new() } else { find(&args, connection()?).await? };
         let stop = async {
             // If the handler cannot be installed, Ctrl-C terminates the process by default.
             if tokio::signal::ctrl_c().await.is_err() {

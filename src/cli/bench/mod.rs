@@ -10,6 +10,7 @@
 //! end the run.
 
 mod args;
+mod clean;
 mod client;
 pub(crate) mod clock;
 mod command;

@@ -61,6 +61,9 @@ pub struct BenchPlan {
     /// Size of the node's world, used for the positions of moves and spatial queries.
     #[arg(long, default_value = "10x10", value_parser = world_sides, value_name = "WIDTHxHEIGHT")]
     pub world: (f64, f64),
+    /// The least x and y of these positions; on Earth, with --world in degrees.
+    #[arg(long, default_value = "0,0", value_parser = origin, value_name = "X,Y", allow_hyphen_values = true)]
+    pub origin: (f64, f64),
     /// Size of each written value: bytes, or with a unit KiB, MiB or GiB.
     #[arg(long = "value-size", default_value = "100B", value_parser = value_size, value_name = "SIZE")]
     pub value_size_bytes: usize,
@@ -105,6 +108,12 @@ fn world_sides(text: &str) -> Result<(f64, f64), String> {
         |text: &str| text.trim().parse::<f64>().ok().filter(|side| *side > 0.0 && *side <= 1e9);
     let sides = text.split_once('x').and_then(|(width, height)| side(width).zip(side(height)));
     sides.ok_or_else(|| "it is not WIDTHxHEIGHT, such as 10x10".to_owned())
+}
+
+fn origin(text: &str) -> Result<(f64, f64), String> {
+    let number = |text: &str| text.trim().parse::<f64>().ok().filter(|it| it.abs() <= 1e9);
+    let point = text.split_once(',').and_then(|(x, y)| number(x).zip(number(y)));
+    point.ok_or_else(|| "it is not X,Y, such as -180,-90".to_owned())
 }
 
 fn value_size(text: &str) -> Result<usize, UnitError> {

@@ -105,11 +105,16 @@ pub(super) struct BenchRecorder {
     /// Totals including warm-up, for progress output.
     pub done_total: u64,
     pub error_total: u64,
+    /// Acknowledged creates and deletes, including the key space and the warm-up.
+    pub created_total: u64,
+    pub deleted_total: u64,
 }
 
 impl BenchRecorder {
     pub(super) fn succeeded(&mut self, kind: OpKind, timing: Timing, sent: u64, received: u64) {
         self.done_total += 1;
+        self.created_total += u64::from(kind == OpKind::Put);
+        self.deleted_total += u64::from(kind == OpKind::Delete);
         if !timing.is_measured && !timing.ended_in_window {
             return;
         }
@@ -126,6 +131,12 @@ impl BenchRecorder {
                 op.service.get_or_insert_default().record(service);
             }
         }
+    }
+
+    /// Records that a key of the key space was written.
+    pub(super) fn filled(&mut self) {
+        self.done_total += 1;
+        self.created_total += 1;
     }
 
     /// Records an error, without its latency: a fast rejection must not look like a fast response.
@@ -148,6 +159,8 @@ impl BenchRecorder {
         }
         self.done_total += other.done_total;
         self.error_total += other.error_total;
+        self.created_total += other.created_total;
+        self.deleted_total += other.deleted_total;
     }
 
     fn add_error(&mut self, code: Cow<'static, str>, error: ErrorRecord) {

@@ -42,6 +42,8 @@ pub struct PlanSummary {
     pub value_bytes: usize,
     /// Size of the key space.
     pub keys: u64,
+    /// Prefix of all keys.
+    pub key_prefix: String,
     /// Whether the key space was written first.
     pub preload: bool,
     /// Maximum number of requests in flight.
@@ -160,6 +162,9 @@ pub struct BenchReport {
     pub error_examples: BTreeMap<String, String>,
     /// Open loop only.
     pub open_loop: Option<OpenLoopReport>,
+    /// The objects that the run has preloaded or created, and not deleted. A put that failed may
+    /// have left one more.
+    pub objects_left: u64,
 }
 
 /// The measured window of a run.
@@ -202,6 +207,7 @@ impl BenchReport {
                 .map(|(code, it)| (code.to_string(), it.example.clone()))
                 .collect(),
             open_loop,
+            objects_left: recorder.created_total.saturating_sub(recorder.deleted_total),
         }
     }
 
@@ -225,6 +231,7 @@ impl PlanSummary {
             mode: plan.mode,
             value_bytes: plan.value_size_bytes,
             keys: plan.key_count,
+            key_prefix: plan.key_prefix.clone(),
             preload: plan.preload,
             concurrency: plan.concurrency,
             connections: plan.connection_count(),
@@ -298,10 +305,11 @@ mod tests {
             value.as_object().unwrap().keys().map(String::as_str).collect()
         }
         let json = serde_json::to_value(report(Some(600.0))).unwrap();
-        let top = "errorExamples errors latencyKind measuredMs openLoop operations overall plan";
+        let top = "errorExamples errors latencyKind measuredMs objectsLeft openLoop operations \
+                   overall plan";
         assert_eq!(keys(&json).join(" "), top);
-        let plan = "api concurrency connections durationMs keys mix mode preload protocol rate seed \
-                    target valueBytes warmupMs";
+        let plan = "api concurrency connections durationMs keyPrefix keys mix mode preload \
+                    protocol rate seed target valueBytes warmupMs";
         assert_eq!(keys(&json["plan"]).join(" "), plan);
         let op = "count errors latencyUs serviceUs throughput valueBytesReceived valueBytesSent";
         assert_eq!(keys(&json["overall"]).join(" "), op);

@@ -128,7 +128,7 @@ impl<C: Client> BenchWorker<C> {
                 let (code, detail) = (failure.code.into_owned(), failure.detail);
                 return Err(BenchError::Preload { key: op.key, code, detail });
             }
-            self.shards.of(self.id).done_total += 1;
+            self.shards.of(self.id).filled();
         }
     }
 

@@ -60,6 +60,7 @@ impl ValuePool {
 pub(super) struct Workload {
     mix: Mix,
     world: (f64, f64),
+    origin: (f64, f64),
     key_count: u64,
     shared_prefix: String,
     own_prefix: String,
@@ -76,6 +77,7 @@ impl Workload {
         Workload {
             mix: plan.mix,
             world: plan.world,
+            origin: plan.origin,
             key_count: plan.key_count,
             shared_prefix: plan.key_prefix.clone(),
             own_prefix: format!("{}:{run}:{worker}", plan.key_prefix),
@@ -138,10 +140,17 @@ impl Workload {
             OpKind::Put | OpKind::Update => self.mix.needs_positions(),
             OpKind::Move | OpKind::Nearby | OpKind::Within => true,
         };
-        let (width, height) = self.world;
-        let at = has_position
-            .then(|| (self.rng.random_range(0.0..=width), self.rng.random_range(0.0..=height)));
+        let ((width, height), (min_x, min_y)) = (self.world, self.origin);
         let size = (QUERY_SIDE_FRACTION * width, QUERY_SIDE_FRACTION * height);
+        // On Earth, a box must lie within the world.
+        let (free_x, free_y) = match kind {
+            OpKind::Within => (width - size.0, height - size.1),
+            _ => (width, height),
+        };
+        let at = has_position.then(|| {
+            let (x, y) = (self.rng.random_range(0.0..=free_x), self.rng.random_range(0.0..=free_y));
+            (min_x + x, min_y + y)
+        });
         BenchOperation { kind, key, value, at, size, own }
     }
 }
@@ -149,6 +158,22 @@ impl Workload {
 /// Key `index` of the key space. The same in every run, so that one run can read what another has filled.
 fn shared_key(prefix: &str, index: u64) -> String {
     format!("{prefix}:k{index:09}")
+}
+
+/// Whether `key` has the form of those that a run with this prefix writes.
+pub(super) fn is_bench_key(prefix: &str, key: &str) -> bool {
+    let is_number = |text: &str, radix| !text.is_empty() && text.chars().all(|c| c.is_digit(radix));
+    let Some(rest) = key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix(':')) else {
+        return false;
+    };
+    match rest.split(':').collect::<Vec<_>>()[..] {
+        [shared] => shared.strip_prefix('k').is_some_and(|it| it.len() == 9 && is_number(it, 10)),
+        [run, worker, own] => {
+            let is_run = |(time, pid)| is_number(time, 16) && is_number(pid, 16);
+            run.split_once('-').is_some_and(is_run) && is_number(worker, 10) && is_number(own, 10)
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -176,6 +201,29 @@ mod tests {
         let ops: Vec<_> = (0..200).map(|_| one.next()).collect();
         assert_eq!(ops, (0..200).map(|_| two.next()).collect::<Vec<_>>());
         assert_ne!(ops, (0..200).map(|_| other.next()).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn only_generated_keys_are_bench_keys() {
+        let plan = plan("put=1,update=1");
+        let run = crate::bench::clock::run_name();
+        let mut workload = Workload::new(&plan, ValuePool::new(&plan), &run, 7);
+        for key in (0..20).map(|_| workload.next().key) {
+            assert!(is_bench_key("p", &key) && !is_bench_key("q", &key), "{key}");
+        }
+        for key in ["p", "p:", "p:park", "p:k1", "p:1:2:3", "p:q:k000000001", "pk000000001"] {
+            assert!(!is_bench_key("p", key), "{key}");
+        }
+    }
+
+    #[test]
+    fn positions_and_boxes_lie_within_the_world() {
+        let earth =
+            BenchPlan { world: (360.0, 180.0), origin: (-180.0, -90.0), ..plan("within=1") };
+        let mut workload = workload(&earth, 0);
+        let corners: Vec<_> = (0..200).map(|_| workload.next().at.unwrap()).collect();
+        let fits = |(x, y): &(f64, f64)| (-180.0..=144.0).contains(x) && (-90.0..=72.0).contains(y);
+        assert!(corners.iter().all(fits) && corners.iter().any(|(x, _)| *x < 0.0), "{corners:?}");
     }
 
     #[test]
