@@ -10,7 +10,12 @@ pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
 pub fn read(
     number: impl Fn(&'static str) -> Result<Option<f64>, ApiError>,
 ) -> Result<Position, ApiError> {
-    let (x, y, lon, lat) = (number("x")?, number("y")?, number("lon")?, number("lat")?);
+    let (x, y) = (number("x")?, number("y")?);
+    if let (Some(x), Some(y)) = (x, y) {
+        // Earlier releases ignored `lon` and `lat`, so programs may send them as well.
+        return Ok(Position { x, y });
+    }
+    let (lon, lat) = (number("lon")?, number("lat")?);
     let is_geographic = lon.or(lat).is_some();
     let one = |(name, value), (alias, other)| match (value, other) {
         (Some(value), None) | (None, Some(value)) => Ok(value),

@@ -8,7 +8,6 @@ use std::{borrow::Cow, fmt};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::coordinates::POINT_MEMBERS;
 use crate::error::ApiError;
 use nomad_core::model::{byte_order_mark, truncate};
 
@@ -64,7 +63,7 @@ impl<'a> Members<'a> {
         let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
         let check = |name: &str| {
             let given = plain(name);
-            let is_axis = POINT_MEMBERS.contains(&&*given);
+            let is_axis = ["x", "y", "z"].contains(&&*given);
             let meant = known.iter().find(|it| plain(it) == given || is_axis && **it == "position");
             let name = shorten(name);
             let Some(meant) = meant else {

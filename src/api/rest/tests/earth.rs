@@ -37,7 +37,7 @@ async fn lon_and_lat_are_accepted_wherever_x_and_y_are() {
         let moved = send(&format!(r#""lon":-{lon},"lat":51.5"#)).await;
         assert!(moved.starts_with("20") && !moved.contains("warning"), "{call}: {moved}");
         for (point, reason) in [
-            (r#""x":1,"lon":1,"y":2"#, "x and lon are the same coordinate"),
+            (r#""x":1,"lon":1,"lat":2"#, "x and lon are the same coordinate"),
             (r#""lon":1"#, "lat is missing"),
             (r#""lon":35.7,"lat":139.7"#, "swapped"),
         ] {
@@ -51,6 +51,9 @@ async fn lon_and_lat_are_accepted_wherever_x_and_y_are() {
     assert_eq!(client.post("/nomad/v1/within", &circle).await.ids(), ["a"]);
     let moved = client.send("PUT /nomad/v1/position", &[], r#"{"lon":-74,"lat":-4}"#).await;
     assert_eq!(moved.json(), json!({ "x": -74.0, "y": -4.0 }));
+    let both = r#"{"x":1,"y":2,"lon":"east","lat":-4}"#;
+    let moved = client.send("PUT /nomad/v1/position", &[], both).await;
+    assert_eq!(moved.json(), json!({ "x": 1.0, "y": 2.0 }));
     client.node.stop().await;
 }
 
@@ -67,7 +70,7 @@ async fn distances_are_metres_and_areas_cross_the_antimeridian() {
     assert_eq!(across.json().get("warnings"), None);
     for (query, field, named) in [
         ("lon=35.7&lat=139.7&radius=1", "position", "swapped"),
-        ("x=1&y=1&lat=1&radius=1", "lat", "same coordinate"),
+        ("lon=1&y=1&lat=1&radius=1", "lat", "same coordinate"),
         ("lat=1&radius=1", "lon", "missing"),
     ] {
         let (status, actual, detail) =
