@@ -159,6 +159,17 @@ test("a refused watch falls back to the density", async (t) => {
   await Promise.all([first.close(), second.close()]);
 });
 
+test("a plane with a negative origin is shown whole", async (t) => {
+  const shifted = await startDev(SINGLE_NODE, { NODE_WORLD_MINX: "-8", NODE_WORLD_MINY: "-5" });
+  await put("middle", "-3,0", "", shifted);
+  await put("corner", "-8,-5", "", shifted);
+  const page = await openTab(t, browser, `${shifted.origin}/nomad/world`);
+  t.after(() => shifted.stop());
+  const [middle, corner, canvas] = [await drawn(page, "middle"), await drawn(page, "corner"), await page.locator("#map").boundingBox()];
+  assert.ok(Math.abs(middle.x - canvas.width / 2) < 1 && Math.abs(middle.y + LABEL_OFFSET_PX - canvas.height / 2) < 1, JSON.stringify(middle));
+  assert.ok(corner.x < middle.x && corner.y > middle.y);
+});
+
 test("very many objects are shown as a density until the view is small enough", async (t) => {
   const puts = Array.from({ length: 6000 }, (_, index) => (
     { put: { id: `tree:${index}`, value: "", position: { x: index % 100 / 10, y: Math.floor(index / 100) / 6 } } }

@@ -10,7 +10,7 @@ use http::{HeaderValue, header};
 use sha2::{Digest as _, Sha256};
 use warp::reply::Response;
 
-use super::{openapi, request::RestRequest, route::RestRoute};
+use super::{request::RestRequest, route::RestRoute, swagger};
 
 pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
 pub static MAP: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
@@ -19,7 +19,9 @@ const HTML: &str = "text/html; charset=utf-8";
 const ROOT_PAGE: &str = include_str!("root.html");
 
 /// The map's modules, each after those that it imports.
-const MAP_MODULES: [&str; 9] = [
+const MAP_MODULES: [&str; 11] = [
+    include_str!("map/geometry.js"),
+    include_str!("map/graticule.js"),
     include_str!("map/view.js"),
     include_str!("map/token.js"),
     include_str!("map/connection.js"),
@@ -55,7 +57,7 @@ pub async fn root(request: RestRequest) -> Response {
             let page = serve(ROOT_PAGE.to_owned(), HTML, &policy(ROOT_PAGE, "'none'"));
             request.respond_untraced(Ok(page))
         }
-        false => openapi::to_swagger(request).await,
+        false => swagger::to_swagger(request).await,
     };
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
     response
@@ -63,13 +65,22 @@ pub async fn root(request: RestRequest) -> Response {
 
 /// Serves the map. It may connect to this node only, or in the demo to any of its nodes.
 pub async fn map(request: RestRequest) -> Response {
+    let origins = demo_origins(&request);
+    let page = MAP_PAGE.replacen("{demo}", &origins, 1);
+    let policy = policy(&page, &connect_sources(&origins));
+    request.respond_untraced(Ok(serve(page, HTML, &policy)))
+}
+
+/// Returns the origins of the demo's nodes, separated by spaces; none outside the demo.
+pub fn demo_origins(request: &RestRequest) -> String {
     let nodes = request.backend().demo.get().map(|demo| demo.nodes.borrow().clone());
     let origins: Vec<_> = nodes.into_iter().flatten().map(|node| node.url).collect();
-    let origins = origins.join(" ");
-    let page = MAP_PAGE.replacen("{demo}", &origins, 1);
-    let sources = format!("'self' {origins} {}", origins.replace("http:", "ws:"));
-    let policy = policy(&page, sources.trim_end());
-    request.respond_untraced(Ok(serve(page, HTML, &policy)))
+    origins.join(" ")
+}
+
+/// Returns the `connect-src` that allows requests and WebSockets to this node and to `origins`.
+pub fn connect_sources(origins: &str) -> String {
+    format!("'self' {origins} {}", origins.replace("http:", "ws:")).trim_end().to_owned()
 }
 
 /// Returns a content security policy that allows only the page's own script and style, and

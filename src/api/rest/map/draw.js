@@ -1,5 +1,7 @@
 // Draws the scene on the canvas.
 
+import { isEarth } from "./geometry.js";
+import { graticule, scaleBar } from "./graticule.js";
 import { squareBox } from "./objects.js";
 import { clamp, distance } from "./view.js";
 
@@ -13,6 +15,8 @@ const LABEL_LENGTH_MAX = 32;
 /** A moving object has a tail as long as its way in this time. */
 const TAIL_MS = 1000;
 const TAIL_MAX_PX = 22;
+/** On Earth, larger squares of the density say less than the sample does. */
+const SQUARE_MAX_PX = 60;
 const TURN = 2 * Math.PI;
 
 /**
@@ -58,8 +62,12 @@ export class Painter {
     pen.textAlign = "center";
     if (!topology.world) return false;
     this.nodes = spread(topology.nodes().map((node) => ({ node, at: view.toScreen(node.position) })));
+    pen.save();
+    if (isEarth(view.world)) pen.clip(this.#rectangle(view.visible()));
     this.#drawCells(topology.world);
     if (objects.fallback && objects.density) this.#drawDensity(objects.density);
+    pen.restore();
+    if (isEarth(view.world)) this.#drawGraticule();
     const isMoving = this.#drawObjects(now);
     this.#drawSelected(now);
     const isLabelled = this.nodes.filter(({ at }) => this.#isOnScreen(at)).length <= LABELS_MAX;
@@ -108,13 +116,39 @@ export class Painter {
 
   /** @param {World} world */
   #drawCells(world) {
-    const { toScreen } = this.#scene.view;
+    const { project, toScreen } = this.#scene.view, turns = isEarth(world.world) ? [-360, 0, 360] : [0];
     for (const { group, corners, site } of world.cells) {
-      const outline = polygon(corners.map(toScreen));
+      const outline = new Path2D();
+      for (const turn of turns) outline.addPath(polygon(corners.map(({ x, y }) => project({ x: x + turn, y }))));
       this.#fill(outline, this.#colour(group, 0.13));
       this.#stroke(outline, this.#colour(group, 0.45), 1);
       if (this.#isUnreachable(world, group)) this.#hatch(corners.length > 0 ? outline : disc(toScreen(site), LOST_RADIUS_PX));
     }
+  }
+
+  /** @param {Box} box */
+  #rectangle({ minX, minY, maxX, maxY }) {
+    return polygon([{ x: minX, y: minY }, { x: maxX, y: minY }, { x: maxX, y: maxY }, { x: minX, y: maxY }].map(this.#scene.view.project));
+  }
+
+  /** Draws the meridians and parallels, labelled at the bottom and the right, and the scale bar. */
+  #drawGraticule() {
+    const pen = this.#pen, { view } = this.#scene, { soft, text } = this.#theme, lines = new Path2D();
+    const { meridians, parallels } = graticule(view), { minX, minY, maxX, maxY } = view.visible();
+    const [from, to] = [view.project({ x: minX, y: maxY }), view.project({ x: maxX, y: minY })];
+    for (const { at } of meridians) addLine(lines, { x: at, y: from.y }, { x: at, y: to.y });
+    for (const { at } of parallels) addLine(lines, { x: from.x, y: at }, { x: to.x, y: at });
+    pen.globalAlpha = 0.3;
+    this.#stroke(lines, soft, 1);
+    pen.globalAlpha = 1;
+    const bottom = Math.min(to.y + 16, view.screen.height - 6);
+    for (const { at, label } of meridians) if (at > 24 && at < view.screen.width - 24) this.#label(label, { x: at, y: bottom }, 0, soft);
+    pen.textAlign = "right";
+    for (const { at, label } of parallels) if (at > 48 && at < bottom - 12) this.#label(label, { x: to.x - 4, y: at }, -4, soft);
+    const bar = scaleBar(view), end = { x: view.screen.width - 12, y: 28 };
+    this.#stroke(addLine(new Path2D(), end, { x: end.x - bar.pixels, y: end.y }), text, 2);
+    this.#label(bar.label, end, -7);
+    pen.textAlign = "center";
   }
 
   /** @param {Path2D} area */
@@ -130,21 +164,22 @@ export class Painter {
 
   /** @param {Density} density */
   #drawDensity({ cells, groups }) {
-    const { world, toScreen } = this.#scene.view;
+    const { world, toScreen, scale, scaleX } = this.#scene.view, [width, height] = [world.width / cells * scaleX, world.height / cells * scale];
+    if (isEarth(world) && height > SQUARE_MAX_PX && this.#scene.objects.markers.size > 0) return;
     const most = groups.flatMap(({ squares }) => squares).reduce((max, [, count]) => Math.max(max, count), 1);
     for (const { group, squares } of groups) {
       for (const [index, count] of squares) {
         const { minX, minY, maxX, maxY } = squareBox(index, cells, world);
-        const [from, to] = [toScreen({ x: minX, y: maxY }), toScreen({ x: maxX, y: minY })];
+        const { x, y } = toScreen({ x: (minX + maxX) / 2, y: (minY + maxY) / 2 });
         this.#pen.fillStyle = this.#colour(group, 0.1 + 0.6 * Math.log1p(count) / Math.log1p(most));
-        this.#pen.fillRect(from.x, from.y, to.x - from.x, to.y - from.y);
+        this.#pen.fillRect(x - width / 2, y - height / 2, width, height);
       }
     }
   }
 
   /** @param {number} now */
   #drawObjects(now) {
-    const { view, topology, objects, selected } = this.#scene, radius = clamp(2.6 + Math.log2(view.zoom), 2.6, 5.5);
+    const { view, topology, objects, selected } = this.#scene, radius = clamp(2.6 + Math.log2(view.zoom / view.fitZoom), 2.6, 5.5);
     /** @type {Map<string | undefined, {dots: Path2D, tails: Path2D}>} Two paths per colour are faster than two per object. */
     const layers = new Map();
     let isMoving = false;
@@ -157,7 +192,7 @@ export class Painter {
       const group = topology.cellAt(marker.to)?.group, layer = layers.get(group) ?? { dots: new Path2D(), tails: new Path2D() };
       layers.set(group, layer);
       disc(at, radius, layer.dots);
-      const [from, to] = [view.toScreen(marker.from), view.toScreen(marker.to)];
+      const [from, to] = [view.project(marker.from), view.project(marker.to)];
       const stretch = Math.min(TAIL_MS / marker.glideMs, TAIL_MAX_PX / distance(from, to));
       if (marker.isMoving(now)) addLine(layer.tails, at, { x: at.x + (from.x - to.x) * stretch, y: at.y + (from.y - to.y) * stretch });
     }

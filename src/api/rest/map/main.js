@@ -5,7 +5,8 @@
 
 import { Connection, Refusal, reasonOf } from "./connection.js";
 import { Painter } from "./draw.js";
-import { ObjectLayer } from "./objects.js";
+import { formatPoint, isEarth, wrapX } from "./geometry.js";
+import { ObjectLayer, totalOf } from "./objects.js";
 import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showSuggestions, showText } from "./panel.js";
 import { SelectedObject } from "./selection.js";
 import { boundOf, describeIdentity, isToken, loadToken, switchToken } from "./token.js";
@@ -59,6 +60,8 @@ const painter = new Painter(pen, scene);
 let inspected = "";
 /** @type {"off" | "pending" | "on"} Whether the view stays centred on the selected object; pending until it has a position. */
 let following = "off";
+/** Whether the view is to be fitted to the objects on Earth, as soon as there are any. */
+let wantsFit = true;
 let isPaused = false;
 let pollError = "";
 /** Whether the node has refused the token, or the lack of one. Only a reload ends this. */
@@ -72,9 +75,10 @@ const syncWatch = coalesced(() => objects.sync());
 const updatePanel = coalesced(showPanel);
 const redraw = coalesced(() => {
   const now = performance.now(), followed = following !== "off" && scene.selected?.marker;
-  if (followed && (following === "pending" || distance(view.centre, followed.at(now)) > 0)) {
+  if (followed && (following === "pending" || distance(view.toScreen(view.centre), view.toScreen(followed.at(now))) > 0.01)) {
     if (following === "pending") view.zoom = Math.max(view.zoom, SEARCH_ZOOM);
     following = "on";
+    wantsFit = false;
     view.moveTo(followed.at(now));
     syncWatch();
   }
@@ -100,6 +104,28 @@ function onViewChange(isPan) {
   redraw();
 }
 
+/** @param {boolean} isPan */
+function onGesture(isPan) {
+  wantsFit = false;
+  onViewChange(isPan);
+}
+
+/** Shows the whole plane, or the objects on Earth. */
+async function fitView() {
+  const extent = isEarth(view.world) ? await objects.extent() : undefined;
+  view.fit(extent);
+  onViewChange(true);
+}
+
+async function pollObjects() {
+  const extent = wantsFit && isEarth(view.world) && await objects.extent();
+  if (extent && wantsFit) {
+    view.fit(extent);
+    onGesture(true);
+  }
+  await objects.poll();
+}
+
 /** Logs a change of the node in use, and of the members that the watch lacks. @param {string} node @param {string} missing */
 function logWatch(node, missing) {
   if (connection.origin !== logged.origin) logEvent(`the map continues through ${node}`);
@@ -118,12 +144,11 @@ function showPanel() {
   byId("status", HTMLElement).className = state;
   showText("trouble", pollError || objects.fallback || (missing && `Changes from ${missing} may be late.`));
   if (!world) return;
-  const total = objects.density?.groups.reduce((sum, group) => sum + group.objects, 0) ?? 0;
-  const count = objects.fallback ? counted(total, "object") : `${counted(objects.markers.size, "object")} in view`;
+  const count = objects.fallback ? counted(totalOf(objects.density), "object") : `${counted(objects.markers.size, "object")} in view`;
   showText("summary", `${count}, ${counted(nodes.length, "node")}, ${counted(world.cells.length, "group")}, via ${via}`);
   showGroups(topology);
   const node = nodes.find(({ nodeId }) => nodeId === inspected), cell = world.cells.find(({ group }) => group === inspected);
-  showDetails(selected ? objectDetails(selected, topology) : node ? nodeDetails(node) : cell ? cellDetails(cell, world) : {});
+  showDetails(selected ? objectDetails(selected, topology, view.world) : node ? nodeDetails(node, view.world) : cell ? cellDetails(cell, world) : {});
   showHover();
 }
 
@@ -137,14 +162,16 @@ function hitTest(pixel) {
 function showHover() {
   const { node, id = "" } = pointer ? hitTest(pointer) : {}, action = node && actionOf(node);
   const text = node ? `${node.name}: ${node.role}, ${node.state}${action ? `. Click to ${action} it.` : ""}` : id;
-  showText("hover", text);
+  const at = pointer && isEarth(view.world) && view.toWorld(pointer);
+  const isOnEarth = at && Math.abs(at.y) <= 90 && Math.abs(at.x - view.centre.x) <= 180;
+  showText("hover", text || (isOnEarth ? formatPoint(view.world, { x: wrapX(view.world, at.x), y: at.y }) : ""));
   canvas.classList.toggle("hit", text !== "");
 }
 
 /** Shows the details of an object, a node, a group or nothing. @param {{id?: string, nodeOrGroup?: string}} target */
 function inspect({ id, nodeOrGroup = "" }) {
   scene.selected?.stop();
-  scene.selected = id === undefined ? null : new SelectedObject(id, connection, refresh);
+  scene.selected = id === undefined ? null : new SelectedObject(id, connection, view.world, refresh);
   scene.selected?.start();
   inspected = nodeOrGroup;
   following = "off";
@@ -183,7 +210,7 @@ async function identify() {
   const { subject, grants = [] } = await connection.request("/nomad/v1/whoami");
   if (!subject) return;
   objects.bound = boundOf({ subject, grants });
-  showText("identity", describeIdentity({ subject, grants }));
+  showText("identity", describeIdentity({ subject, grants }, view.world));
   byId("viewer", HTMLElement).hidden = false;
   byId("sign-out", HTMLElement).hidden = !connection.token;
 }
@@ -200,8 +227,6 @@ function askForToken(reason) {
 }
 
 async function pollWorld() {
-  // Over TLS, the browser may have presented a certificate.
-  if (!topology.world && (connection.token || location.protocol === "https:")) await identify();
   /** @type {World} */
   const world = await connection.request("/nomad/v1/world");
   if (JSON.stringify(world.world) !== JSON.stringify(topology.world?.world)) {
@@ -209,11 +234,13 @@ async function pollWorld() {
     view.fit();
   }
   const isFirst = !topology.world;
+  // Over TLS, the browser may have presented a certificate.
+  if (isFirst && (connection.token || location.protocol === "https:")) await identify();
   topology.update(world).forEach(logEvent);
   pollError = "";
   if (!isFirst) return;
   connection.open();
-  void poll(SLOW_POLL_MS, () => objects.poll());
+  void poll(SLOW_POLL_MS, pollObjects);
 }
 
 /** Repeats `action` with a pause between its runs, while the map is active. @param {number} pauseMs @param {() => Promise<void>} action */
@@ -239,13 +266,10 @@ const onClickOf = (id, handler) => byId(id, HTMLElement).addEventListener("click
 for (const [id, factor] of Object.entries({ "zoom-in": ZOOM_STEP, "zoom-out": 1 / ZOOM_STEP })) {
   onClickOf(id, () => {
     view.zoomBy(factor);
-    onViewChange(false);
+    onGesture(false);
   });
 }
-onClickOf("fit", () => {
-  view.fit();
-  onViewChange(true);
-});
+onClickOf("fit", fitView);
 onClickOf("pause", () => {
   isPaused = !isPaused;
   showText("pause", isPaused ? "Resume" : "Pause");
@@ -282,9 +306,9 @@ document.addEventListener("keydown", (event) => {
   search.select();
   search.focus();
 });
-attachKeys(view, onViewChange);
+attachKeys(view, onGesture, fitView);
 attachPointer(canvas, view, {
-  onChange: onViewChange,
+  onChange: onGesture,
   onHover(pixel) {
     pointer = pixel;
     showHover();

@@ -1,10 +1,12 @@
 // The objects in view: from a watch, or as a density if there are too many or the watch is refused.
 
+import { boxAround, isEarth, wrapX } from "./geometry.js";
 import { clamp } from "./view.js";
 
 const MARKERS_MAX = 5000;
 /** Below the maximum, so that the display does not alternate. */
 const ESTIMATE_MAX = 4000;
+const SAMPLE_MAX = 1000;
 const RATE_HZ = 10;
 const RETRY_MS = 10_000;
 const GLIDE_MAX_MS = 1000;
@@ -20,9 +22,10 @@ export class Marker {
     this.glideMs = 1000 / RATE_HZ;
   }
 
-  /** @param {Point} position @param {number} now */
-  moveTo(position, now) {
-    this.from = this.at(now);
+  /** @param {Point} position @param {number} now @param {Space} world */
+  moveTo(position, now, world) {
+    const { x, y } = this.at(now);
+    this.from = { x: wrapX(world, x, position.x), y };
     this.to = position;
     const interval = now - this.movedAt;
     // A little slower than the updates, so that a late one does not stop the marker.
@@ -42,16 +45,20 @@ export class Marker {
   }
 }
 
-/** Returns the part of the world that a square of a density grid covers. @type {(index: number, side: number, world: Size) => Box} */
-export function squareBox(index, side, { width, height }) {
-  const [column, row] = [index % side, Math.floor(index / side)];
-  return { minX: column * width / side, minY: row * height / side, maxX: (column + 1) * width / side, maxY: (row + 1) * height / side };
+/** Returns the part of the world that a square of a density grid covers. @type {(index: number, side: number, world: Space) => Box} */
+export function squareBox(index, side, world) {
+  const [width, height] = [world.width / side, world.height / side];
+  const [minX, minY] = [world.minX + index % side * width, world.minY + Math.floor(index / side) * height];
+  return { minX, minY, maxX: minX + width, maxY: minY + height };
 }
 
 /** @type {(box: Box) => number} */
 const areaOf = ({ minX, minY, maxX, maxY }) => Math.max(maxX - minX, 0) * Math.max(maxY - minY, 0);
 
-/** Estimates the number of objects in a box. @type {(density: Density, box: Box, world: Size) => number} */
+/** @type {(density: Density | null) => number} */
+export const totalOf = (density) => density?.groups.reduce((sum, group) => sum + group.objects, 0) ?? 0;
+
+/** Estimates the number of objects in a box on a plane. @type {(density: Density, box: Box, world: Space) => number} */
 function estimate({ cells, groups }, box, world) {
   return groups.flatMap(({ squares }) => squares).reduce((sum, [index, count]) => {
     const square = squareBox(index, cells, world);
@@ -85,6 +92,8 @@ export class ObjectLayer {
   #unconfirmed = null;
   /** @type {{until: number, area: number} | null} Until then, only a much smaller box is worth a try. */
   #refusal = null;
+  /** @type {Sample | null} On an Earth with many objects, those that were in view at the last poll. */
+  #sample = null;
   #isPaused = false;
   #connection;
   #view;
@@ -100,9 +109,35 @@ export class ObjectLayer {
   /** Refreshes the density, unless a watch makes it unnecessary. */
   async poll() {
     if (this.#watch !== null && this.density) return;
-    // Without counts the watch is tried anyway: it is cancelled if it turns out too large.
-    this.density = await this.#connection.request("/nomad/v1/world/density").catch(() => this.density ?? { cells: 1, groups: [] });
+    const density = await this.#readDensity();
+    // On Earth a whole city is one square of the density, so only a query tells how many objects are in view.
+    const needsSample = isEarth(this.#view.world) && totalOf(density) > ESTIMATE_MAX;
+    this.#sample = needsSample ? await this.#readSample(this.#view.box(), density) : null;
+    this.density = density;
     this.sync();
+  }
+
+  /** Returns the box around the objects on Earth, if the viewer sees any. @returns {Promise<Box | undefined>} */
+  async extent() {
+    const density = await this.#readDensity(), sample = this.bound ? null : await this.#readSample({ minX: -180, minY: -90, maxX: 180, maxY: 90 }, density);
+    const points = sample?.items.map(({ position }) => position) ?? [...this.markers.values()].map(({ to }) => to);
+    const squares = sample?.next ? density.groups.flatMap((group) => group.squares) : [];
+    // The density shows where there are objects that the sample has missed.
+    const missed = [...new Set(squares.map(([index]) => index))].map((index) => squareBox(index, density.cells, this.#view.world))
+      .filter((box) => !points.some(({ x, y }) => x >= box.minX && x <= box.maxX && y >= box.minY && y <= box.maxY));
+    points.push(...missed.flatMap((box) => [{ x: box.minX, y: box.minY }, { x: box.maxX, y: box.maxY }]));
+    return points.length > 0 ? boxAround(points) : undefined;
+  }
+
+  /** Without counts the watch is tried anyway: it is cancelled if it turns out too large. @returns {Promise<Density>} */
+  #readDensity() {
+    return this.#connection.request("/nomad/v1/world/density").catch(() => this.density ?? { cells: 1, pageSize: 100, groups: [] });
+  }
+
+  /** @param {Box} box @param {Density} density @returns {Promise<Sample | null>} */
+  #readSample({ minX, minY, maxX, maxY }, { pageSize }) {
+    const query = `bbox=${[minX, minY, maxX, maxY].join()}&limit=${Math.min(pageSize, SAMPLE_MAX)}&partial=allow`;
+    return this.#connection.request(`/nomad/v1/within?${query}`).catch(() => null);
   }
 
   /** Ends the watch, and starts a new one if possible. @param {boolean} isPaused */
@@ -115,10 +150,15 @@ export class ObjectLayer {
   /** Starts, moves or ends the watch, to match the view. */
   sync() {
     const { density, bound } = this, connection = this.#connection, box = this.#view.box(), refusal = this.#refusal;
-    const isRefused = refusal && performance.now() < refusal.until && areaOf(box) > refusal.area / 2;
-    if (!density || this.#isPaused || isRefused) {
+    const isRefused = refusal && performance.now() < refusal.until && areaOf(this.#view.visible()) > refusal.area / 2;
+    if (!density || this.#isPaused) {
       // Nothing can start yet.
-    } else if (estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
+    } else if (this.#sample?.next) {
+      this.#fallBack("These are only some of the objects: zoom in.");
+      for (const { id, position } of this.#sample.items) this.markers.set(id, new Marker(position, 0));
+    } else if (isRefused) {
+      // The next try is not due yet.
+    } else if (!isEarth(this.#view.world) && estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
       this.#fallBack("Too many objects to follow: zoom in.");
     } else if (!connection.isOpen) {
       if (connection.failures >= FAILURES_MAX) this.#fallBack("The WebSocket does not connect.");
@@ -151,7 +191,7 @@ export class ObjectLayer {
   /** @param {string} reason */
   #refuse(reason) {
     this.#fallBack(reason);
-    this.#refusal = { until: performance.now() + RETRY_MS, area: areaOf(this.#view.box()) };
+    this.#refusal = { until: performance.now() + RETRY_MS, area: areaOf(this.#view.visible()) };
   }
 
   /** @param {WatchEvent} event */
@@ -164,7 +204,7 @@ export class ObjectLayer {
     const now = performance.now(), marker = this.markers.get(id);
     if (object?.position && kind !== "exit") {
       this.#unconfirmed?.delete(id);
-      if (marker) marker.moveTo(object.position, now);
+      if (marker) marker.moveTo(object.position, now, this.#view.world);
       else this.markers.set(id, new Marker(object.position, now));
       if (this.markers.size > MARKERS_MAX) this.#refuse("Too many objects to follow: zoom in.");
     } else if (kind === "exit") {

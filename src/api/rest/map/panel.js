@@ -1,5 +1,7 @@
 // The side panel. All text reaches the page as text nodes, never as markup.
 
+import { formatPoint } from "./geometry.js";
+
 const EVENTS_MAX = 50;
 const VALUE_LENGTH_MAX = 2000;
 const HEX_BYTES_MAX = 256;
@@ -35,9 +37,6 @@ function render(id, ...children) {
 
 /** @type {(id: string, text: string) => void} */
 export const showText = (id, text) => render(id, ...text ? [new Text(text)] : []);
-
-/** @type {(point: Point) => string} */
-export const formatPoint = ({ x, y }) => `${+x.toPrecision(5)}, ${+y.toPrecision(5)}`;
 
 /** @type {(count: number, noun: string) => string} */
 export const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
@@ -94,25 +93,25 @@ export function showDetails(rows) {
   byId("inspector", HTMLElement).hidden = pairs.length === 0;
 }
 
-/** @param {import("./selection.js").SelectedObject} selected @param {import("./topology.js").Topology} topology */
-export function objectDetails({ id, put, marker, location, absence }, topology) {
+/** @param {import("./selection.js").SelectedObject} selected @param {import("./topology.js").Topology} topology @param {Space} world */
+export function objectDetails({ id, put, marker, location, absence }, topology, world) {
   if (!put) return { id, state: absence };
-  const rows = { id, value: formatValue(put), type: put.object?.contentType, position: marker ? formatPoint(marker.to) : "none" };
+  const rows = { id, value: formatValue(put), type: put.object?.contentType, position: marker ? formatPoint(world, marker.to) : "none" };
   if (typeof location === "string") return { ...rows, home: location };
   const { home, onItsWay, replicas } = location;
   const names = replicas.map(({ nodeId, state }) => topology.nameOf(nodeId) + (state === "alive" ? "" : ` (${state})`));
   return { ...rows, home: onItsWay ? `${onItsWay.from} → ${onItsWay.to}` : home?.group, replicas: names.sort().join(", ") };
 }
 
-/** @param {MapNode} node */
-export function nodeDetails({ name, nodeId, group, role, state, position, cell, demo }) {
-  const at = formatPoint(position) + (cell ? `, in the cell of ${cell}` : "");
+/** @param {MapNode} node @param {Space} world */
+export function nodeDetails({ name, nodeId, group, role, state, position, cell, demo }, world) {
+  const at = formatPoint(world, position) + (cell ? `, in the cell of ${cell}` : "");
   return { node: name, id: nodeId, group, role, state, position: at, address: demo?.url, error: demo?.error ?? undefined };
 }
 
 /** @param {Cell} cell @param {World} world */
-export function cellDetails({ group, members, capacity, site, neighbours }, { groups }) {
+export function cellDetails({ group, members, capacity, site, neighbours }, { groups, world }) {
   const status = groups.find(({ name }) => name === group), since = status?.unreachableSince;
   const state = status && `${status.state}, ${counted(status.slots, "slot")}${since ? `, no response since ${new Date(since).toLocaleString()}` : ""}`;
-  return { group, members: `${members} of ${capacity}`, site: formatPoint(site), neighbours: neighbours.join(", ") || "none", state };
+  return { group, members: `${members} of ${capacity}`, site: formatPoint(world, site), neighbours: neighbours.join(", ") || "none", state };
 }

@@ -15,12 +15,14 @@ export class SelectedObject {
   /** @type {number | null} */
   #watch = null;
   #connection;
+  #world;
   #onChange;
 
-  /** @param {string} id @param {import("./connection.js").Connection} connection @param {() => void} onChange */
-  constructor(id, connection, onChange) {
+  /** @param {string} id @param {import("./connection.js").Connection} connection @param {Space} world @param {() => void} onChange */
+  constructor(id, connection, world, onChange) {
     this.id = id;
     this.#connection = connection;
+    this.#world = world;
     this.#onChange = onChange;
   }
 
@@ -64,7 +66,7 @@ export class SelectedObject {
   #update(event) {
     const position = event.object?.position, now = performance.now(), isNew = !this.put;
     if (event.kind === "put") this.put = event;
-    if (position && this.marker) this.marker.moveTo(position, now);
+    if (position && this.marker) this.marker.moveTo(position, now, this.#world);
     else this.marker = position ? new Marker(position, now) : null;
     if (isNew) void this.poll();
   }

@@ -1,6 +1,6 @@
 // The groups and nodes: their names and colours, and what changes between two responses.
 
-import { distance } from "./view.js";
+import { remoteness } from "./geometry.js";
 
 const HUES = [255, 65, 160, 305, 5, 110, 205, 335];
 const GOLDEN_ANGLE = 137.508;
@@ -122,9 +122,10 @@ export class Topology {
 
   /** Returns the eligible cell with the nearest site; by default, the one that contains the point. @param {Point} point */
   cellAt(point, isEligible = (/** @type {Cell} */ cell) => cell.corners.length > 0) {
+    if (!this.world) return undefined;
     let nearest, least = Infinity;
-    for (const cell of this.world?.cells ?? []) {
-      const way = distance(cell.site, point);
+    for (const cell of this.world.cells) {
+      const way = remoteness(this.world.world, cell.site, point);
       if (way < least && isEligible(cell)) [nearest, least] = [cell, way];
     }
     return nearest;

@@ -3,6 +3,7 @@
 interface Point { x: number; y: number }
 interface Box { minX: number; minY: number; maxX: number; maxY: number }
 interface Size { width: number; height: number }
+interface Space extends Size { kind: "plane" | "earth"; minX: number; minY: number }
 interface Around { objectId: string; radius: number }
 
 /** `GET /nomad/v1/whoami`. */
@@ -10,7 +11,7 @@ interface Identity { subject: string; grants: string[] }
 
 /** `GET /nomad/v1/world`. */
 interface World {
-  world: Size;
+  world: Space;
   nodeId: string;
   cells: Cell[];
   lost: { group: string; site: Point }[];
@@ -40,8 +41,12 @@ interface Member {
 /** `GET /nomad/v1/world/density`. */
 interface Density {
   cells: number;
+  pageSize: number;
   groups: { group: string; objects: number; squares: [number, number][] }[];
 }
+
+/** `GET /nomad/v1/within`. */
+interface Sample { items: { id: string; position: Point }[]; next: string | null }
 
 /** `GET /nomad/v1/objects/{id}/location`. */
 interface ObjectLocation {

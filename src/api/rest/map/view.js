@@ -1,9 +1,15 @@
 // The visible part of the world, and the gestures that change it.
 
+import { RADIANS, isEarth, wrapX } from "./geometry.js";
+
 const PADDING_PX = 28;
 const ZOOM_MAX = 1e6;
 /** The watched box exceeds the visible one by this fraction on each side, so that objects do not pop up. */
 const OVERSCAN = 0.1;
+/** A fitted box takes this fraction of the screen, so that labels and moves have space. */
+const FIT_FILL = 0.8;
+/** The least height that a fit shows, in degrees: about a kilometre. */
+const FIT_HEIGHT_MIN = 0.01;
 const CLICK_SLACK_PX = 5;
 const KEY_STEP_PX = 80;
 export const ZOOM_STEP = 1.5;
@@ -13,63 +19,94 @@ export const clamp = (value, min, max) => Math.min(Math.max(value, min), max);
 /** @type {(a: Point, b: Point) => number} */
 export const distance = (a, b) => Math.hypot(a.x - b.x, a.y - b.y);
 
-/** Maps world coordinates, whose y grows upwards, to CSS pixels of the canvas and back. */
+/**
+ * Maps world coordinates, whose y grows upwards, to CSS pixels of the canvas and back.
+ * The Earth is equirectangular, and is cut open opposite the centre.
+ */
 export class View {
-  /** @type {Size} */
-  world = { width: 1, height: 1 };
+  /** @type {Space} */
+  world = { kind: "plane", minX: 0, minY: 0, width: 1, height: 1 };
   /** @type {Size} */
   screen = { width: 1, height: 1 };
   /** @type {Point} */
   centre = { x: 0.5, y: 0.5 };
   /** At 1, the whole world fits. */
   zoom = 1;
+  /** The zoom of the last fit. */
+  fitZoom = 1;
 
-  /** Pixels per world unit. */
+  /** Pixels per unit of y. */
   get scale() {
     const fit = (/** @type {keyof Size} */ side) => Math.max(this.screen[side] - 2 * PADDING_PX, 1) / this.world[side];
     return this.zoom * Math.min(fit("width"), fit("height"));
   }
 
-  /** @type {(point: Point) => Point} */
-  toScreen = ({ x, y }) => {
-    const { scale, screen, centre } = this;
-    return { x: screen.width / 2 + (x - centre.x) * scale, y: screen.height / 2 - (y - centre.y) * scale };
-  };
-
-  /** @type {(pixel: Point) => Point} */
-  toWorld = ({ x, y }) => {
-    const { scale, screen, centre } = this;
-    return { x: centre.x + (x - screen.width / 2) / scale, y: centre.y - (y - screen.height / 2) / scale };
-  };
-
-  /** @returns {Box} the part of the world to watch */
-  box() {
-    const { width, height } = this.world, { x, y } = this.centre, reach = (0.5 + OVERSCAN) / this.scale;
-    const [dx, dy] = [this.screen.width * reach, this.screen.height * reach];
-    return { minX: Math.max(x - dx, 0), minY: Math.max(y - dy, 0), maxX: Math.min(x + dx, width), maxY: Math.min(y + dy, height) };
+  /** Pixels per unit of x. On Earth, shapes are true at the visible latitude that is nearest to the equator. */
+  get scaleX() {
+    const { scale } = this, latitude = Math.max(Math.abs(this.centre.y) - this.screen.height / 2 / scale, 0);
+    return isEarth(this.world) ? scale * Math.cos(latitude * RADIANS) : scale;
   }
 
-  fit() {
+  /** Takes a longitude as it is, also one on another turn around the Earth. @type {(point: Point) => Point} */
+  project = ({ x, y }) => {
+    const { scale, scaleX, screen, centre } = this;
+    return { x: screen.width / 2 + (x - centre.x) * scaleX, y: screen.height / 2 - (y - centre.y) * scale };
+  };
+
+  /** @type {(point: Point) => Point} */
+  toScreen = ({ x, y }) => this.project({ x: wrapX(this.world, x, this.centre.x), y });
+
+  /** The inverse of `project`. @type {(pixel: Point) => Point} */
+  toWorld = ({ x, y }) => {
+    const { scale, scaleX, screen, centre } = this;
+    return { x: centre.x + (x - screen.width / 2) / scaleX, y: centre.y - (y - screen.height / 2) / scale };
+  };
+
+  /** Returns the part of the world on the screen. On Earth, x may reach beyond 180. @returns {Box} */
+  visible(overscan = 0) {
+    const { minY, width, height } = this.world, { x, y } = this.centre, minX = isEarth(this.world) ? x - 180 : this.world.minX;
+    const [dx, dy] = [this.screen.width * (0.5 + overscan) / this.scaleX, this.screen.height * (0.5 + overscan) / this.scale];
+    return { minX: Math.max(x - dx, minX), minY: Math.max(y - dy, minY), maxX: Math.min(x + dx, minX + width), maxY: Math.min(y + dy, minY + height) };
+  }
+
+  /** Returns the part of the world to watch. Across the antimeridian, `minX` exceeds `maxX`. @returns {Box} */
+  box() {
+    const { world } = this, box = this.visible(OVERSCAN);
+    if (isEarth(world) && box.maxX - box.minX > 359) return { ...box, minX: -180, maxX: 180 };
+    return { ...box, minX: wrapX(world, box.minX), maxX: wrapX(world, box.maxX) };
+  }
+
+  /** Shows a box on Earth, or the whole world. @param {Box} [box] */
+  fit(box) {
+    const { minX, minY, width, height } = this.world;
     this.zoom = 1;
-    this.moveTo({ x: this.world.width / 2, y: this.world.height / 2 });
+    this.moveTo(box ? { x: (box.minX + box.maxX) / 2, y: (box.minY + box.maxY) / 2 } : { x: minX + width / 2, y: minY + height / 2 });
+    if (box) {
+      this.zoom = Math.max(FIT_FILL * this.screen.height / Math.max(box.maxY - box.minY, FIT_HEIGHT_MIN) / this.scale, 1);
+      // The scale of x is not proportional to the zoom.
+      while (this.zoom > 1 && (box.maxX - box.minX) * this.scaleX > FIT_FILL * this.screen.width) this.zoom = Math.max(this.zoom / 1.02, 1);
+    }
+    this.fitZoom = this.zoom;
   }
 
   /** @param {Point} point */
   moveTo({ x, y }) {
-    this.centre = { x: clamp(x, 0, this.world.width), y: clamp(y, 0, this.world.height) };
+    const { minX, minY, width, height } = this.world;
+    this.centre = { x: clamp(wrapX(this.world, x), minX, minX + width), y: clamp(y, minY, minY + height) };
   }
 
   /** Drags the world by some pixels. @param {number} dx @param {number} dy */
   drag(dx, dy) {
-    this.moveTo({ x: this.centre.x - dx / this.scale, y: this.centre.y + dy / this.scale });
+    this.moveTo({ x: this.centre.x - dx / this.scaleX, y: this.centre.y + dy / this.scale });
   }
 
   /** Zooms so that the point under `pixel` stays there. @param {number} factor @param {Point} [pixel] */
   zoomBy(factor, pixel = this.toScreen(this.centre)) {
     const anchor = this.toWorld(pixel);
     this.zoom = clamp(this.zoom * factor, 1, ZOOM_MAX);
-    const moved = this.toScreen(anchor);
-    this.drag(pixel.x - moved.x, pixel.y - moved.y);
+    // The scale of x depends on y, so y comes first.
+    this.drag(0, pixel.y - this.project(anchor).y);
+    this.drag(pixel.x - this.project(anchor).x, 0);
   }
 }
 
@@ -120,8 +157,8 @@ export function attachPointer(canvas, view, { onChange, onClick, onHover }) {
   }, { passive: false });
 }
 
-/** Arrow keys, +, - and 0. @param {View} view @param {GestureHandlers["onChange"]} onChange */
-export function attachKeys(view, onChange) {
+/** Arrow keys, +, - and 0. @param {View} view @param {GestureHandlers["onChange"]} onChange @param {() => void} fit */
+export function attachKeys(view, onChange, fit) {
   /** @type {Record<string, (() => void) | undefined>} */
   const actions = {
     "ArrowLeft": () => view.drag(KEY_STEP_PX, 0),
@@ -131,7 +168,7 @@ export function attachKeys(view, onChange) {
     "+": () => view.zoomBy(ZOOM_STEP),
     "=": () => view.zoomBy(ZOOM_STEP),
     "-": () => view.zoomBy(1 / ZOOM_STEP),
-    "0": () => view.fit(),
+    "0": fit,
   };
   document.addEventListener("keydown", (event) => {
     const action = actions[event.key];

@@ -1,0 +1,56 @@
+// The map of a node whose world is the Earth.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+
+import { call, drawn, launchBrowser, notDrawn, openTab, shows, startDev } from "./support.js";
+
+let browser, dev;
+
+before(async () => {
+  [browser, dev] = await Promise.all([launchBrowser(), startDev(["--peers", "0"], { NODE_WORLD_KIND: "earth" })]);
+});
+after(async () => {
+  await browser?.close();
+  await dev?.stop();
+});
+
+const batch = (operations) => call("POST", `${dev.origin}/nomad/v1/batch`, JSON.stringify({ operations }), { "Nomad-Mode": "safe" });
+const put = (id, x, y) => ({ put: { id, value: "", position: { x, y } } });
+
+test("the map fits itself across the antimeridian, and to one city with many objects", async (t) => {
+  const origins = new Set();
+  const prepare = (tab) => tab.on("request", (request) => origins.add(new URL(request.url()).origin));
+  await batch([put("suva", 178.44, -18.14), put("lakeba", -178.8, -18.2)]);
+  const page = await openTab(t, browser, `${dev.origin}/nomad/world`, { prepare });
+  const [east, line] = [await drawn(page, "179°W"), await drawn(page, "180°")];
+  const [suva, lakeba] = [await drawn(page, "suva"), await drawn(page, "lakeba")];
+  assert.ok(suva.x < line.x && line.x < east.x && east.x < lakeba.x && lakeba.x - suva.x > 400, JSON.stringify({ suva, line, lakeba }));
+  await Promise.all([drawn(page, "18°S"), drawn(page, "50 km")]);
+  await batch([{ delete: { id: "suva" } }, { delete: { id: "lakeba" } }]);
+  await notDrawn(page, "lakeba");
+  await page.click("#fit");
+  await Promise.all(["90°W", "90°E", "90°N"].map((label) => drawn(page, label)));
+
+  // At 60°N a degree of longitude is half as long as one of latitude, so these two are equally far from the third.
+  await batch([put("centre", 10.75, 60), put("east", 10.77, 60), put("north", 10.75, 60.01)]);
+  await page.click("#fit");
+  await drawn(page, "200 m");
+  const [centre, right, above] = [await drawn(page, "centre"), await drawn(page, "east"), await drawn(page, "north")];
+  assert.ok(Math.abs((right.x - centre.x) / (centre.y - above.y) - 1) < 0.01 && right.x - centre.x > 400);
+  await page.fill("#search", "east");
+  await page.press("#search", "Enter");
+  await shows(page, "#details .position", "lon 10.77, lat 60");
+
+  const buses = Array.from({ length: 5100 }, (_, index) => put(`bus:${index}`, 10.6 + index % 64 / 200, 59.9 + index / 40_000));
+  while (buses.length > 0) await batch(buses.splice(0, 1000));
+  await page.reload();
+  await shows(page, "#trouble", "only some");
+  await page.fill("#search", "north");
+  await page.press("#search", "Enter");
+  await shows(page, "#details .position", "lat 60.01");
+  await page.focus("#map");
+  for (let steps = 0; steps < 25; steps++) await page.keyboard.press("+");
+  await shows(page, "#status", "live");
+  assert.deepEqual([...origins], [dev.origin]);
+});
