@@ -25,15 +25,23 @@ async function openMap(t, options) {
   return page;
 }
 
-/** Selects a walker, and waits until the map has seen it move. */
-async function seeWalking(page, id) {
+/** Waits until a game sees walkers, and returns its player's id. */
+async function playerOf(page) {
+  await shows(page, "[role=status]", /In sight: [1-9]\d* walkers/);
+  return (await page.textContent("[role=status]")).match(/player:\w+/)[0];
+}
+
+/** Selects an object, and waits until the map has seen it move. */
+async function seeWalking(page, id, setOff = () => {}) {
   await page.fill("#search", id);
   await page.press("#search", "Enter");
   await shows(page, "#details .position", ",");
   await page.click("#fit");
   await drawn(page, "node-0");
   await drawn(page, "node-1");
-  await movedFrom(page, id, await drawn(page, id), 10);
+  const start = await drawn(page, id);
+  await setOff();
+  await movedFrom(page, id, start, 10);
 }
 
 test("walkers move, and show their value, home and replicas", async (t) => {
@@ -47,8 +55,7 @@ test("walkers move, and show their value, home and replicas", async (t) => {
 test("two tabs of the game see each other and the walkers", async (t) => {
   const join = async () => {
     const page = await openTab(t, browser, demo.printed("A game"));
-    await shows(page, "[role=status]", /In sight: [1-9]\d* walkers/);
-    return [page, (await page.textContent("[role=status]")).match(/player:\w+/)[0]];
+    return [page, await playerOf(page)];
   };
   const [[first, firstId], [second, secondId]] = [await join(), await join()];
   await drawn(first, secondId);
@@ -72,7 +79,7 @@ test("two tabs of the game see each other and the walkers", async (t) => {
   await shows(map, "#summary", "300 objects");
 });
 
-test("a click kills the node that serves the map, and another restarts it", async (t) => {
+test("a click kills the node that serves the map and a game, and another restarts it", async (t) => {
   const { nodes } = await call("GET", `${demo.origin}/nomad/demo/nodes`);
   // The browser itself reports a request that the kill cuts off.
   const isExpected = (problem) => /net::ERR_|^WebSocket connection to/.test(problem) && problem.includes(new URL(demo.origin).host);
@@ -81,6 +88,9 @@ test("a click kills the node that serves the map, and another restarts it", asyn
     errors.push(...JSON.parse(payload).events.filter(({ kind }) => kind === "error"));
   }));
   const page = await openMap(t, { isExpected, prepare });
+  // It also reports a 503 or 504 that the game's client retries.
+  const game = await openTab(t, browser, demo.printed("A game"), { isExpected: (problem) => isExpected(problem) || /status of 50[34]/.test(problem) });
+  const player = await playerOf(game);
   const { x, y } = await drawn(page, "node-0");
   await page.mouse.click(x, y - LABEL_OFFSET_PX);
   await shows(page, "#events", "node-0 was killed");
@@ -90,6 +100,12 @@ test("a click kills the node that serves the map, and another restarts it", asyn
   await shows(page, "#trouble", "node-0");
   await assert.rejects(fetch(`${demo.origin}/healthz`));
   assert.deepEqual(errors, [], "only a graceful stop announces the end of a watch");
+
+  // The game has lost its node too, and its moves reach the map through another.
+  await seeWalking(page, player, () => game.keyboard.down("ArrowUp"));
+  await game.goto("about:blank");
+  // A batch succeeds whether or not the closing page has deleted its player.
+  await call("POST", `${nodes[1].url}/nomad/v1/batch`, JSON.stringify({ operations: [{ delete: { id: player } }] }));
 
   // This walker's moves went through the killed node.
   const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=1`);

@@ -7,7 +7,6 @@ use warp::reply::Response;
 
 use super::{
     json::shorten,
-    pages,
     request::{RestRequest, RestResult},
     response,
     route::{BodyKind, RestRoute},
@@ -22,8 +21,10 @@ pub static KILL: RestRoute =
     RestRoute::post(&["POST /nomad/demo/nodes/{name}/kill"], BodyKind::Nothing);
 pub static RESTART: RestRoute =
     RestRoute::post(&["POST /nomad/demo/nodes/{name}/restart"], BodyKind::Nothing);
+#[cfg(feature = "web")]
 pub static FILE: RestRoute = RestRoute::get(&["GET /nomad/demo/{file}"]).with_any_query();
 
+#[cfg(feature = "web")]
 const FILE_POLICY: &str = "default-src 'self'; style-src 'unsafe-inline'; img-src data:";
 
 fn demo_of(request: &RestRequest) -> Result<&Demo, ApiError> {
@@ -58,15 +59,20 @@ fn change(request: &RestRequest, action: fn(&Demo, &str) -> Result<(), ApiError>
     Ok(list(StatusCode::ACCEPTED, demo))
 }
 
-/// Serves a file of the demo.
+/// Serves a file of the demo. The game may fail over to any of its nodes.
+#[cfg(feature = "web")]
 pub async fn file(request: RestRequest) -> Response {
+    use super::pages;
+
     let result = demo_of(&request).and_then(|demo| {
         let name = request.name()?;
         let file = demo.files.iter().find(|file| file.name == name).ok_or_else(|| {
             let detail = format!("the demo has no file {:?}; try /nomad/demo/game", shorten(&name));
             ApiError::new(ErrorCode::NotFound, detail)
         })?;
-        Ok(pages::serve(file.text.to_owned(), file.content_type, FILE_POLICY))
+        let sources = pages::connect_sources(&pages::demo_origins(&request));
+        let policy = format!("{FILE_POLICY}; connect-src {sources}");
+        Ok(pages::serve(file.text.to_owned(), file.content_type, &policy))
     });
     request.respond_untraced(result)
 }
