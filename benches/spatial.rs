@@ -1,6 +1,7 @@
 //! `cargo bench --bench spatial`: the cost of proximity queries and moves. Compares a node with
 //! Redis's geo commands and with bare tonic over an rstar R-tree. Each holds a million objects; all
-//! run at once and get the same load in turn.
+//! run at once and get the same load in turn. Further rows compare a node on Earth with one on the
+//! plane, and check its hits against Redis's.
 //!
 //! Only the ratio of the medians is meaningful. `benches/peers/install.sh` installs Redis.
 //! benches/README.md explains the rows.
@@ -13,7 +14,7 @@ mod support;
 
 use std::{
     env,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, ExitCode},
     time::Duration,
 };
@@ -24,13 +25,14 @@ use nomad_core::{
     model::object::{ObjectId, Version},
     spatial::{PlacedObject, PositionIndex},
 };
-use peers::{Programs, START_TIMEOUT, now, retry_until_ok};
+use peers::{Programs, START_TIMEOUT, now};
 use positions::{
     Kind, bare,
-    fill::{BATCH_SIZE, fill},
-    grpc::GrpcClient,
+    earth::{self, EarthRow, Worlds},
+    fill::{BATCH_SIZE, fill, wait_until_serving},
+    geosearch::{self, Agreement},
     initial_position,
-    load::{Load, Protocol, RunResult, drive},
+    load::{CLIENT_MAX, COOLDOWN, Load, Protocol, RunResult, drive},
     name,
     redis::RedisGeo,
 };
@@ -53,10 +55,8 @@ const READY_SECONDS_MAX: f64 = 5.0;
 const QUIESCE_TIME: Duration = Duration::from_secs(10);
 /// The object count that the index targets are stated for.
 const TARGET_OBJECTS: u64 = 1_000_000;
-/// Delay between measurements.
-const COOLDOWN: Duration = Duration::from_millis(200);
-/// Above this fraction of a core, the load generator was the bottleneck.
-const CLIENT_MAX: f64 = 0.9;
+/// Length of one measurement of an Earth row. It is short, so that both nodes see the same noise.
+const EARTH_DURATION: Duration = Duration::from_millis(500);
 
 /// Prints the speed table of positions.
 #[derive(Debug, Clone, Parser)]
@@ -64,6 +64,9 @@ const CLIENT_MAX: f64 = 0.9;
 struct Flags {
     #[command(flatten)]
     common: RowArgs,
+    /// An older `nomad` binary. The Earth rows also compare the plane with it.
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
     /// Run as the bare baseline with this many objects.
     #[arg(long, hide = true)]
     serve: Option<u64>,
@@ -154,6 +157,8 @@ struct Report {
     objects: u64,
     rows: Vec<RowResult>,
     index: Option<IndexResult>,
+    earth: Vec<EarthRow>,
+    geosearch: Option<Agreement>,
     failures: Vec<String>,
 }
 
@@ -177,24 +182,52 @@ fn main() -> ExitCode {
 async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
     let rows: Vec<_> = ROWS.iter().filter(|row| row.name.contains(only)).collect();
+    let earth_rows: Vec<_> = earth::ROWS.into_iter().filter(|row| row.0.contains(only)).collect();
     let is_index_wanted = "index".contains(only);
-    ensure!(!rows.is_empty() || is_index_wanted, "no row's name contains {only:?}");
+    let is_plane_wanted = !rows.is_empty() || is_index_wanted;
+    let is_check_wanted = geosearch::NAME.contains(only);
+    let is_any_wanted = is_plane_wanted || !earth_rows.is_empty() || is_check_wanted;
+    ensure!(is_any_wanted, "no row's name contains {only:?}");
     let dir = flags.common.make_dir()?;
-    let (mut systems, index) = Systems::start(&flags, dir.path()).await?;
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
         cores: std::thread::available_parallelism().map_or(0, usize::from),
         objects: flags.objects(),
         rows: Vec::new(),
-        index: is_index_wanted.then_some(index),
+        index: None,
+        earth: Vec::new(),
+        geosearch: None,
         failures: Vec::new(),
     };
-    for row in rows {
-        eprintln!("measuring {} ...", row.name);
-        match systems.measure(row, &flags).await {
-            Ok(result) => report.rows.push(result),
-            Err(error) => record_failure(&mut report.failures, row.name, &error),
+    if is_plane_wanted {
+        let (mut systems, index) = Systems::start(&flags, dir.path()).await?;
+        report.index = is_index_wanted.then_some(index);
+        for row in rows {
+            eprintln!("measuring {} ...", row.name);
+            match systems.measure(row, &flags).await {
+                Ok(result) => report.rows.push(result),
+                Err(error) => record_failure(&mut report.failures, row.name, &error),
+            }
+        }
+    }
+    if !earth_rows.is_empty() {
+        let mut worlds =
+            Worlds::start(dir.path(), flags.objects(), flags.before.as_deref()).await?;
+        let (rounds, duration) = (flags.common.rounds(7), flags.common.duration(EARTH_DURATION));
+        for row in earth_rows {
+            eprintln!("measuring {} ...", row.0);
+            match worlds.measure(row, rounds, duration).await {
+                Ok(result) => report.earth.push(result),
+                Err(error) => record_failure(&mut report.failures, row.0, &error),
+            }
+        }
+    }
+    if is_check_wanted {
+        eprintln!("comparing hits with redis ...");
+        match geosearch::check(&Programs::in_dir(&flags.common.peers), dir.path()).await {
+            Ok(agreement) => report.geosearch = Some(agreement),
+            Err(error) => record_failure(&mut report.failures, geosearch::NAME, &error),
         }
     }
     flags.common.print(&report, text, &report.failures)
@@ -302,15 +335,6 @@ fn index_mib(objects: u64) -> Result<f64> {
     Ok(after - before)
 }
 
-/// Waits until the node serves proximity queries.
-async fn wait_until_serving(node: &Server) -> Result<()> {
-    let storage = node.storage()?;
-    let mut rng = rand::SeedableRng::seed_from_u64(0);
-    let query = Kind::Nearest.query(1, &mut rng);
-    let ask = async || GrpcClient::connect(storage).await?.ask(query).await;
-    retry_until_ok("a spatial query response", ask).await.map(drop)
-}
-
 impl Stats {
     fn of(system: &'static str, runs: &[RunResult]) -> Self {
         let of = |what: fn(&RunResult) -> f64| Spread::of(runs.iter().map(what));
@@ -402,6 +426,10 @@ fn text(report: &Report) -> String {
             index.ready_seconds,
             if is_full_size { pass_label(index.pass) } else { "too few objects to judge" }
         );
+    }
+    text += &earth::text(&report.earth);
+    if let Some(agreement) = &report.geosearch {
+        text += &format!("\n{}: {agreement}: pass\n", geosearch::NAME);
     }
     for failure in &report.failures {
         text += &format!("\ndid not run: {failure}\n");

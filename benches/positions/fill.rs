@@ -10,11 +10,21 @@ use nomad::proto::{
     models::{GameObjectGrpc, Position},
 };
 
-use super::name;
+use super::{Kind, grpc::GrpcClient, name};
+use crate::{peers::retry_until_ok, support::server::Server};
 
 /// Objects per batch request while filling, and concurrent batches.
 pub const BATCH_SIZE: u64 = 1_000;
 const CONCURRENT_BATCHES: u64 = 8;
+
+/// Waits until the node serves proximity queries.
+pub async fn wait_until_serving(node: &Server) -> Result<()> {
+    let storage = node.storage()?;
+    let mut rng = rand::SeedableRng::seed_from_u64(0);
+    let query = Kind::Nearest.query(1, &mut rng);
+    let ask = async || GrpcClient::connect(storage).await?.ask(query).await;
+    retry_until_ok("a spatial query response", ask).await.map(drop)
+}
 
 /// Puts the objects into a node.
 pub async fn fill(storage: &str, objects: u64, position: fn(u64) -> (f64, f64)) -> Result<()> {

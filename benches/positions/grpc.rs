@@ -51,7 +51,7 @@ impl GrpcClient {
                 // Nearest-neighbour queries need no radius; only Redis requires one.
                 let radius = (limit == 0).then_some(radius);
                 let limit = if limit == 0 { 1_000 } else { limit };
-                let request = NearbyRequest { x, y, radius, limit, filter: None };
+                let request = NearbyRequest { x, y, radius, limit, ..Default::default() };
                 self.call(true, &request).await?;
                 let (items, is_complete) = count(&self.message)?;
                 ensure!(is_complete, "the response is incomplete");

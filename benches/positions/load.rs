@@ -11,16 +11,24 @@ use tokio::task::LocalSet;
 use super::{Kind, Query, grpc::GrpcClient, redis::RedisClient};
 use crate::peers::now;
 
+/// Delay between measurements.
+pub const COOLDOWN: Duration = Duration::from_millis(200);
+/// Above this fraction of a core, the load generator was the bottleneck.
+pub const CLIENT_MAX: f64 = 0.9;
+
 #[derive(Debug, Clone, Copy)]
 pub enum Protocol {
     /// `SpatialService`.
     Grpc,
+    /// The same, with radii in metres.
+    GrpcOnEarth,
     /// Redis.
     Resp,
 }
 
 enum AnyClient {
     Grpc(GrpcClient),
+    GrpcOnEarth(GrpcClient),
     Redis(RedisClient),
 }
 
@@ -28,6 +36,7 @@ impl AnyClient {
     async fn connect(protocol: Protocol, address: &str) -> Result<Self> {
         Ok(match protocol {
             Protocol::Grpc => Self::Grpc(GrpcClient::connect(address).await?),
+            Protocol::GrpcOnEarth => Self::GrpcOnEarth(GrpcClient::connect(address).await?),
             Protocol::Resp => Self::Redis(RedisClient::connect(address).await?),
         })
     }
@@ -35,6 +44,7 @@ impl AnyClient {
     async fn ask(&mut self, query: Query) -> Result<usize> {
         match self {
             Self::Grpc(client) => client.ask(query).await,
+            Self::GrpcOnEarth(client) => client.ask(query.on_earth()).await,
             Self::Redis(client) => client.ask(query).await,
         }
     }

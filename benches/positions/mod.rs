@@ -2,7 +2,9 @@
 //! identical in every system.
 
 pub mod bare;
+pub mod earth;
 pub mod fill;
+pub mod geosearch;
 pub mod grpc;
 pub mod http2;
 pub mod load;
@@ -10,9 +12,11 @@ pub mod redis;
 
 use std::f64::consts::PI;
 
+use nomad_core::world::EARTH_RADIUS_M;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-/// Side length of a node's default world. Redis reads it as degrees, next to the equator.
+/// Side length of a node's default world. Redis and a node on Earth read it as degrees, next to
+/// the equator.
 pub const SIDE: f64 = 10.0;
 /// Minimum distance of a query from the border, so that it has objects on all sides.
 const BORDER_MARGIN: f64 = 0.5;
@@ -50,6 +54,16 @@ pub enum Query {
     },
     /// Moves the object with this number to this position.
     Move(u64, (f64, f64)),
+}
+
+impl Query {
+    /// Converts the radius from degrees to metres.
+    pub fn on_earth(mut self) -> Self {
+        if let Self::Near { radius, .. } = &mut self {
+            *radius = radius.to_radians() * EARTH_RADIUS_M;
+        }
+        self
+    }
 }
 
 impl Kind {

@@ -16,8 +16,10 @@ use crate::{
 
 /// The key of the geo set.
 pub const KEY: &str = "world";
-/// Kilometres per degree, using the Earth radius that Redis assumes.
-const DEGREE_KM: f64 = 6372.797560856 * std::f64::consts::PI / 180.0;
+/// The radius that Redis assumes.
+pub const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
+/// Kilometres per degree.
+const DEGREE_KM: f64 = EARTH_RADIUS_M / 1_000.0 * std::f64::consts::PI / 180.0;
 /// Positions per `GEOADD` while filling.
 const BATCH_SIZE: u64 = 1_000;
 
@@ -50,15 +52,7 @@ impl RedisGeo {
             ["--auto-aof-rewrite-percentage", "0"],
         ];
         let server = Self::start_empty(programs, dir, durable.as_flattened()).await?;
-        let mut client = RedisClient::connect(&server.address).await?;
-        for first in (0..objects).step_by(BATCH_SIZE as usize) {
-            let mut args = vec!["GEOADD".to_owned(), KEY.to_owned()];
-            for number in first..(first + BATCH_SIZE).min(objects) {
-                let (x, y) = initial_position(number);
-                args.extend([x.to_string(), y.to_string(), name(number)]);
-            }
-            client.call(&args.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        }
+        RedisClient::connect(&server.address).await?.fill(objects, initial_position).await?;
         Ok(server)
     }
 
@@ -84,6 +78,29 @@ impl RedisClient {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, out: Vec::new(), input: Vec::new() })
+    }
+
+    /// Adds the objects to the geo set.
+    pub async fn fill(&mut self, objects: u64, position: fn(u64) -> (f64, f64)) -> Result<()> {
+        for first in (0..objects).step_by(BATCH_SIZE as usize) {
+            let mut args = vec!["GEOADD".to_owned(), KEY.to_owned()];
+            for number in first..(first + BATCH_SIZE).min(objects) {
+                let (x, y) = position(number);
+                args.extend([x.to_string(), y.to_string(), name(number)]);
+            }
+            self.call(&args.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the ids in a circle, with their distances in metres.
+    pub async fn search(&mut self, (x, y): (f64, f64), metres: f64) -> Result<Vec<(String, f64)>> {
+        let command = format!("GEOSEARCH {KEY} FROMLONLAT {x} {y} BYRADIUS {metres} m WITHDIST");
+        let count = self.call(&command.split(' ').collect::<Vec<_>>()).await?;
+        let mut texts =
+            std::str::from_utf8(&self.input)?.lines().filter(|line| !line.starts_with(['*', '$']));
+        let mut next = || texts.next().context("the reply of redis is too short");
+        (0..count).map(|_| Ok((next()?.to_owned(), next()?.parse()?))).collect()
     }
 
     /// Runs a query and returns the number of objects in the response.

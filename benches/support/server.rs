@@ -1,6 +1,11 @@
 //! A server under load: the node or a baseline, as a child process with a fresh data directory.
 
-use std::{env, path::Path, process::Command, time::Duration};
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use nomad::cli::bench::{BenchApi, BenchTarget};
@@ -38,9 +43,22 @@ impl Kind {
     }
 }
 
+/// How a node differs from the default one.
+#[derive(Debug, Clone, Default)]
+pub struct NodeOptions {
+    /// Replaces [`node_binary`].
+    pub binary: Option<PathBuf>,
+    pub is_earth: bool,
+}
+
+impl NodeOptions {
+    pub const EARTH: Self = Self { binary: None, is_earth: true };
+}
+
 /// A running server, killed on drop.
 pub struct Server {
     kind: Kind,
+    options: NodeOptions,
     process: Process,
     rest: Option<String>,
     storage: Option<String>,
@@ -56,6 +74,11 @@ struct NodeRunning {
     storage: String,
 }
 
+fn make_dir(scratch: &Path) -> Result<TempDir> {
+    let dir = tempfile::Builder::new().prefix("nomad-bench-").tempdir_in(scratch);
+    dir.with_context(|| format!("cannot make a directory in {}", scratch.display()))
+}
+
 impl Server {
     /// Starts a server with its data under `scratch` and waits until it serves.
     pub fn start(kind: Kind, scratch: &Path) -> Result<Server> {
@@ -67,6 +90,11 @@ impl Server {
         Server::start_with(kind, scratch, true)
     }
 
+    /// Like [`start`](Self::start), for a node with these options.
+    pub fn start_node_with(options: NodeOptions, scratch: &Path) -> Result<Server> {
+        Server::start_node(make_dir(scratch)?, options, false)
+    }
+
     /// Stops the server and returns its allocation count.
     pub fn end(self) -> Result<u64> {
         let Server { kind, process, dir, .. } = self;
@@ -75,29 +103,30 @@ impl Server {
     }
 
     fn start_with(kind: Kind, scratch: &Path, counts_allocations: bool) -> Result<Server> {
-        let dir = tempfile::Builder::new()
-            .prefix("nomad-bench-")
-            .tempdir_in(scratch)
-            .with_context(|| format!("cannot make a directory in {}", scratch.display()))?;
-        Server::start_in(dir, kind, counts_allocations)
+        Server::start_in(make_dir(scratch)?, kind, NodeOptions::default(), counts_allocations)
     }
 
     /// Kills the server and restarts it on the same data.
     pub fn restart(self) -> Result<Server> {
-        let Server { kind, process, dir, .. } = self;
+        let Server { kind, options, process, dir, .. } = self;
         drop(process);
-        Server::start_in(dir, kind, false)
+        Server::start_in(dir, kind, options, false)
     }
 
-    fn start_in(dir: TempDir, kind: Kind, counts_allocations: bool) -> Result<Server> {
+    fn start_in(
+        dir: TempDir,
+        kind: Kind,
+        options: NodeOptions,
+        counts_allocations: bool,
+    ) -> Result<Server> {
         match kind {
-            Kind::Node => Server::start_node(dir, counts_allocations),
+            Kind::Node => Server::start_node(dir, options, counts_allocations),
             Kind::Baseline(baseline) => Server::start_baseline(dir, baseline, counts_allocations),
         }
     }
 
-    fn start_node(dir: TempDir, counts_allocations: bool) -> Result<Server> {
-        let mut command = Command::new(node_binary());
+    fn start_node(dir: TempDir, options: NodeOptions, counts_allocations: bool) -> Result<Server> {
+        let mut command = Command::new(options.binary.clone().map_or_else(node_binary, Into::into));
         command.arg("start").arg("--data-dir").arg(dir.path().join("data"));
         // Keep the caller's environment and working directory from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
@@ -106,6 +135,9 @@ impl Server {
             .env("LOG_FORMAT", "json")
             .env("BOOTSTRAP_MDNS", "false")
             .current_dir(dir.path());
+        if options.is_earth {
+            command.env("NODE_WORLD_KIND", "earth");
+        }
         if counts_allocations {
             allocations::count(&mut command, dir.path())?;
         }
@@ -114,7 +146,7 @@ impl Server {
             serde_json::from_str::<NodeRunning>(line).ok().filter(|it| it.msg == "Node running")
         })?;
         let (rest, storage) = (Some(running.rest), Some(running.storage));
-        Ok(Server { kind: Kind::Node, process, rest, storage, dir })
+        Ok(Server { kind: Kind::Node, options, process, rest, storage, dir })
     }
 
     fn start_baseline(
@@ -130,8 +162,8 @@ impl Server {
         let mut process = Process::start(baseline.name(), command)?;
         let ready: Ready =
             process.wait_for(START_TIMEOUT, |line| serde_json::from_str(line).ok())?;
-        let kind = Kind::Baseline(baseline);
-        Ok(Server { kind, process, rest: ready.rest, storage: ready.storage, dir })
+        let (kind, options) = (Kind::Baseline(baseline), NodeOptions::default());
+        Ok(Server { kind, options, process, rest: ready.rest, storage: ready.storage, dir })
     }
 
     pub fn kind(&self) -> Kind {
