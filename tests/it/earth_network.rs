@@ -108,9 +108,8 @@ impl Network {
         }
     }
 
-    /// Asserts that circles around `centres` ask at most two groups on average. A node always asks
-    /// its own group, so a distant one may ask one more. Searches without a radius are only
-    /// reported: how far they reach depends on the objects.
+    /// Asserts that searches around `centres` ask at most two groups on average. A node always asks
+    /// its own group, so a distant one may ask one more.
     async fn assert_local(&self, name: &str, centres: &[Point], metres: f64) {
         // A node asks every group whose extent it does not know yet.
         let sites = self.sites.map(|at| Search::radius(at, 0.0));
@@ -125,11 +124,10 @@ impl Network {
                 "{name}, {what}: a fast query asks {local:.2} of 4 groups through the nearest \
                  node, and {any:.2} through any node"
             ));
-            (local, any)
+            assert!(local <= 2.0 && any <= 3.0, "{what}: {local} and {any} groups");
         };
         let circles = centres.iter().map(|at| Search::radius(*at, metres)).collect();
-        let (local, any) = measure(&format!("{metres} m"), circles).await;
-        assert!(local <= 2.0 && any <= 3.0, "{local} and {any} groups");
+        measure(&format!("{metres} m"), circles).await;
         measure("the 5 nearest", centres.iter().map(|at| Search::nearest(*at, 5)).collect()).await;
     }
 

@@ -13,6 +13,8 @@ use super::{Bounds, Circle, Position};
 pub const EARTH_RADIUS_M: f64 = 6_371_008.8;
 /// The relative margin by which bounds on Earth allow for rounding.
 const ROUNDING: f64 = 1e-12;
+/// Above this height, a rectangle's narrowest parallel says little about its distance.
+const TALL_DEGREES: f64 = 1.0;
 
 /// The kind of a world, which decides how distances are measured.
 #[derive(
@@ -144,6 +146,12 @@ impl Origin {
             let apart = longitude_difference(x, west).min(longitude_difference(x, east));
             let narrowest = cos_latitude(min.y.abs().max(max.y.abs()).min(90.0));
             sum += own * narrowest * haversine(apart);
+            if max.y - min.y > TALL_DEGREES {
+                // The haversine of the distance to the nearer meridian, by the first terms of its series.
+                let sine = own * sin(apart.min(90.0).to_radians());
+                let square = sine * sine / 4.0;
+                sum = sum.max(square + square * square);
+            }
         }
         arc_squared(sum * (1.0 - ROUNDING))
     }
@@ -208,6 +216,15 @@ pub(super) mod tests {
                 assert!(least <= origin.distance_squared(point), "{origin:?} {bounds:?}");
             }
         }
+    }
+
+    #[test]
+    fn rectangle_that_reaches_a_pole_is_as_far_as_its_meridian() {
+        let (at, corner) = (Position { x: 0.1, y: 51.5 }, Position { x: 0.0, y: 90.0 });
+        let west = Bounds { min: Position { x: -90.0, y: 0.0 }, max: corner };
+        let least = Origin::new(Geometry::Earth, at).min_distance_squared(&west).sqrt();
+        let distance = Geometry::Earth.distance(at, Position { x: 0.0, ..at });
+        assert!((0.999 * distance..=distance).contains(&least), "{least} of {distance}");
     }
 
     #[test]
