@@ -83,14 +83,14 @@ build_deb() {
     install -D -m 644 "$root/deploy/debian/config.yaml" "$tree/etc/$name/config.yaml"
     install -m 644 "$root/deploy/debian/copyright" "$tree/usr/share/doc/$name/"
     install -D -m 644 "$root/deploy/debian/lintian-overrides" "$tree/usr/share/lintian/overrides/$name"
-    gzip -9n < "$root/CHANGELOG.md" > "$tree/usr/share/doc/$name/NEWS.gz"
+    gzip -9n < "$root/CHANGELOG.md" > "$tree/usr/share/doc/$name/CHANGELOG.md.gz"
     mkdir "$tree/DEBIAN"
     install -m 755 "$root/deploy/debian/postinst" "$root/deploy/debian/prerm" "$root/deploy/debian/postrm" "$tree/DEBIAN/"
     echo "/etc/$name/config.yaml" > "$tree/DEBIAN/conffiles"
 
     # dpkg's tools read these two from ./debian.
     { echo "Maintainer: $maintainer"; cat "$root/deploy/debian/control"; } > "$work/debian/control"
-    printf '%s (%s) unstable; urgency=medium\n\n  * See NEWS.gz for the changes.\n\n -- %s  %s\n' \
+    printf '%s (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.gz for the changes.\n\n -- %s  %s\n' \
         "$name" "$version" "$maintainer" "$(date -uR -d "@$SOURCE_DATE_EPOCH")" > "$work/debian/changelog"
     gzip -9n < "$work/debian/changelog" > "$tree/usr/share/doc/$name/changelog.gz"
     (cd "$tree" && find usr -type f | LC_ALL=C sort | xargs md5sum > DEBIAN/md5sums)
