@@ -2,12 +2,14 @@
 // src/errors.ts
 var NomadError = class extends Error {
   code;
+  field;
   status;
   requestId;
   operation;
-  constructor(message, { code, status, requestId, operation, cause } = {}) {
+  constructor(message, { code, field, status, requestId, operation, cause } = {}) {
     super(message, cause === void 0 ? {} : { cause });
     this.code = code;
+    this.field = field;
     this.status = status;
     this.requestId = requestId;
     this.operation = operation;
@@ -58,9 +60,9 @@ var KIND_OF_CODE = /* @__PURE__ */ new Map([
   ["DEADLINE_EXCEEDED", Unavailable],
   ["INTERNAL", Unavailable]
 ]);
-function problemError({ status, code, detail, requestId, operation }) {
+function problemError({ status, code, field, detail, requestId, operation }) {
   const kind = KIND_OF_STATUS.get(status) ?? (status >= 500 ? Unavailable : Invalid);
-  return new kind(detail, { status, code, requestId, operation: operation?.index });
+  return new kind(detail, { status, code, field: field ?? void 0, requestId, operation: operation?.index });
 }
 function streamError(code = "", message = code) {
   return new (KIND_OF_CODE.get(code) ?? Invalid)(message, { code });
@@ -685,7 +687,7 @@ var Nodes = class {
   }
   /** Replaces the discovered nodes. A node lists its own group first. */
   update({ groups }) {
-    const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? []);
+    const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? []).filter((origin) => new URL(origin).protocol === this.#scheme);
     this.all = [.../* @__PURE__ */ new Set([...this.#given, ...listed])].slice(0, this.#given.length + DISCOVERED_MAX);
   }
 };
@@ -1065,7 +1067,8 @@ var BaseClient = class {
       try {
         return await this.#put(id, value, condition, object?.expiresAt ? { "Nomad-Expires": String(object.expiresAt) } : {}, deadline);
       } catch (error) {
-        if (!(error instanceof PreconditionFailed)) throw error;
+        const hasExpired = error instanceof Invalid && ["ttl", "nomad-expires"].includes(error.field ?? "");
+        if (!(error instanceof PreconditionFailed || hasExpired)) throw error;
       }
       const waitMs = backoffMs(races);
       if (waitMs >= deadline.remainingMs) throw new Unavailable(`other writes have changed ${JSON.stringify(id)} during each of ${races} updates; allow more time`);

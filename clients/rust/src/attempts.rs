@@ -111,7 +111,8 @@ impl Attempts {
 
     pub async fn begin(&mut self) -> Result<Attempt, Error> {
         let shared = &self.client.0;
-        let authorization = match shared.token.header(self.deadline).await {
+        let authorization = match shared.token.header(self.deadline, shared.settings.timeout).await
+        {
             Err(error) if self.is_uncertain() => {
                 return Err(self.end(error.detail().clone().into()));
             }

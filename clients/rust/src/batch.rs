@@ -161,7 +161,8 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
         Some(Condition::Absent) => (None, None, Some(true)),
     };
     let ttl = ttl.filter(|ttl| !(ttl.is_zero() && matches!(verb, Verb::Touch)));
-    let ttl = ttl.map(ttl_secs).transpose()?.map(|seconds| unix_secs().saturating_add(seconds));
+    // The expiry is rounded up to a whole second.
+    let ttl = ttl.map(ttl_secs).transpose()?.map(|seconds| seconds.saturating_add(unix_secs() + 1));
     Ok(match verb {
         Verb::Get => {
             Encoded::Get(wire::TransactionRead { id, version, must_exist, must_not_exist })

@@ -1,11 +1,11 @@
 //! The source of the `Authorization` header.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use http::HeaderValue;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     Error, ErrorDetail,
@@ -34,11 +34,24 @@ impl Token {
         Self { callback: Some(callback), ..Self::default() }
     }
 
-    pub async fn header(&self, deadline: Instant) -> Result<Option<HeaderValue>, Error> {
+    /// A callback that takes longer than `limit` is dropped and called again, since other calls wait
+    /// for it.
+    pub async fn header(
+        &self,
+        deadline: Instant,
+        limit: Duration,
+    ) -> Result<Option<HeaderValue>, Error> {
         let current = self.current.lock().clone();
         let (None, Some(callback)) = (&current, &self.callback) else { return Ok(current) };
         let late = "the token callback has not returned before the deadline";
-        let renewed = timeout_at(deadline, self.renew(callback)).await;
+        let attempts = async {
+            loop {
+                if let Ok(renewed) = timeout(limit, self.renew(callback)).await {
+                    return renewed;
+                }
+            }
+        };
+        let renewed = timeout_at(deadline, attempts).await;
         renewed.map_err(|_| Error::Unavailable(ErrorDetail::new(late)))?.map(Some)
     }
 

@@ -1,6 +1,6 @@
 // The calls of the client. clients/README.md defines them for all languages.
 
-import { NotFound, PreconditionFailed, Unavailable } from "./errors.js";
+import { Invalid, NotFound, PreconditionFailed, Unavailable } from "./errors.js";
 import { type Area, type Position, queryArea, toPoint } from "./geometry.js";
 import { type Hit, type StoredObject, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
@@ -138,7 +138,9 @@ export class BaseClient {
       try {
         return await this.#put(id, value, condition, object?.expiresAt ? { "Nomad-Expires": String(object.expiresAt) } : {}, deadline);
       } catch (error) {
-        if (!(error instanceof PreconditionFailed)) throw error;
+        // The node refuses an expiry that has passed since the read.
+        const hasExpired = error instanceof Invalid && ["ttl", "nomad-expires"].includes(error.field ?? "");
+        if (!(error instanceof PreconditionFailed || hasExpired)) throw error;
       }
       const waitMs = backoffMs(races);
       if (waitMs >= deadline.remainingMs) throw new Unavailable(`other writes have changed ${JSON.stringify(id)} during each of ${races} updates; allow more time`);

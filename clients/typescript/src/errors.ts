@@ -5,6 +5,8 @@ import type { components } from "./wire.js";
 export interface ErrorDetails {
   /** The node's error code, such as `NOT_FOUND`. */
   code?: string;
+  /** The part of the request that was refused. */
+  field?: string;
   /** The HTTP status. */
   status?: number;
   /** The idempotency key of a write. `nomad trace --request` takes it. */
@@ -16,13 +18,15 @@ export interface ErrorDetails {
 
 export abstract class NomadError extends Error {
   readonly code?: string;
+  readonly field?: string;
   readonly status?: number;
   readonly requestId?: string;
   readonly operation?: number;
 
-  constructor(message: string, { code, status, requestId, operation, cause }: ErrorDetails = {}) {
+  constructor(message: string, { code, field, status, requestId, operation, cause }: ErrorDetails = {}) {
     super(message, cause === undefined ? {} : { cause });
     this.code = code;
+    this.field = field;
     this.status = status;
     this.requestId = requestId;
     this.operation = operation;
@@ -84,12 +88,12 @@ const KIND_OF_CODE = new Map<string, Kind>([
   ["UNAVAILABLE", Unavailable], ["RESOURCE_EXHAUSTED", Unavailable], ["DEADLINE_EXCEEDED", Unavailable], ["INTERNAL", Unavailable],
 ]);
 
-export type Problem = Pick<components["schemas"]["Problem"], "code" | "detail" | "status" | "operation"> & { requestId?: string };
+export type Problem = Pick<components["schemas"]["Problem"], "code" | "detail" | "field" | "status" | "operation"> & { requestId?: string };
 
 /** Returns the error for a node's problem, assuming that the call has changed nothing. */
-export function problemError({ status, code, detail, requestId, operation }: Problem): NotDone {
+export function problemError({ status, code, field, detail, requestId, operation }: Problem): NotDone {
   const kind = KIND_OF_STATUS.get(status) ?? (status >= 500 ? Unavailable : Invalid);
-  return new kind(detail, { status, code, requestId, operation: operation?.index });
+  return new kind(detail, { status, code, field: field ?? undefined, requestId, operation: operation?.index });
 }
 
 /** Returns the error for a code on a stream. */

@@ -44,7 +44,8 @@ export class Nodes {
 
   /** Replaces the discovered nodes. A node lists its own group first. */
   update({ groups }: components["schemas"]["Groups"]): void {
-    const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? []);
+    const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? [])
+      .filter((origin) => new URL(origin).protocol === this.#scheme);
     this.all = [...new Set([...this.#given, ...listed])].slice(0, this.#given.length + DISCOVERED_MAX);
   }
 }

@@ -22,7 +22,7 @@ pub struct Circle {
     pub radius: f64,
 }
 
-/// An unvalidated area. [`Area::new`] validates it.
+/// An unvalidated area. [`Area::new`](super::Area::new) validates it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Shape {
     /// An axis-aligned rectangle. On Earth, it crosses the antimeridian if `min.x` exceeds `max.x`.

@@ -189,7 +189,7 @@ class Transport:
                 if is_uncertain and request.resend is Resend.WITHIN_WINDOW:
                     headers |= announce_resend(time.monotonic() - first_start, previous_key)
                 response = await self._attempt(node, request, headers, deadline)
-                if key is not None:
+                if key is not None and request.resend is not Resend.NEVER:
                     self._remember(request.id, key)
                 return Response(response.headers, response.content, is_uncertain)
             except Failure as failure:

@@ -49,6 +49,7 @@ class AsyncWatch(Stream):
         self._bookmark: str | None = None
         self._is_connected = False
         self._has_connected = False
+        self._silence_s = 0.0
 
     def __aiter__(self) -> Self:
         return self
@@ -79,15 +80,26 @@ class AsyncWatch(Stream):
                 start = {**self._request, **present({"token": self._bookmark})}
                 request = to_json({"start": start})
                 await self._socket.open(min(deadline, self._transport.deadline()))
+                self._silence_s = 0.0
             if not self._is_closed:
-                timeout = min(SILENCE_MAX_S, deadline - time.monotonic())
-                self._accept(await self._socket.exchange(request, timeout))
+                self._accept(await self._next_message(request, deadline))
         except Failure as failure:
             if not self._is_closed:
                 self._recover(failure, math.inf if self._has_connected else deadline)
         finally:
             if self._is_closed:
                 self._socket.abort()
+
+    async def _next_message(self, request: bytes | None, deadline: float) -> Message:
+        """Waits that the caller has cancelled count towards the limit of silence too."""
+        started = time.monotonic()
+        try:
+            timeout = min(SILENCE_MAX_S - self._silence_s, deadline - started)
+            message = await self._socket.exchange(request, timeout)
+        finally:
+            self._silence_s += time.monotonic() - started
+        self._silence_s = 0.0
+        return message
 
     def _accept(self, message: Message) -> None:
         for event in message.get("events", ()):
