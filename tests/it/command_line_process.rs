@@ -137,6 +137,9 @@ async fn sigterm_and_sigint_drain_accepted_requests() {
         let dir = TempDir::new().unwrap();
         let builder = Node::builder().data_dir(dir.path());
         let mut node = builder.start();
+        // A node logs that it runs just before it is ready, which would look like the drain below.
+        let is_ready = async || (node.http().get("/readyz").await.status == 200).then_some(());
+        eventually("readiness", TIMEOUT, is_ready).await;
         let upload = RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/in-flight", 8).await;
         let mut upload = upload.unwrap();
         node.signal(signal);

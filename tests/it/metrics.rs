@@ -372,7 +372,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
 
 /// The source of each number in the status document: the metric that it equals, or a description.
 /// The members' numbers (positions and times) are left out.
-const STATUS_FIELDS: [(&str, &str); 53] = [
+const STATUS_FIELDS: [(&str, &str); 57] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
     ("/tolerates", "group_tolerates"),
@@ -419,6 +419,10 @@ const STATUS_FIELDS: [(&str, &str); 53] = [
     ("/security/plainConnections", "security_plain_connections"),
     ("/security/anonymousRequests", "security_anonymous_requests"),
     ("/knownGroups", "known_groups"),
+    ("/world/minX", "the configuration"),
+    ("/world/minY", "the configuration"),
+    ("/world/width", "the configuration"),
+    ("/world/height", "the configuration"),
     ("/at", "the clock"),
     ("/pid", "the operating system"),
     ("/uptimeSeconds", "the clock"),
