@@ -367,7 +367,7 @@ impl Registers {
             if found.has_quorum(&round.set, round.ballot.epoch, self.options.faults().damage_counts)
                 && !self.waits_for_all(step, &id, &mut round, promised)
                 && !self.waits_for_joiners(step, &id, &round)
-                && !self.waits_for_writable(step, &mut round)
+                && !round.waits_for_writable()
             {
                 if round.skipped.is_empty() && !round.set.has_all(promised) {
                     self.thrifty_prepares.record_fastest(step.now.monotonic, &round.set, promised);

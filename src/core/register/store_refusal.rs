@@ -246,20 +246,6 @@ impl Registers {
         self.runnable.insert(id.clone());
     }
 
-    /// Returns whether phase 1, although it has a quorum, briefly waits for more promises because
-    /// too many of the responders' stores refuse writes.
-    pub(super) fn waits_for_writable(&self, step: StepContext<'_>, round: &mut Round) -> bool {
-        let RoundPhase::Prepare(found) = &round.phase else { return false };
-        let writable = found.promised.without(found.unwritable_any());
-        let is_enough = !found.has_unwritable() || round.set.is_write_quorum(writable);
-        if is_enough || round.set.has_all(found.promised.union(found.declined).union(found.refused))
-        {
-            return false;
-        }
-        round.due = round.due.min(step.now.monotonic.plus_us(self.options.hedge_delay_us));
-        true
-    }
-
     /// Returns whether a member's store is not known to refuse writes.
     pub(super) fn is_writable(&self, step: StepContext<'_>, node: NodeId) -> bool {
         if node == self.owner.node {
@@ -281,6 +267,17 @@ impl PrepareTally {
 }
 
 impl Round {
+    /// Returns whether phase 1, although it has a quorum, waits for more promises until its next
+    /// resend, because too many of the responders' stores refuse writes. If it proposed and the others
+    /// declined, the outcome would be unknown.
+    pub(super) fn waits_for_writable(&self) -> bool {
+        let RoundPhase::Prepare(found) = &self.phase else { return false };
+        let writable = found.promised.without(found.unwritable_any());
+        found.has_unwritable()
+            && !self.set.is_write_quorum(writable)
+            && !self.set.has_all(found.promised.union(found.declined).union(found.refused))
+    }
+
     /// Returns whether the outstanding responses could still show that the round had no effect.
     fn may_have_no_effect(&self) -> bool {
         let RoundPhase::Accept { accepted, refused, declined, .. } = &self.phase else {
