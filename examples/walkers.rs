@@ -4,7 +4,7 @@
 use std::{f64::consts::TAU, time::Duration};
 
 use anyhow::Context as _;
-use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nomad::{
     Area, Circle, Config, Node, Position, ReadOptions, Shape, SpatialQuery, Spot, StartOptions,
     WriteOptions,
@@ -18,6 +18,8 @@ const STEPS_PER_SECOND: u32 = 4;
 const STEP: f64 = 0.05;
 /// How far a player sees.
 const SIGHT: f64 = 0.5;
+/// Requests in flight. With many more, a busy machine would let some time out.
+const IN_FLIGHT: usize = 24;
 
 struct Player {
     id: String,
@@ -58,7 +60,7 @@ pub async fn main() -> anyhow::Result<()> {
 
     // Each player uses one node. Any node serves any request, wherever the player is.
     let mut players: Vec<_> = (0..PLAYERS).map(Player::new).collect();
-    try_join_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
+    run_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
         let spot = Some(Spot::of(player.at));
         node.put(&player.id, "100 gold", WriteOptions { spot, ..WriteOptions::safe() })
     }))
@@ -70,7 +72,7 @@ pub async fn main() -> anyhow::Result<()> {
             ticks.tick().await;
             players.iter_mut().for_each(Player::walk);
             // A move changes neither the value nor its version.
-            try_join_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
+            run_all(players.iter().zip(nodes.iter().cycle()).map(|(player, node)| {
                 node.move_to(&player.id, Some(Spot::of(player.at)), WriteOptions::fast())
             }))
             .await?;
@@ -78,7 +80,7 @@ pub async fn main() -> anyhow::Result<()> {
         let queries = players.iter().zip(nodes.iter().cycle()).map(async |(player, node)| {
             anyhow::Ok(node.find_spatial(player.nearby_query()?, ReadOptions::fast()).await?)
         });
-        let seen = try_join_all(queries).await?;
+        let seen = run_all(queries).await?;
         let pairs: usize = seen.iter().map(|seen| seen.items.len().saturating_sub(1)).sum();
         println!("second {second}: {PLAYERS} players see {pairs} others");
         // A result may be incomplete if a group did not respond in time, most likely on first
@@ -98,6 +100,13 @@ pub async fn main() -> anyhow::Result<()> {
         node.stop().await;
     }
     Ok(())
+}
+
+/// Runs requests, [`IN_FLIGHT`] at a time, and returns their results in order.
+async fn run_all<T, E>(
+    requests: impl Iterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    stream::iter(requests).buffered(IN_FLIGHT).try_collect().await
 }
 
 /// Starts a super-peer at each site. Each founds a group, whose cell is the area nearer to its site
