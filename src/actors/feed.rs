@@ -3,7 +3,6 @@
 //! Drives [`Feed`]. Changes reach it, and the publisher, through [`ChangeFeed`].
 
 use std::{
-    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -12,6 +11,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use rustc_hash::FxHashMap;
 
 use crate::{
     publisher::PublisherHandle,
@@ -228,7 +228,7 @@ pub struct FeedActor {
     driver: Driver<Feed>,
     args: FeedArgs,
     /// The polls that wait, at most one per session.
-    replies: HashMap<OpId, Reply<FeedResponse>>,
+    replies: FxHashMap<OpId, Reply<FeedResponse>>,
     last_op: OpId,
 }
 
@@ -241,7 +241,8 @@ impl Worker for FeedActor {
     fn start(args: &FeedArgs, cx: &FeedCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, Feed::new(args.options, cx.system.entropy.next_u64()));
         driver.watch_view(cx, args.view.watch());
-        let mut actor = Self { driver, args: args.clone(), replies: HashMap::new(), last_op: 0 };
+        let mut actor =
+            Self { driver, args: args.clone(), replies: FxHashMap::default(), last_op: 0 };
         actor.step(cx, actor.group_event());
         Ok(actor)
     }

@@ -5,9 +5,10 @@
 //! home is not (or not yet) this group, and requests from other groups. A standalone group never
 //! uses it.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use rustc_hash::FxHashMap;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
@@ -281,7 +282,7 @@ pub struct HomesActor {
     group: Option<GroupName>,
     /// The last table of the coordinator's group.
     table: Option<Arc<GroupTable>>,
-    waiting: HashMap<OpId, Waiter>,
+    waiting: FxHashMap<OpId, Waiter>,
     next_op: OpId,
     abandon_checked_at: MonotonicUs,
     unpublished: UnpublishedGroups,
@@ -303,7 +304,7 @@ impl Worker for HomesActor {
             driver,
             group: None,
             table: None,
-            waiting: HashMap::new(),
+            waiting: FxHashMap::default(),
             next_op: 0,
             abandon_checked_at: MonotonicUs(0),
             unpublished: UnpublishedGroups {

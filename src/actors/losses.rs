@@ -1,9 +1,13 @@
 //! The `losses` actor: triggers the adoption of lost groups' objects (home rule 12).
 //!
 //! Possibly no client asks for such an object before its copies expire. So each node that has a
-//! copy reads the object in mode `safe`, which adopts it.
+//! copy reads the object in mode `safe`, which adopts it. Until all have, spatial queries are
+//! incomplete (network rule 13).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream};
 use strum::IntoStaticStr;
@@ -14,6 +18,7 @@ use super::{homes::HomesMsg, network_table::TableStore};
 use nomad_core::{
     home::{event::HomeOutcome, group_message::ObjectOp},
     network::table::NetworkTable,
+    register::RegisterOutcome,
 };
 use nomad_ports::{Clock, LocationStore};
 use nomad_runtime::{
@@ -22,18 +27,18 @@ use nomad_runtime::{
 
 /// Location records read per page, concurrent adoptions, and the timeout of one adoption.
 const PAGE_SIZE: usize = 256;
-const ADOPT_CONCURRENCY: usize = 4;
+const ADOPT_CONCURRENCY: usize = 16;
 const ADOPT_TIMEOUT_US: u64 = 10_000_000;
-/// The delay of the first pass after a loss, of a pass after one that left objects, and of any
-/// other.
-const FIRST_DELAY: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The delay of the first pass after a loss. It doubles after each pass that leaves objects.
+const FIRST_DELAY: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The delay after a complete pass.
 const INTERVAL: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, IntoStaticStr)]
 pub enum LossesMsg {
-    /// Tell: the number of lost groups in the network table.
-    LostGroupsChanged(usize),
+    /// Tell: the number of lost groups in the network table, once their slots are rebuilt.
+    LostGroupsChanged(u32),
 }
 
 impl Traceable for LossesMsg {
@@ -68,7 +73,11 @@ impl Worker for LossesActor {
         cx.tasks.spawn(async move {
             let mut known = 0;
             while changes.changed().await.is_ok() {
-                let count = changes.borrow_and_update().table.as_deref().map_or(0, lost_count);
+                let table = changes.borrow_and_update().table.clone();
+                if table.as_ref().is_some_and(|table| table.header.rebuild.is_some()) {
+                    continue;
+                }
+                let count = table.as_deref().map_or(0, NetworkTable::lost_count);
                 if std::mem::replace(&mut known, count) != count {
                     me.tell(
                         me.name(),
@@ -88,17 +97,16 @@ impl Worker for LossesActor {
             let mut delay = FIRST_DELAY;
             loop {
                 tokio::time::sleep(delay).await;
-                let left = adopt_orphans(&args, &*clock).await;
-                delay = if left == Some(0) { INTERVAL } else { RETRY_DELAY };
+                delay = (2 * delay).min(RETRY_DELAY_MAX);
+                if adopt_orphans(&args, &*clock).await == Some(0) {
+                    args.tables.adopted.store(count, Relaxed);
+                    delay = INTERVAL;
+                }
             }
         };
         self.passes = (count > 0).then(|| AbortOnDropHandle::new(cx.tasks.spawn(passes)));
         Ok(Outcome::Done("scheduled"))
     }
-}
-
-fn lost_count(table: &NetworkTable) -> usize {
-    table.groups().keys().filter(|group| table.lost_at(group).is_some()).count()
 }
 
 /// Reads each object of which this node has a copy from a lost group. Returns the number of reads
@@ -109,7 +117,7 @@ async fn adopt_orphans(args: &LossesArgs, clock: &dyn Clock) -> Option<usize> {
     loop {
         let (store, last) = (Arc::clone(&args.location_store), after.take());
         let read =
-            tokio::task::spawn_blocking(move || store.location_records(last.as_ref(), PAGE_SIZE));
+            nomad_ports::spawn_blocking(move || store.location_records(last.as_ref(), PAGE_SIZE));
         let records = read.await.ok()?.ok()?;
         let Some((last, _)) = records.last() else { break };
         after = Some(last.clone());
@@ -125,11 +133,18 @@ async fn adopt_orphans(args: &LossesArgs, clock: &dyn Clock) -> Option<usize> {
         });
         let ended: Vec<_> = asked.buffer_unordered(ADOPT_CONCURRENCY).collect().await;
         count += ended.len();
-        left +=
-            ended.iter().filter(|it| !matches!(it, Ok(HomeOutcome { result: Ok(_), .. }))).count();
+        left += ended.iter().filter(|it| !it.as_ref().is_ok_and(is_final)).count();
     }
     if count > 0 {
         info!(count, left, "finished an adoption pass over the objects of lost groups");
     }
     Some(left)
+}
+
+/// Returns whether a read has found the object adopted, or has found that it never can be.
+fn is_final(outcome: &HomeOutcome) -> bool {
+    matches!(
+        outcome.result,
+        Ok(RegisterOutcome::Read(_) | RegisterOutcome::Locked(_) | RegisterOutcome::Unrecoverable)
+    )
 }

@@ -200,6 +200,11 @@ impl SharedBootRegistry {
         Ok(true)
     }
 
+    /// Returns `false` during a write too; the next tick asks again.
+    fn has_unwritten_history(&self) -> bool {
+        self.record.try_lock().is_some_and(|record| *self.registry().own() != record.written)
+    }
+
     /// Persists the boot history if it has changed. Blocks.
     fn persist_history(&self) {
         let mut record = self.record.lock();
@@ -444,8 +449,10 @@ impl Worker for BootsActor {
         cx.tick_after(CHECK_INTERVAL, BootsMsg::Tick(self.generation));
         self.check_members(cx.system.clock.monotonic());
         let boots = Arc::clone(&self.args.boots);
-        // Nothing waits for this write.
-        cx.tasks.spawn_blocking(move || boots.persist_history());
+        if boots.has_unwritten_history() {
+            // Nothing waits for this write.
+            cx.tasks.spawn_blocking(move || boots.persist_history());
+        }
         Ok(Outcome::Done("checked"))
     }
 }

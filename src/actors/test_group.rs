@@ -319,7 +319,7 @@ impl TestGroup {
     pub fn set_liveness(&self, key: u8, liveness: Liveness) {
         self.change_views(|view| {
             if view.this.node != node(key) {
-                let seen = LivenessObservation { liveness, last_seen: None };
+                let seen = LivenessObservation { liveness, last_seen: None, is_linked: false };
                 view.observations.insert(node(key), seen);
             }
         });
@@ -384,7 +384,8 @@ pub fn member_view(key: u8, count: u8, voters: u8) -> View {
     assert!(!Configuration::is_joint(table.configuration()));
     view.this = Founder::example(key).this;
     view.voters = (1..=voters).map(node).collect();
-    let alive = LivenessObservation { liveness: Liveness::Alive, last_seen: None };
+    let alive =
+        LivenessObservation { liveness: Liveness::Alive, last_seen: None, is_linked: false };
     view.observations = (1..=count).filter(|n| *n != key).map(|n| (node(n), alive)).collect();
     view
 }

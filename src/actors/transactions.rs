@@ -3,7 +3,7 @@
 //! replicas.
 
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::hash_map::Entry,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -12,6 +12,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 
 use super::replica_writer::ShardRouter;
@@ -122,7 +123,7 @@ pub struct UnappliedObjects {
     /// Spares most reads the lock.
     has_any: AtomicBool,
     /// The number of transactions per object.
-    counts: Mutex<HashMap<ObjectId, u32>>,
+    counts: Mutex<FxHashMap<ObjectId, u32>>,
 }
 
 impl UnappliedObjects {
@@ -130,7 +131,7 @@ impl UnappliedObjects {
         self.has_any.load(SeqCst) && self.counts.lock().contains_key(id)
     }
 
-    fn update(&self, change: impl FnOnce(&mut HashMap<ObjectId, u32>)) {
+    fn update(&self, change: impl FnOnce(&mut FxHashMap<ObjectId, u32>)) {
         let mut counts = self.counts.lock();
         change(&mut counts);
         self.has_any.store(!counts.is_empty(), SeqCst);
@@ -164,8 +165,8 @@ pub struct TransactionsArgs {
 pub struct TransactionsActor {
     args: TransactionsArgs,
     driver: Driver<TransactionCoordinator>,
-    transactions: HashMap<OpId, Reply<Result<Committed, TransactionFailure>>>,
-    waits: HashMap<OpId, Reply<WaitOutcome>>,
+    transactions: FxHashMap<OpId, Reply<Result<Committed, TransactionFailure>>>,
+    waits: FxHashMap<OpId, Reply<WaitOutcome>>,
     last_op: OpId,
     sweep_at: MonotonicUs,
     /// The number of sweeps. Two in a row cover the same page of the intents.
@@ -180,7 +181,7 @@ impl Worker for TransactionsActor {
     type Args = TransactionsArgs;
 
     fn start(args: &TransactionsArgs, cx: &TransactionsCx<'_>) -> Result<Self, String> {
-        args.unapplied.update(HashMap::clear);
+        args.unapplied.update(FxHashMap::clear);
         let options = TransactionOptions::default();
         let mut driver =
             Driver::new(cx, TransactionCoordinator::new(options, args.status_cell.read()));
@@ -188,8 +189,8 @@ impl Worker for TransactionsActor {
         Ok(Self {
             args: args.clone(),
             driver,
-            transactions: HashMap::new(),
-            waits: HashMap::new(),
+            transactions: FxHashMap::default(),
+            waits: FxHashMap::default(),
             last_op: 0,
             sweep_at: MonotonicUs(0),
             sweeps: 0,

@@ -3,9 +3,10 @@
 //! Drives [`Watcher`], sends its requests through a [`WatchSources`], and puts its events into the
 //! clients' channels. If the actor is killed, their streams end and they resume from a bookmark.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
+use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 use tokio::sync::{mpsc, watch};
 
@@ -141,7 +142,7 @@ pub struct WatcherArgs {
 
 #[derive(Default)]
 struct Sinks {
-    by_connection: HashMap<ConnectionId, ClientSink>,
+    by_connection: FxHashMap<ConnectionId, ClientSink>,
     is_stopped: bool,
 }
 

@@ -147,7 +147,13 @@ impl Backend {
         };
         let of = |entry: &MemberEntry| MemberStatus {
             name: name(&entry.member.node),
-            ..MemberStatus::of(view, table, entry, this_is_leaving)
+            ..MemberStatus::of(
+                view,
+                table,
+                entry,
+                this_is_leaving,
+                self.service.system.clock.wall(),
+            )
         };
         table.entries.values().map(of).collect()
     }
@@ -332,7 +338,13 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn of(view: &View, table: &GroupTable, entry: &MemberEntry, this_is_leaving: bool) -> Self {
+    fn of(
+        view: &View,
+        table: &GroupTable,
+        entry: &MemberEntry,
+        this_is_leaving: bool,
+        now: nomad_core::model::time::UnixMs,
+    ) -> Self {
         // For this node, prefer the local state: the table lags behind it.
         let is_this = entry.member.node == view.this.node;
         let member = if is_this { &view.this } else { &entry.member };
@@ -350,7 +362,10 @@ impl MemberStatus {
             peer: member.peer.clone(),
             storage: member.storage.clone(),
             position: PositionStatus::of(member.position),
-            last_seen: observation.last_seen.map(|at| at.0),
+            last_seen: observation
+                .last_seen
+                .or(observation.is_linked.then_some(now))
+                .map(|at| at.0),
         }
     }
 }

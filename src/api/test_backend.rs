@@ -354,6 +354,7 @@ impl TestNode {
             let seen = LivenessObservation {
                 liveness: Liveness::Alive,
                 last_seen: Some(UnixMs(NOW * 1000)),
+                is_linked: false,
             };
             view.observations.insert(node, seen);
         });

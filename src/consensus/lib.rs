@@ -26,6 +26,7 @@
 //! stall.
 
 mod codec;
+mod database;
 mod election;
 mod eligibility;
 mod handler;

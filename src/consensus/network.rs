@@ -1,6 +1,6 @@
 //! Openraft's network layer, over peer links.
 
-use std::{fmt, future::Future, io, iter, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, future::Future, io, iter, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
@@ -16,13 +16,16 @@ use openraft::{
     },
 };
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::{
     codec::{self, WIRE},
+    leader_transfer::now,
     options::APPEND_MARGIN,
     rpc::{self, CHUNK_BYTES, ChunkResponse, RaftRequest, RaftResponse, Rpc, SnapshotChunk},
-    types::{Participant, RaftVote, Types},
+    types::{Participant, RaftLogId, RaftVote, Types},
 };
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{
@@ -32,6 +35,8 @@ use nomad_ports::{
 
 /// Delay after a failed request before the next one to the same member.
 const BACKOFF: Duration = Duration::from_millis(250);
+/// Interval of the heartbeats to a learner that lacks nothing.
+const LEARNER_HEARTBEAT: Duration = Duration::from_secs(5);
 /// Maximum restarts of a snapshot transfer after lost chunks.
 const RESTARTS_MAX: u32 = 3;
 
@@ -45,6 +50,8 @@ pub struct RaftClient {
     /// The group token; 0 if the group has none.
     pub token: u128,
     pub transport: Arc<dyn PeerTransport>,
+    /// The learners of the latest membership, committed or not.
+    pub learners: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 /// Failure of a Raft RPC.
@@ -97,7 +104,7 @@ impl RaftNetworkFactory<Types> for RaftClient {
     type Network = PeerClient;
 
     async fn new_client(&mut self, _: u64, participant: &Participant) -> PeerClient {
-        PeerClient { caller: self.clone(), to: *participant, timeouts: 0 }
+        PeerClient { caller: self.clone(), to: *participant, timeouts: 0, last_heartbeat: None }
     }
 }
 
@@ -111,9 +118,23 @@ pub struct PeerClient {
     to: Participant,
     /// Number of appends in a row that have timed out.
     timeouts: u32,
+    /// Set if the last append was a heartbeat, and has succeeded.
+    last_heartbeat: Option<(Heartbeat, Instant)>,
 }
 
+/// An append without entries: its vote, previous entry and commit index.
+type Heartbeat = (RaftVote, Option<RaftLogId>, Option<RaftLogId>);
+
 impl PeerClient {
+    /// Returns whether a heartbeat would tell a learner nothing new, and counts as acknowledged without
+    /// being sent. No quorum rests on that: a learner is in none, and its promotion commits only after a
+    /// majority of the new voters has acknowledged a later append.
+    fn is_redundant(&self, heartbeat: Option<Heartbeat>) -> bool {
+        self.last_heartbeat
+            .is_some_and(|(last, at)| Some(last) == heartbeat && at.elapsed() < LEARNER_HEARTBEAT)
+            && self.caller.learners.lock().contains(&self.to.raft_id())
+    }
+
     /// Warns once per series of timeouts, which would otherwise keep a member out silently.
     fn count_timeout(&mut self, response: &Result<RaftResponse, CallError>, limit: Duration) {
         let is_timeout = matches!(response, Err(CallError::Link(LinkError::TimedOut { .. })));
@@ -162,10 +183,21 @@ impl RaftNetwork<Types> for PeerClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let (vote, is_first) = (request.vote, request.prev_log_id.is_none());
+        let heartbeat = request.entries.is_empty().then_some((
+            vote,
+            request.prev_log_id,
+            request.leader_commit,
+        ));
+        if self.is_redundant(heartbeat) {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let rpc = Rpc::Append(request);
         let limit = option.hard_ttl().saturating_sub(APPEND_MARGIN);
         let response = self.caller.ask(self.to, &vote, rpc, limit).await;
         self.count_timeout(&response, limit);
+        let is_success =
+            matches!(response, Ok(RaftResponse::Append(AppendEntriesResponse::Success)));
+        self.last_heartbeat = heartbeat.filter(|_| is_success).zip(Some(now()));
         match response? {
             // An append without a previous entry cannot conflict.
             RaftResponse::Append(AppendEntriesResponse::Conflict) if is_first => {

@@ -22,6 +22,8 @@ pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) 
     loop {
         let (seen, state) =
             (metrics.borrow_and_update().clone(), applied.borrow_and_update().clone());
+        *context.caller.learners.lock() =
+            seen.membership_config.membership().learner_ids().collect();
         if elected.is_none_or(|(term, _)| term != seen.current_term) {
             // Only once per term: every read makes openraft report its metrics again.
             elected = context.read_state().await.map(|reading| (seen.current_term, reading.since));

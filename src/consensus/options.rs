@@ -6,7 +6,7 @@ use openraft::{Config, SnapshotPolicy};
 use thiserror::Error;
 
 use nomad_core::{group::credentials::GroupCredentials, model::node_id::NodeId};
-use nomad_storage::{self as storage, FaultInjector, Sequence};
+use nomad_storage::{self as storage, FaultInjector, MemoryDisk, Sequence};
 
 /// Entries applied between snapshots.
 const SNAPSHOT_EVERY: u64 = 1_000;
@@ -84,6 +84,8 @@ impl RaftTimes {
 pub struct RaftOptions {
     /// Database directory; created if missing.
     pub dir: PathBuf,
+    /// Replaces the database in `dir`, in a simulation.
+    pub memory: Option<MemoryDisk>,
     pub node: NodeId,
     pub times: RaftTimes,
     /// Creates credentials for groups that this node founds. Without it they have none, and any
@@ -103,6 +105,7 @@ impl RaftOptions {
     pub fn new(dir: impl Into<PathBuf>, node: NodeId) -> Self {
         Self {
             dir: dir.into(),
+            memory: None,
             node,
             times: RaftTimes::default(),
             credentials_factory: None,

@@ -304,7 +304,13 @@ impl RaftInner {
             persisted.credentials.as_ref().map_or(0, |credentials| credentials.token())
         });
         let transport = Arc::clone(&self.transport);
-        let caller = RaftClient { me, group: group.as_str().into(), token, transport };
+        let caller = RaftClient {
+            me,
+            group: group.as_str().into(),
+            token,
+            transport,
+            learners: Arc::default(),
+        };
         let config = Arc::new(times.config(&group).validate().map_err(|error| error.to_string())?);
         let (network, log) = (caller.clone(), LogStore::new(handle));
         // Spawned so that openraft's tracing spans do not nest under the caller's.

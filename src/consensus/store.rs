@@ -15,7 +15,6 @@
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use fjall::{PersistMode, Readable as _};
 use openraft::storage::LogFlushed;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -23,6 +22,7 @@ use tracing::error;
 
 use super::{
     codec::{self, DISK},
+    database::Database,
     options::{LogOpenError, RaftOptions},
     types::{RaftEntry, RaftLogId, RaftVote, SnapshotMeta, Types},
 };
@@ -32,7 +32,7 @@ use nomad_core::{
     group::{credentials::GroupCredentials, table::GroupIncarnation},
     model::node_id::NodeId,
 };
-use nomad_storage::{self as storage, Engine, EngineOptions, FaultInjector, FaultPoint};
+use nomad_storage::FaultInjector;
 use openraft::EntryPayload;
 
 const KEY_FORMAT: &[u8] = b"\x01format";
@@ -44,14 +44,6 @@ pub const KEY_COMMITTED: &[u8] = b"\x01committed";
 pub const KEY_PURGED: &[u8] = b"\x01purged";
 pub const KEY_SNAPSHOT: &[u8] = b"\x01snapshot";
 const TAG_ENTRY: u8 = 2;
-/// Sorts after every key.
-const END: &[u8] = &[0xff];
-
-/// Small, because reads are served from memory.
-const CACHE_BYTES: u64 = 1 << 20;
-const MEMTABLE_BYTES: u64 = 8 << 20;
-/// Backpressure: a batch waits while more sealed memtables than this are unflushed.
-const SEALED_MAX: usize = 2;
 
 /// A snapshot's metadata and encoded table.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -120,7 +112,7 @@ struct Job {
 
 struct Shared {
     /// `None` after close.
-    engine: Option<Arc<Engine>>,
+    database: Option<Arc<Database>>,
     persisted: PersistedLog,
     /// Only handles of this generation may write.
     generation: u64,
@@ -147,18 +139,6 @@ pub struct StoreHandle {
     generation: u64,
 }
 
-fn engine_options(options: &RaftOptions) -> EngineOptions {
-    EngineOptions {
-        dir: options.dir.clone(),
-        keyspace: "group",
-        durable: true,
-        cache_bytes: CACHE_BYTES,
-        memtable_bytes: MEMTABLE_BYTES,
-        worker_threads: 1,
-        sequence: Arc::clone(&options.sequence),
-    }
-}
-
 impl RaftStore {
     /// Opens the store. With `after_failure`, first makes all existing data durable again.
     pub async fn open(
@@ -167,35 +147,17 @@ impl RaftStore {
     ) -> Result<Arc<Self>, LogOpenError> {
         let owned = options.clone();
         let opened =
-            tokio::task::spawn_blocking(move || Self::open_now(&owned, after_failure)).await;
+            nomad_ports::spawn_blocking(move || Self::open_now(&owned, after_failure)).await;
         opened.unwrap_or_else(|error| {
             Err(LogOpenError::Unusable { dir: options.dir.clone(), reason: error.to_string() })
         })
     }
 
     fn open_now(options: &RaftOptions, after_failure: bool) -> Result<Arc<Self>, LogOpenError> {
-        let dir = &options.dir;
-        let unusable = |reason| LogOpenError::Unusable { dir: dir.clone(), reason };
-        if after_failure {
-            if let Some(faults) = &options.faults {
-                faults(FaultPoint::Reopen).map_err(|error| unusable(error.to_string()))?;
-            }
-            storage::renew(&engine_options(options)).map_err(unusable)?;
-        }
-        let engine =
-            storage::open_engine(&engine_options(options)).map_err(|error| match error {
-                storage::StoreOpenError::Damaged { journal, at, reason } => LogOpenError::Damaged {
-                    dir: dir.clone(),
-                    what: format!("{} at byte {at} ({reason})", journal.display()),
-                },
-                storage::StoreOpenError::Corrupt { dir, reason } => {
-                    LogOpenError::Damaged { dir, what: reason }
-                }
-                error => LogOpenError::Engine(error),
-            })?;
-        let persisted = load(&engine, options)?;
+        let database = Database::open(options, after_failure)?;
+        let persisted = load(&database, options)?;
         let shared = Shared {
-            engine: Some(Arc::new(engine)),
+            database: Some(Arc::new(database)),
             persisted,
             generation: 0,
             queue: Vec::new(),
@@ -272,21 +234,21 @@ impl RaftStore {
     pub async fn close(self: &Arc<Self>) {
         let handle = self.handle();
         let _ = handle.write(|_, _| Ok(())).await;
-        let engine = self.lock().engine.take();
-        let _ = tokio::task::spawn_blocking(move || drop(engine)).await;
+        let database = self.lock().database.take();
+        let _ = nomad_ports::spawn_blocking(move || drop(database)).await;
     }
 
     /// Commits batches until the queue is empty. At most one call runs at a time, on a blocking
     /// thread.
     fn drain(&self) {
         loop {
-            let (jobs, engine) = {
+            let (jobs, database) = {
                 let mut shared = self.lock();
                 if shared.queue.is_empty() {
                     shared.draining = false;
                     return;
                 }
-                (mem::take(&mut shared.queue), shared.engine.clone())
+                (mem::take(&mut shared.queue), shared.database.clone())
             };
             let (mut batch, mut waiting) = (BTreeMap::new(), Vec::new());
             for Job { changes, done } in jobs {
@@ -295,10 +257,10 @@ impl RaftStore {
                 waiting.push(done);
             }
             let failed = self.lock().failed.clone();
-            let result = match (failed, engine) {
+            let result = match (failed, database) {
                 (Some(reason), _) => Err(reason),
                 (None, None) => Err("the log is closed".into()),
-                (None, Some(engine)) => self.commit(&engine, batch),
+                (None, Some(database)) => database.commit(batch, self.faults.as_ref()),
             };
             if let Err(reason) = &result {
                 self.fail(reason);
@@ -307,39 +269,9 @@ impl RaftStore {
         }
     }
 
-    fn commit(
-        &self,
-        engine: &Engine,
-        changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    ) -> Result<(), String> {
-        if changes.is_empty() {
-            return Ok(());
-        }
-        engine.wait_flushed(SEALED_MAX)?;
-        let fault = |point| match &self.faults {
-            Some(faults) => faults(point).map_err(|error| error.to_string()),
-            None => Ok(()),
-        };
-        fault(FaultPoint::Write)?;
-        let mut batch = engine.db.batch();
-        for (key, value) in changes {
-            match value {
-                Some(value) => batch.insert(&engine.objects, key, value),
-                None => batch.remove(&engine.objects, key),
-            }
-        }
-        let number = engine.assign_number(&mut batch);
-        let failed = |error: fjall::Error| error.to_string();
-        batch.durability(Some(PersistMode::Buffer)).commit().map_err(failed)?;
-        fault(FaultPoint::Fsync)?;
-        engine.db.persist(PersistMode::SyncAll).map_err(failed)?;
-        engine.mark_written(number);
-        Ok(())
-    }
-
     fn fail(&self, reason: &str) {
         let mut shared = self.lock();
-        if shared.failed.is_none() && shared.engine.is_some() {
+        if shared.failed.is_none() && shared.database.is_some() {
             error!(%reason, "the group's log is no longer writable");
             shared.failed = Some(reason.to_owned());
         }
@@ -394,25 +326,19 @@ impl StoreHandle {
         shared.queue.push(Job { changes, done });
         if !mem::replace(&mut shared.draining, true) {
             let store = Arc::clone(&self.store);
-            tokio::task::spawn_blocking(move || store.drain());
+            nomad_ports::spawn_blocking(move || store.drain());
         }
         Ok(())
     }
 }
 
 /// Loads all persisted state, or initializes an empty database.
-fn load(engine: &Engine, options: &RaftOptions) -> Result<PersistedLog, LogOpenError> {
+fn load(database: &Database, options: &RaftOptions) -> Result<PersistedLog, LogOpenError> {
     let dir = &options.dir;
     let damaged = |what: String| LogOpenError::Damaged { dir: dir.clone(), what };
-    let mut records = BTreeMap::new();
-    for guard in engine.db.snapshot().range(&engine.objects, Vec::new()..END.to_vec()) {
-        let (key, value) = guard.into_inner().map_err(|error| damaged(error.to_string()))?;
-        if !Engine::is_sequence_key(&key) {
-            records.insert(key.to_vec(), value.to_vec());
-        }
-    }
+    let mut records = database.records().map_err(damaged)?;
     if records.is_empty() {
-        return prepare(engine, options).map(|()| PersistedLog::default());
+        return prepare(database, options).map(|()| PersistedLog::default());
     }
     match records.remove(KEY_FORMAT).as_deref() {
         Some([DISK]) => {}
@@ -430,14 +356,10 @@ fn load(engine: &Engine, options: &RaftOptions) -> Result<PersistedLog, LogOpenE
     Ok(persisted)
 }
 
-fn prepare(engine: &Engine, options: &RaftOptions) -> Result<(), LogOpenError> {
+fn prepare(database: &Database, options: &RaftOptions) -> Result<(), LogOpenError> {
     let unusable = |reason| LogOpenError::Unusable { dir: options.dir.clone(), reason };
-    let mut batch = engine.db.batch();
-    batch.insert(&engine.objects, KEY_FORMAT, [DISK]);
     let node = codec::encode(DISK, &options.node).map_err(unusable)?;
-    batch.insert(&engine.objects, KEY_NODE, node);
-    let done = batch.durability(Some(PersistMode::SyncAll)).commit();
-    done.map_err(|error| unusable(error.to_string()))
+    database.initialize([(KEY_FORMAT, vec![DISK]), (KEY_NODE, node)]).map_err(unusable)
 }
 
 struct Loader {

@@ -15,6 +15,7 @@ pub mod membership;
 pub mod model;
 pub mod network;
 pub mod outbox;
+pub mod overlay;
 pub mod position;
 pub mod read;
 pub mod register;

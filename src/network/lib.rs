@@ -11,5 +11,5 @@ pub mod probe;
 mod test_security;
 
 pub use link::{LinkOptions, Links};
-pub use overlay::{Libp2pOverlay, OverlayHooks};
+pub use overlay::{OverlayHooks, SwarmOverlay};
 pub use probe::GrpcProbe;

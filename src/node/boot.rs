@@ -8,9 +8,9 @@ use tracing::{info, warn};
 
 use super::{
     DataDirError,
-    boot_marker::{self, BootMarkerFile, SeqField},
     identity::Identity,
     membership_file::MembershipFile,
+    ports::{BootMarkers, LockedMarker, NodePorts},
     state_file::StateFile,
 };
 use nomad_actors::starts::{BootHistoryWriter, SharedBootRegistry};
@@ -20,7 +20,7 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 use nomad_network::Links;
-use nomad_ports::{Entropy, MembershipStore};
+use nomad_ports::{Entropy, Files, MembershipStore};
 use nomad_storage::Sequence;
 
 /// The batch counters of the two databases in a data directory.
@@ -35,12 +35,6 @@ impl Sequences {
     pub fn durable_seq(&self) -> DurableSeq {
         DurableSeq { store: self.store.number(), log: self.log.number() }
     }
-
-    fn mirror_to(&self, boot_marker: &BootMarkerFile) -> std::io::Result<()> {
-        self.store.observe(boot_marker.seq_writer(SeqField::Store)?);
-        self.log.observe(boot_marker.seq_writer(SeqField::Log)?);
-        Ok(())
-    }
 }
 
 /// The boot of the running process.
@@ -53,7 +47,7 @@ pub struct Boot {
     pub refusal: RefusalFile,
     file: StateFile,
     /// Holds the marker's lock while the node runs.
-    _boot_marker: Option<BootMarkerFile>,
+    _boot_marker: Option<Box<dyn LockedMarker>>,
 }
 
 /// The file `refused.json`: records that the other members refuse this node, for `--rejoin-as-new`.
@@ -66,15 +60,15 @@ pub(crate) struct Refusal {
 }
 
 impl RefusalFile {
-    pub fn new(dir: &Path) -> Self {
-        Self(StateFile::new(dir, "refused.json"))
+    pub fn new(files: &Arc<dyn Files>) -> Self {
+        Self(StateFile::new(files, "refused.json"))
     }
 
     /// Returns the recorded reason and removes the file.
     pub fn take(&self) -> Option<String> {
         let refusal: Option<Refusal> = self.0.load().ok().flatten();
         // If the removal fails, the file is just read again next time.
-        refusal.inspect(|_| drop(std::fs::remove_file(self.0.path()))).map(|refusal| refusal.reason)
+        refusal.inspect(|_| drop(self.0.remove())).map(|refusal| refusal.reason)
     }
 
     /// Records the reason. A failure is only logged.
@@ -87,12 +81,12 @@ impl RefusalFile {
 
 /// Returns the reason why the node cannot continue with a data directory, if one is known before
 /// the databases are opened. Fails if the node's key is unreadable.
-pub fn refusal(dir: &Path) -> Result<Option<String>, DataDirError> {
-    if let Some(reason) = RefusalFile::new(dir).take() {
+pub fn refusal(ports: &NodePorts) -> Result<Option<String>, DataDirError> {
+    if let Some(reason) = RefusalFile::new(&ports.files).take() {
         return Ok(Some(reason));
     }
-    let node = Identity::load_or_create(dir)?.node;
-    let is_clone = matches!(BootMarkerFile::acquire(node), Ok(None));
+    let node = Identity::load_or_create(&*ports.files, &*ports.entropy)?.node;
+    let is_clone = matches!(ports.boot_markers.acquire(node), Ok(None));
     Ok(is_clone
         .then(|| format!("{node} is already running on this machine with another data directory")))
 }
@@ -126,15 +120,15 @@ impl Boot {
     /// Fails if `starts.json` cannot be read or written, or if the parts of the directory date from
     /// different times.
     pub fn begin(
-        dir: &Path,
+        (files, markers): (&Arc<dyn Files>, &dyn BootMarkers),
         (node, incarnation): (NodeId, u64),
         sequences: &Sequences,
         entropy: &dyn Entropy,
     ) -> Result<Self, DataDirError> {
-        let file = StateFile::new(dir, "starts.json");
-        let io = |source| DataDirError::Io { path: file.path().to_owned(), source };
+        let (dir, file) = (files.dir(), StateFile::new(files, "starts.json"));
+        let io = |source| DataDirError::Io { path: file.path(), source };
         let (mut boot_marker, mut recorded, mut is_clone) = (None, None, false);
-        match BootMarkerFile::acquire(node) {
+        match markers.acquire(node) {
             Ok(Some((taken, contents))) => (boot_marker, recorded) = (Some(taken), contents),
             Ok(None) => is_clone = true,
             Err(reason) => {
@@ -173,14 +167,12 @@ impl Boot {
         sequences.store.begin(history.boot);
         sequences.log.begin(history.boot);
         if let Some(boot_marker) = &boot_marker {
-            let begun =
-                boot_marker.begin(BootMarker { boot: history.boot, durable_seq: on_disk }, dir);
-            if let Err(error) = begun.and_then(|()| sequences.mirror_to(boot_marker)) {
+            let marker = BootMarker { boot: history.boot, durable_seq: on_disk };
+            if let Err(error) = boot_marker.follow(marker, dir, sequences) {
                 warn!(%error, "cannot write the boot marker: the next restart must wait for the other members");
             }
         }
-        boot_marker::remove_orphans();
-        let refusal = RefusalFile::new(dir);
+        let refusal = RefusalFile::new(files);
         Ok(Self { history, is_clone, refusal, file, _boot_marker: boot_marker })
     }
 }

@@ -20,6 +20,7 @@ use std::{
 
 use rustix::fs::OFlags;
 
+use crate::ports::{AcquiredMarker, BootMarkers, LockedMarker, Sequences};
 use nomad_core::{
     boot::{BootMarker, DurableSeq},
     model::node_id::NodeId,
@@ -35,16 +36,35 @@ const NUMBERS: usize = 3;
 
 /// A sequence number of the marker. The discriminant is its index in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SeqField {
+enum SeqField {
     Store = 1,
     Log = 2,
 }
 
 /// The boot marker of a running node, locked exclusively until dropped.
 #[derive(Debug)]
-pub struct BootMarkerFile {
+struct BootMarkerFile {
     path: PathBuf,
     file: File,
+}
+
+/// The markers of this machine.
+pub struct TmpfsBootMarkers;
+
+impl BootMarkers for TmpfsBootMarkers {
+    fn acquire(&self, node: NodeId) -> io::Result<Option<AcquiredMarker>> {
+        Ok(BootMarkerFile::acquire(node)?.map(|(file, contents)| (Box::new(file) as _, contents)))
+    }
+}
+
+impl LockedMarker for BootMarkerFile {
+    fn follow(&self, marker: BootMarker, dir: &Path, sequences: &Sequences) -> io::Result<()> {
+        self.begin(marker, dir)?;
+        sequences.store.observe(self.seq_writer(SeqField::Store)?);
+        sequences.log.observe(self.seq_writer(SeqField::Log)?);
+        remove_orphans();
+        Ok(())
+    }
 }
 
 /// Returns the tmpfs directory for markers: the user's own if there is one.
@@ -64,13 +84,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 impl BootMarkerFile {
-    /// Locks a node's marker and returns it with its contents. `None` if the same node is already
-    /// running on this machine.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be opened or locked. Without a marker, a data directory is never
-    /// known to be current.
-    pub fn acquire(node: NodeId) -> io::Result<Option<(Self, Option<BootMarker>)>> {
+    fn acquire(node: NodeId) -> io::Result<Option<(Self, Option<BootMarker>)>> {
         let path = marker_dir().join(format!("nomad-{node}"));
         let mut file = open(&path)?;
         let mut attempts = 0;
@@ -88,11 +102,7 @@ impl BootMarkerFile {
     }
 
     /// Overwrites the marker with this boot and the path of its data directory.
-    pub fn begin(
-        &self,
-        BootMarker { boot, durable_seq }: BootMarker,
-        dir: &Path,
-    ) -> io::Result<()> {
+    fn begin(&self, BootMarker { boot, durable_seq }: BootMarker, dir: &Path) -> io::Result<()> {
         let numbers = [boot, durable_seq.store, durable_seq.log].map(u64::to_be_bytes).concat();
         let dir = fs::canonicalize(dir)?;
         self.file.set_len(0)?;
@@ -101,7 +111,7 @@ impl BootMarkerFile {
 
     /// Returns a callback that writes one sequence number. It does not hold the lock, and may
     /// outlive the node.
-    pub fn seq_writer(&self, part: SeqField) -> io::Result<impl Fn(u64) + Send + Sync + use<>> {
+    fn seq_writer(&self, part: SeqField) -> io::Result<impl Fn(u64) + Send + Sync + use<>> {
         let file = open(&self.path)?;
         Ok(move |number: u64| {
             // A marker that lags behind is harmless.
@@ -111,7 +121,7 @@ impl BootMarkerFile {
 }
 
 /// Removes the markers of nodes whose data directories no longer exist.
-pub fn remove_orphans() {
+fn remove_orphans() {
     for entry in fs::read_dir(marker_dir()).into_iter().flatten().flatten() {
         let is_marker = entry.file_name().as_bytes().starts_with(PREFIX.as_bytes());
         let bytes = if is_marker { fs::read(entry.path()).unwrap_or_default() } else { Vec::new() };

@@ -177,18 +177,6 @@ impl DataDir {
     }
 }
 
-/// Replaces a file durably by writing a temporary one and renaming it, so that a crash leaves
-/// either the old or the new contents. Only the owner can read the file.
-pub fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let partial = path.with_extension("partial");
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&partial, path)?;
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

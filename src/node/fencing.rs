@@ -50,7 +50,7 @@ pub struct FencingArgs {
 impl FencingArgs {
     pub fn new(node: &Resources, phase: watch::Sender<NodePhase>) -> Self {
         let (report, corruption) = watch::channel(None);
-        node.store.on_corruption(move |reason| drop(report.send_replace(Some(reason))));
+        node.store.on_corruption(Box::new(move |reason| drop(report.send_replace(Some(reason)))));
         Self {
             superseded: node.boots.superseded(),
             corruption,
@@ -84,7 +84,7 @@ impl FencingArgs {
         self.links.stop();
         self.admission.close(&reason);
         let (refusal_file, text) = (self.refusal_file, Arc::clone(&reason));
-        let _ = tokio::task::spawn_blocking(move || refusal_file.write(&text)).await;
+        let _ = nomad_ports::spawn_blocking(move || refusal_file.write(&text)).await;
         self.phase.send_replace(NodePhase::Superseded);
         error!(%reason, "this node is fenced and no longer participates");
         for supervisor in tree::FENCED {

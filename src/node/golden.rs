@@ -18,7 +18,7 @@ use nomad_doubles::golden::{all_versions, check_json, samples};
 
 fn check<T: Serialize + DeserializeOwned>(name: &str, records: &[T]) {
     let dir = tempfile::tempdir().unwrap();
-    let file = StateFile::new(dir.path(), "record.json");
+    let file = StateFile::new(&nomad_storage::DirFiles::open(dir.path()), "record.json");
     let texts = records.iter().map(|record| {
         file.save(record).unwrap();
         fs::read_to_string(file.path()).unwrap()

@@ -1,16 +1,17 @@
 //! The node's identity: an Ed25519 key in its data directory, created at the first start and
 //! readable only by its owner.
 
-use std::{fs, io::ErrorKind, path::Path};
-
 use libp2p_identity::{Keypair, ed25519};
 
-use super::{DataDirError, data_dir::replace_atomically};
+use super::DataDirError;
 use nomad_core::{
     group::credentials::{GroupCredentials, certificate_payload},
     membership::group_name,
     model::node_id::NodeId,
 };
+use nomad_ports::{Entropy, Files};
+
+const NAME: &str = "identity.key";
 
 /// A node's id and the key that authenticates it.
 #[derive(Debug, Clone)]
@@ -22,29 +23,32 @@ pub struct Identity {
 impl Identity {
     /// Loads the key of a data directory, or creates one. A corrupt key is an error, and is never
     /// replaced.
-    pub fn load_or_create(dir: &Path) -> Result<Self, DataDirError> {
-        let path = dir.join("identity.key");
+    pub fn load_or_create(files: &dyn Files, entropy: &dyn Entropy) -> Result<Self, DataDirError> {
+        let path = files.path(NAME);
         let io = |source| DataDirError::Io { path: path.clone(), source };
         let bad = |reason: String| DataDirError::Key { path: path.clone(), reason };
-        let key = match fs::read(&path) {
-            Ok(bytes) => {
+        let key = match files.read(NAME).map_err(io)? {
+            Some(bytes) => {
                 Keypair::from_protobuf_encoding(&bytes).map_err(|error| bad(error.to_string()))?
             }
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let key = Keypair::generate_ed25519();
+            None => {
+                let key = Keypair::from(generate_key(entropy).map_err(bad)?);
                 let bytes = key.to_protobuf_encoding().map_err(|error| bad(error.to_string()))?;
-                replace_atomically(&path, &bytes).map_err(io)?;
+                files.replace(NAME, &bytes).map_err(io)?;
                 key
             }
-            Err(error) => return Err(io(error)),
         };
         let public = key.public().try_into_ed25519().map_err(|error| bad(error.to_string()))?;
         Ok(Self { node: NodeId::from_key(public.to_bytes()), key })
     }
 
     /// Creates the credentials of the group that this node founds in `incarnation`.
-    pub fn create_group_credentials(&self, incarnation: u64) -> Result<GroupCredentials, String> {
-        let group = ed25519::Keypair::generate();
+    pub fn create_group_credentials(
+        &self,
+        incarnation: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<GroupCredentials, String> {
+        let group = generate_key(entropy)?;
         let mut secret = [0; 32];
         secret.copy_from_slice(group.secret().as_ref());
         let signed =
@@ -54,17 +58,24 @@ impl Identity {
     }
 }
 
+fn generate_key(entropy: &dyn Entropy) -> Result<ed25519::Keypair, String> {
+    let secret = [(); 4].map(|()| entropy.next_u64().to_le_bytes()).concat();
+    Ok(ed25519::SecretKey::try_from_bytes(secret).map_err(|error| error.to_string())?.into())
+}
+
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{fs, os::unix::fs::PermissionsExt as _};
 
     use super::*;
+    use nomad_ports::OsEntropy;
+    use nomad_storage::DirFiles;
 
     #[test]
     fn key_is_created_once_with_owner_only_mode() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Identity::load_or_create(dir.path()).unwrap();
-        let again = Identity::load_or_create(dir.path()).unwrap();
+        let first = Identity::load_or_create(&*DirFiles::open(dir.path()), &OsEntropy).unwrap();
+        let again = Identity::load_or_create(&*DirFiles::open(dir.path()), &OsEntropy).unwrap();
         assert_eq!(first.node, again.node);
         assert!(first.node.to_string().starts_with("12D3KooW"), "{}", first.node);
         let mode = fs::metadata(dir.path().join("identity.key")).unwrap().permissions().mode();
@@ -76,7 +87,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity.key");
         fs::write(&path, b"broken").unwrap();
-        let error = Identity::load_or_create(dir.path()).unwrap_err().to_string();
+        let error = Identity::load_or_create(&*DirFiles::open(dir.path()), &OsEntropy)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("identity.key"), "{error}");
         assert_eq!(fs::read(&path).unwrap(), b"broken");
     }

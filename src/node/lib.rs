@@ -19,6 +19,8 @@ mod limits;
 mod membership_config;
 mod membership_file;
 mod network_file;
+#[doc(hidden)]
+pub mod ports;
 mod resources;
 mod revocations_file;
 mod security;
@@ -36,7 +38,7 @@ use futures::future::BoxFuture;
 use thiserror::Error;
 use tracing::{info, warn};
 
-use self::{boot::Boot, data_dir::DataDir, resources::Resources, tree::Tree};
+use self::{boot::Boot, data_dir::DataDir, ports::NodePorts, resources::Resources, tree::Tree};
 pub use self::{
     client_api::WriteReceipt,
     data_dir::DataDirError,
@@ -53,12 +55,12 @@ use nomad_api::{
 };
 use nomad_config::Config;
 use nomad_consensus::{self as consensus, RaftConsensus};
-use nomad_network::{Links, overlay::OverlayError};
+use nomad_network::{Links, SwarmOverlay, overlay::OverlayError};
 use nomad_ports::{Clock, Overlay as _, SystemClock};
 use nomad_runtime::{Address, RequestContext, supervisor::RootSupervisor};
 use nomad_security::ReloadTask;
 pub use nomad_service::WriteOptions;
-use nomad_storage::{FaultInjector, FjallStore, StoreOpenError};
+use nomad_storage::{FaultInjector, NodeStore, StoreOpenError};
 
 /// The log message for a data directory that was set aside.
 const SET_ASIDE: &str = "the data directory was set aside: this is a new node from now on";
@@ -178,12 +180,14 @@ pub struct Node {
     phase: tokio::sync::watch::Sender<NodePhase>,
     edges: Vec<Address<ListenerMsg>>,
     root: RootSupervisor,
-    store: Arc<FjallStore>,
+    store: Arc<dyn NodeStore>,
+    overlay: Arc<SwarmOverlay>,
     links: Arc<Links>,
     log: RaftConsensus,
     _boot: Boot,
     _reload: Option<ReloadTask>,
-    data_dir: DataDir,
+    /// After the databases, so that its lock is released last. `None` if the caller supplied the ports.
+    data_dir: Option<DataDir>,
     drain: Duration,
 }
 
@@ -218,34 +222,72 @@ impl Node {
     }
 
     async fn open(options: StartOptions) -> Result<Self, StartError> {
-        let resources = Resources::open(options).await?;
-        let tree = Tree::start(&resources).await?;
-        let Resources {
-            identity, data_dir, sockets, links, overlay, store, log, boot, reload, ..
-        } = resources;
-        let listens = overlay.state().listens.into_iter().next().unwrap_or_default();
-        let addresses = sockets.addresses(&identity, listens, data_dir.path());
-        let Tree { root, backend, phase, edges } = tree;
-        let drain = backend.config.limits.drain;
-        let node = Self {
-            addresses,
-            backend,
-            phase,
-            edges,
-            root,
-            store,
-            links,
-            log,
-            _boot: boot,
-            _reload: reload,
-            data_dir,
-            drain,
-        };
-        if let Err(error) = node.data_dir.publish(&node.addresses) {
+        let data_dir = DataDir::lock(options.config.node.data_dir.as_deref())?;
+        let ports = NodePorts::of_system(data_dir.path());
+        if options.rejoin_as_new
+            && let Some(reason) = boot::refusal(&ports)?
+        {
+            let aside = data_dir.set_aside()?;
+            warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
+        }
+        let mut node = Self::start_with(options, ports).await?;
+        if let Err(error) = node.data_dir.insert(data_dir).publish(&node.addresses) {
             node.stop().await;
             return Err(error.into());
         }
         Ok(node)
+    }
+
+    /// Starts a node on the given ports.
+    #[doc(hidden)]
+    pub fn start_with(
+        options: StartOptions,
+        ports: NodePorts,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let resources = Resources::open(options, ports).await?;
+            let Tree { root, backend, phase, edges } = Tree::start(&resources).await?;
+            let Resources {
+                identity,
+                files,
+                sockets,
+                links,
+                overlay,
+                store,
+                log,
+                boot,
+                reload,
+                ..
+            } = resources;
+            let listens = overlay.state().listens.into_iter().next().unwrap_or_default();
+            Ok(Self {
+                addresses: sockets.addresses(&identity, listens, files.dir()),
+                drain: backend.config.limits.drain,
+                backend,
+                phase,
+                edges,
+                root,
+                store,
+                overlay,
+                links,
+                log,
+                _boot: boot,
+                _reload: reload,
+                data_dir: None,
+            })
+        })
+    }
+
+    /// Returns the links, which accept the streams of a simulated network.
+    #[doc(hidden)]
+    pub fn links(&self) -> &Arc<Links> {
+        &self.links
+    }
+
+    /// Returns the overlay, for the checks of the simulation.
+    #[doc(hidden)]
+    pub fn overlay(&self) -> &Arc<SwarmOverlay> {
+        &self.overlay
     }
 
     /// Returns the node's addresses.
@@ -305,11 +347,11 @@ impl Node {
         let store = Arc::clone(&self.store);
         // Closing joins the writer thread, so it runs on a blocking thread, with a timeout in case
         // the disk hangs.
-        let closed = tokio::task::spawn_blocking(move || store.close());
+        let closed = nomad_ports::spawn_blocking(move || store.finish());
         if !matches!(tokio::time::timeout(self.drain, closed).await, Ok(Ok(()))) {
             warn!("the store did not close cleanly; all acknowledged writes are in its journal");
         }
-        self.data_dir.release();
+        self.data_dir.into_iter().for_each(DataDir::release);
         info!("the node has stopped");
     }
 }

@@ -45,10 +45,10 @@ pub struct NodeLimits {
 }
 
 impl NodeLimits {
-    /// Raises the open-file limit as far as the system allows, and divides it up.
-    pub fn open(config: &Config, clock: &Arc<dyn Clock>) -> Self {
+    /// Divides the limit on open files up.
+    pub fn new(config: &Config, files_max: u64, clock: &Arc<dyn Clock>) -> Self {
         let limits = &config.limits;
-        let budget = FileBudget::split(raise_file_limit(), config.node.max_peers as u64);
+        let budget = FileBudget::split(files_max, config.node.max_peers as u64);
         let slots = |files: u64| {
             let max = usize::try_from(files).unwrap_or(usize::MAX).min(limits.connections);
             ConnectionSlots::new(max, Arc::clone(clock))
@@ -100,7 +100,7 @@ impl FileBudget {
 }
 
 /// Raises the soft open-file limit to the hard limit. Returns the limit in effect.
-fn raise_file_limit() -> u64 {
+pub fn raise_file_limit() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         let before = limit.current;

@@ -1,18 +1,18 @@
 //! The membership state that must survive a crash.
 
-use std::{io, path::Path};
+use std::{io, sync::Arc};
 
 use super::state_file::StateFile;
 use nomad_core::membership::MembershipHardState;
-use nomad_ports::MembershipStore;
+use nomad_ports::{Files, MembershipStore};
 
 /// The file `membership.json` of a data directory.
 #[derive(Debug, Clone)]
 pub struct MembershipFile(StateFile);
 
 impl MembershipFile {
-    pub fn new(dir: &Path) -> Self {
-        Self(StateFile::new(dir, "membership.json"))
+    pub fn new(files: &Arc<dyn Files>) -> Self {
+        Self(StateFile::new(files, "membership.json"))
     }
 }
 
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn file_round_trips_and_reports_corruption() {
         let dir = tempfile::tempdir().unwrap();
-        let file = MembershipFile::new(dir.path());
+        let file = MembershipFile::new(&nomad_storage::DirFiles::open(dir.path()));
         assert_eq!(file.load().unwrap(), None);
         for incarnation in [1, 7] {
             let hard_state = MembershipHardState {

@@ -1,19 +1,19 @@
-//! The resources that a node opens before its first actor runs, and that outlive every actor: data
-//! directory, sockets, links, overlay, store and Raft log. Everything that can prevent a start fails here.
+//! The resources that a node opens before its first actor runs, and that outlive every actor:
+//! sockets, links, overlay, store and Raft log. Everything that can prevent a start fails here.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use tracing::{error, warn};
 
 use crate::{
-    DataDirError, SET_ASIDE, StartError, StartOptions,
-    boot::{self, Boot, Sequences},
-    data_dir::DataDir,
+    DataDirError, StartError, StartOptions,
+    boot::{Boot, Sequences},
     identity::Identity,
     limits::NodeLimits,
     membership_config,
     membership_file::MembershipFile,
-    sockets::NodeSockets,
+    ports::NodePorts,
+    sockets::{Listeners, NodeSockets},
     tree,
 };
 use nomad_actors::{
@@ -35,16 +35,17 @@ use nomad_core::{
     model::{hlc::Skew, node_id::NodeId},
 };
 use nomad_network::{
-    Libp2pOverlay, LinkOptions, Links, OverlayHooks, link::enable_keep_alive,
+    LinkOptions, Links, OverlayHooks, SwarmOverlay,
+    link::{enable_keep_alive, heartbeat_interval},
     overlay::OverlayOptions,
 };
 use nomad_ports::{
-    Clock, GroupClock, MembershipStore as _, ObjectStore, OsEntropy, RevocationSender,
+    Clock, Entropy, Files, GroupClock, MembershipStore as _, ObjectStore, RevocationSender,
     object_store::StoreError, peer_transport::LinkEvent,
 };
 use nomad_runtime::{ActorSystem, Address, RequestContext, TraceRecorder, supervisor::ChildSpec};
 use nomad_security::{NodeSecurity, ReloadTask};
-use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
+use nomad_storage::{FaultInjector, NodeStore, StoreOpenError, StoreOptions};
 
 pub struct Resources {
     pub config: Config,
@@ -59,8 +60,8 @@ pub struct Resources {
     pub links: Arc<Links>,
     pub peer_links: Arc<PeerLinks>,
     pub peer_links_spec: ChildSpec,
-    pub overlay: Arc<Libp2pOverlay>,
-    pub store: Arc<FjallStore>,
+    pub overlay: Arc<SwarmOverlay>,
+    pub store: Arc<dyn NodeStore>,
     pub log: RaftConsensus,
     pub raft_times: RaftTimes,
     pub boot: Boot,
@@ -70,32 +71,30 @@ pub struct Resources {
     /// `None` for an open node.
     pub security: Option<Arc<NodeSecurity>>,
     pub reload: Option<ReloadTask>,
-    /// Last, so that its lock is released last.
-    pub data_dir: DataDir,
+    pub files: Arc<dyn Files>,
 }
 
 impl Resources {
-    pub async fn open(options: StartOptions) -> Result<Self, StartError> {
-        let StartOptions { config, permanent, rejoin_as_new, accept_restored, clock, faults } =
-            options;
+    pub async fn open(options: StartOptions, ports: NodePorts) -> Result<Self, StartError> {
+        let StartOptions { config, permanent, accept_restored, clock, faults, .. } = options;
+        let NodePorts { entropy, files, boot_markers, open_store, log_disk, files_max, network } =
+            ports;
         let skew = Skew { max_ms: config.clock.max_skew.as_millis() as u64 };
         let group_clock = GroupClock::new(clock, skew);
-        let system = actor_system(&config, group_clock.clone());
-        let mut limits = NodeLimits::open(&config, &system.clock);
-        let data_dir = DataDir::lock(config.node.data_dir.as_deref())?;
-        let dir = data_dir.path();
-        if rejoin_as_new && let Some(reason) = boot::refusal(dir)? {
-            let aside = data_dir.set_aside()?;
-            warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
-        }
-        let identity = Identity::load_or_create(dir)?;
-        let revocations = crate::revocations_file::load(dir)?;
+        let system = actor_system(&config, group_clock.clone(), entropy);
+        let mut limits = NodeLimits::new(&config, files_max, &system.clock);
+        let dir = files.dir();
+        let identity = Identity::load_or_create(&*files, &*system.entropy)?;
+        let revocations = crate::revocations_file::load(&files)?;
         let security = crate::security::open(&config, identity.node, revocations.subscribe())?;
         let reload = security.as_ref().map(NodeSecurity::spawn_reload);
         if let Some(security) = &security {
             limits.enable_tls(security, &system.clock);
         }
-        let sockets = NodeSockets::bind(config.node.listen, &config.node.ports, &*system.entropy)?;
+        let sockets = match &network {
+            None => NodeSockets::bind(config.node.listen, &config.node.ports, &*system.entropy)?,
+            Some(network) => NodeSockets::unbound(network.ip(), &config.node.ports),
+        };
         let founder = membership_config::founder(&config, permanent, &identity, &sockets);
         let view = ViewCell::new(View::discovering(&founder));
 
@@ -106,24 +105,36 @@ impl Resources {
         }
         let (peer_links, peer_links_spec) =
             PeerLinks::new(&system, tree::GROUP, identity.node, links.clone());
-        let overlay = overlay_options(&config, &system, &identity, &limits, security.clone(), dir);
-        let overlay = Libp2pOverlay::bind(overlay).await?;
+        let overlay =
+            overlay_options(&config, &system, &identity, &limits, security.clone(), &files);
+        let overlay = match &network {
+            None => SwarmOverlay::bind(overlay).await?,
+            Some(network) => {
+                links.set_dialer(network.dialer());
+                let swarms = network.swarms(identity.node, overlay.connections_max);
+                SwarmOverlay::open(overlay, swarms).await?
+            }
+        };
 
-        let _listening = serve_while_starting(&sockets, &limits, identity.node, &system)?;
+        let serve = |listeners| serve_while_starting(listeners, &limits, identity.node, &system);
+        let _listening = sockets.listeners.as_ref().map(serve).transpose()?;
         let sequences = Sequences::default();
         let store_options = store_options(&config, &system, identity.node, &sequences, dir, faults);
-        let store = tokio::task::spawn_blocking(|| FjallStore::open(store_options)).await;
-        let store = Arc::new(store.map_err(|panic| StartError::Actors(panic.to_string()))??);
-        let tables = crate::network_file::open(dir)?;
+        let store = nomad_ports::spawn_blocking(|| open_store(store_options)).await;
+        let store = store.map_err(|panic| StartError::Actors(panic.to_string()))??;
+        let tables = crate::network_file::open(Arc::clone(&files))?;
         overlay.set_location_store(store.clone());
 
         // The log comes last, because it rejoins the group at once: a node that is still replaying a
         // long journal must not count as a voter.
-        let raft_options = raft_options(&config, &identity, &sequences, dir);
+        let raft_options = raft_options(&config, &system, &identity, &sequences, dir);
+        let raft_options = RaftOptions { memory: log_disk, ..raft_options };
         let raft_times = raft_options.times;
         let log = RaftConsensus::open(raft_options, peer_links.clone()).await?;
-        let incarnation = current_incarnation(dir, &log).await?;
-        let boot = Boot::begin(dir, (identity.node, incarnation), &sequences, &*system.entropy)?;
+        let incarnation = current_incarnation(&files, &log).await?;
+        let machine = (&files, &*boot_markers);
+        let boot =
+            Boot::begin(machine, (identity.node, incarnation), &sequences, &*system.entropy)?;
         let boots = open_boot_registry(&boot, &store, &view, sequences, dir, accept_restored)?;
         overlay.set_hooks(overlay_hooks(&boot, &links));
         log.start(boots.boot_acks()).await?;
@@ -150,13 +161,12 @@ impl Resources {
             revocations,
             security,
             reload,
-            data_dir,
+            files,
         })
     }
 }
 
-fn actor_system(config: &Config, clock: Arc<dyn Clock>) -> ActorSystem {
-    let entropy = Arc::new(OsEntropy);
+fn actor_system(config: &Config, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> ActorSystem {
     let recorder = TraceRecorder::new(config.trace.records, Arc::clone(&clock), entropy.clone());
     ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
 }
@@ -176,12 +186,14 @@ fn open_links(
     let options = LinkOptions {
         name: config.node.name.clone().unwrap_or_default(),
         guests_max: config.limits.group_links,
+        keep_alive_interval: heartbeat_interval(config.node.max_peers) + Duration::from_secs(4),
         ..LinkOptions::new(&config.network.name, config.node.storage.max_object_bytes)
     };
     let entropy = Arc::clone(&system.entropy);
     let links = Links::new(identity.key.clone(), options, clock, entropy, Arc::new(on_event))?;
     // Lets inbound streams detect a dead connection too.
-    enable_keep_alive(&sockets.peer).map_err(|source| StartError::Bind {
+    let enable = |listeners: &Listeners| enable_keep_alive(&listeners.peer);
+    sockets.listeners.iter().try_for_each(enable).map_err(|source| StartError::Bind {
         listener: "peer",
         address: sockets.peer_address,
         key: "node.ports.peer",
@@ -196,7 +208,7 @@ fn overlay_options(
     identity: &Identity,
     limits: &NodeLimits,
     security: Option<Arc<NodeSecurity>>,
-    dir: &Path,
+    files: &Arc<dyn Files>,
 ) -> OverlayOptions {
     OverlayOptions {
         keypair: identity.key.clone(),
@@ -210,7 +222,8 @@ fn overlay_options(
         connections_max: limits.overlay_connections,
         discovery_window: config.bootstrap.discovery_window,
         dht_bootstrap: config.schedule.dht_bootstrap,
-        data_dir: Some(dir.to_owned()),
+        files: Some(Arc::clone(files)),
+        entropy: Arc::clone(&system.entropy),
         clock: Arc::clone(&system.clock),
         security,
     }
@@ -250,16 +263,17 @@ fn store_options(
 
 fn raft_options(
     config: &Config,
+    system: &ActorSystem,
     identity: &Identity,
     sequences: &Sequences,
     dir: &Path,
 ) -> RaftOptions {
-    let founder = identity.clone();
+    let (founder, entropy) = (identity.clone(), Arc::clone(&system.entropy));
     RaftOptions {
         times: RaftTimes::for_round_trip(config.group.max_round_trip),
         sequence: Arc::clone(&sequences.log),
         credentials_factory: Some(Arc::new(move |incarnation| {
-            founder.create_group_credentials(incarnation)
+            founder.create_group_credentials(incarnation, &*entropy)
         })),
         ..RaftOptions::new(dir.join("group"), identity.node)
     }
@@ -268,7 +282,7 @@ fn raft_options(
 /// Loads the boot records of the other members, for rollback and clone detection (rules 16 to 20).
 fn open_boot_registry(
     boot: &Boot,
-    store: &Arc<FjallStore>,
+    store: &Arc<dyn NodeStore>,
     view: &GroupView,
     sequences: Sequences,
     dir: &Path,
@@ -302,7 +316,7 @@ fn open_boot_registry(
 
 /// Responds on all listeners that the node is alive and starting, until the result is dropped.
 fn serve_while_starting(
-    sockets: &NodeSockets,
+    sockets: &Listeners,
     node_limits: &NodeLimits,
     node: NodeId,
     system: &ActorSystem,
@@ -318,9 +332,12 @@ fn serve_while_starting(
 
 /// Returns the node's incarnation. A node that has lost its log gets a new one: with an empty log
 /// under the same incarnation it could vote twice in a term.
-async fn current_incarnation(dir: &Path, log: &RaftConsensus) -> Result<u64, DataDirError> {
-    let file = MembershipFile::new(dir);
-    let io = |source| DataDirError::Io { path: dir.join("membership.json"), source };
+async fn current_incarnation(
+    files: &Arc<dyn Files>,
+    log: &RaftConsensus,
+) -> Result<u64, DataDirError> {
+    let file = MembershipFile::new(files);
+    let io = |source| DataDirError::Io { path: files.path("membership.json"), source };
     let mut hard_state = file.load().map_err(io)?.unwrap_or_default();
     let is_lost = hard_state.group.is_some() && !log.has_group().await;
     if let Some(group) = hard_state.group.take_if(|_| is_lost) {
@@ -341,7 +358,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use nomad_config::PortsConfig;
-    use nomad_ports::SystemClock;
+    use nomad_ports::{OsEntropy, SystemClock};
     use nomad_security::{NetworkKey, client::ClientTls};
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -364,12 +381,13 @@ mod tests {
         let tls = ClientTls::with_authority(&key.certificates_pem(), None).unwrap();
         let node = NodeId::from_key([7; 32]);
         let security = NodeSecurity::open(&config, node, RevocationSender::default().subscribe());
-        let mut node_limits = NodeLimits::open(&config, &system.clock);
+        let mut node_limits = NodeLimits::new(&config, 1_024, &system.clock);
         for is_secure in [false, true] {
             if is_secure {
                 node_limits.enable_tls(security.as_ref().unwrap().as_ref().unwrap(), &system.clock);
             }
-            let listening = serve_while_starting(&sockets, &node_limits, node, &system).unwrap();
+            let listeners = sockets.listeners.as_ref().unwrap();
+            let listening = serve_while_starting(listeners, &node_limits, node, &system).unwrap();
             let ask = async |path: &str| {
                 let stream = TcpStream::connect(sockets.rest_address).await.unwrap();
                 let mut stream = match is_secure {

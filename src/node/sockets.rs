@@ -18,12 +18,19 @@ const GRPC_PORTS: RangeInclusive<u16> = 5001..=8999;
 /// The number of random ports to try before failing.
 const TRIES_MAX: usize = 200;
 
-/// The three listening sockets and their addresses.
+/// The three listening sockets.
 #[derive(Debug)]
-pub struct NodeSockets {
+pub struct Listeners {
     pub rest: Arc<TcpListener>,
     pub peer: Arc<TcpListener>,
     pub storage: Arc<TcpListener>,
+}
+
+/// A node's addresses and the sockets that listen there.
+#[derive(Debug)]
+pub struct NodeSockets {
+    /// `None` on a simulated network.
+    pub listeners: Option<Listeners>,
     pub rest_address: SocketAddr,
     pub peer_address: SocketAddr,
     pub storage_address: SocketAddr,
@@ -42,7 +49,15 @@ impl NodeSockets {
             bind("peer", "node.ports.peer", ip, ports.peer, GRPC_PORTS, entropy)?;
         let (storage, storage_address) =
             bind("storage", "node.ports.storage", ip, ports.storage, GRPC_PORTS, entropy)?;
-        Ok(Self { rest, peer, storage, rest_address, peer_address, storage_address })
+        let listeners = Some(Listeners { rest, peer, storage });
+        Ok(Self { listeners, rest_address, peer_address, storage_address })
+    }
+
+    /// Returns the configured addresses, without binding them.
+    pub fn unbound(ip: IpAddr, ports: &PortsConfig) -> Self {
+        let [rest_address, peer_address, storage_address] =
+            [ports.rest, ports.peer, ports.storage].map(|port| SocketAddr::new(ip, port));
+        Self { listeners: None, rest_address, peer_address, storage_address }
     }
 
     pub fn addresses(&self, identity: &Identity, overlay: String, dir: &Path) -> NodeAddresses {

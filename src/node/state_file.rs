@@ -1,14 +1,14 @@
 //! A small JSON file in the data directory that has a format number and is replaced atomically.
 
 use std::{
-    fs,
     io::{self, ErrorKind},
-    path::{Path, PathBuf},
+    path::PathBuf,
+    sync::Arc,
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::data_dir::replace_atomically;
+use nomad_ports::Files;
 
 /// The format that this version writes.
 pub(crate) const FORMAT: u32 = 1;
@@ -22,16 +22,21 @@ struct Versioned<T> {
 
 #[derive(Debug, Clone)]
 pub struct StateFile {
-    path: PathBuf,
+    files: Arc<dyn Files>,
+    name: &'static str,
 }
 
 impl StateFile {
-    pub fn new(dir: &Path, name: &str) -> Self {
-        Self { path: dir.join(name) }
+    pub fn new(files: &Arc<dyn Files>, name: &'static str) -> Self {
+        Self { files: Arc::clone(files), name }
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
+    pub fn path(&self) -> PathBuf {
+        self.files.path(self.name)
+    }
+
+    pub fn remove(&self) -> io::Result<()> {
+        self.files.remove(self.name)
     }
 
     /// Reads the record. Returns `None` if the file does not exist.
@@ -39,16 +44,12 @@ impl StateFile {
     /// # Errors
     /// `InvalidData` if the file is corrupt or has another format. The message names the remedy.
     pub fn load<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
-        let bytes = match fs::read(&self.path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let Some(bytes) = self.files.read(self.name)? else { return Ok(None) };
         let bad = |reason: String| {
             let text = format!(
                 "{} cannot be read: {reason}; start with --rejoin-as-new to set the data directory \
                  aside and rejoin as a new node",
-                self.path.display()
+                self.path().display()
             );
             io::Error::new(ErrorKind::InvalidData, text)
         };
@@ -63,6 +64,6 @@ impl StateFile {
 
     /// Writes the record. Once this returns, it survives a power failure.
     pub fn save(&self, record: &impl Serialize) -> io::Result<()> {
-        replace_atomically(&self.path, &serde_json::to_vec(&Versioned { format: FORMAT, record })?)
+        self.files.replace(self.name, &serde_json::to_vec(&Versioned { format: FORMAT, record })?)
     }
 }

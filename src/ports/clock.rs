@@ -9,6 +9,7 @@ use std::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use crate::Entropy;
 use nomad_core::{
     group::clock_skew::{ClockComparison, ClockFault, ClockSample, ClockStatus, PeerClocks},
     model::{
@@ -16,6 +17,7 @@ use nomad_core::{
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
     },
+    state_machine::Now,
 };
 
 /// A snapshot of a [`Clock`].
@@ -43,6 +45,12 @@ pub trait Clock: Send + Sync + 'static {
     fn reading(&self) -> ClockReading {
         let (monotonic, wall, status) = (self.monotonic(), self.wall(), self.status());
         ClockReading { monotonic, wall, status }
+    }
+
+    /// Returns the time and a random number for a step of a state machine.
+    fn now(&self, entropy: &dyn Entropy) -> Now {
+        let ClockReading { monotonic, wall, status } = self.reading();
+        Now { monotonic, wall, clock: status, skew: self.skew(), entropy: entropy.next_u64() }
     }
 
     /// Returns the tolerated offset of a correct clock.

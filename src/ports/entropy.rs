@@ -7,7 +7,8 @@ pub trait Entropy: Send + Sync + 'static {
     fn next_u64(&self) -> u64;
 }
 
-/// The thread's generator, seeded by the operating system.
+/// The thread's generator, seeded by the operating system. It is cryptographically secure, and makes
+/// the node's keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsEntropy;
 

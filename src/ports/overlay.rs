@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-pub use nomad_core::group::advert::FoundGroups;
+pub use nomad_core::{group::advert::FoundGroups, overlay::UnreachableBootstrap};
 use nomad_core::{
     group::{
         advert::{GroupAdvert, Seeker, Whereabouts},
@@ -13,7 +13,7 @@ use nomad_core::{
         credentials::GroupCredentials,
     },
     home::holder_message::HomeClaim,
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::node_id::NodeId,
     world::Position,
 };
 
@@ -31,17 +31,6 @@ pub struct OverlayState {
     pub refused_adverts: u64,
     /// Bootstrap addresses that have been unreachable for at least the discovery window.
     pub unreachable_bootstrap: Vec<UnreachableBootstrap>,
-}
-
-/// A bootstrap address at which no node responds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnreachableBootstrap {
-    /// The address as configured.
-    pub address: String,
-    /// Time of the first failed attempt.
-    pub since: MonotonicUs,
-    /// The error of the last attempt.
-    pub reason: String,
 }
 
 /// The overlay network.

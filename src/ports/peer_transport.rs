@@ -76,6 +76,20 @@ impl Service {
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }
+
+    /// Returns whether the service is for nodes of other groups.
+    pub fn is_between_groups(self) -> bool {
+        matches!(
+            self,
+            Self::Home
+                | Self::Spatial
+                | Self::Location
+                | Self::Network
+                | Self::RemoteFeed
+                | Self::RemoteLive
+                | Self::RemoteRevocations
+        )
+    }
 }
 
 /// Failure of a request to another node.
@@ -196,6 +210,17 @@ pub trait LinkAcceptor<M>: Send + Sync + 'static {
         messages: BoxStream<'static, Result<M, String>>,
         proven: Box<dyn FnOnce() + Send>,
     ) -> BoxStream<'static, M>;
+}
+
+/// Opens streams to the peer listeners of other nodes, in place of TCP, TLS and HTTP/2.
+pub trait LinkDialer<M>: Send + Sync + 'static {
+    /// Connects to `address`, sends `messages` and returns the inbound stream. Dropping that closes
+    /// the connection. The error is human-readable.
+    fn dial(
+        &self,
+        address: &str,
+        messages: BoxStream<'static, M>,
+    ) -> BoxFuture<'static, Result<BoxStream<'static, Result<M, String>>, String>>;
 }
 
 /// Traffic of a link in one direction. Cumulative across reconnections.

@@ -18,7 +18,6 @@ use nomad_core::{
     model::{object::ObjectId, time::MonotonicUs},
     state_machine::{NoResponse, Now, StateMachine},
 };
-use nomad_ports::clock::ClockReading;
 
 /// A message that a driver sends to its own actor.
 #[derive(Debug)]
@@ -186,14 +185,7 @@ impl<C: StateMachine> Driver<C> {
         cx: &ActorContext<'_, M>,
         change: impl FnOnce(&mut C, Now) -> T,
     ) -> T {
-        let ClockReading { monotonic, wall, status: clock_status } = cx.system.clock.reading();
-        let now = Now {
-            monotonic,
-            wall,
-            clock: clock_status,
-            skew: cx.system.clock.skew(),
-            entropy: cx.system.entropy.next_u64(),
-        };
+        let now = cx.system.clock.now(&*cx.system.entropy);
         let changed = change(&mut self.machine, now);
         self.arm_timer(cx);
         changed

@@ -125,8 +125,9 @@ impl ActorStats {
     /// the lock, which hardly affects the percentiles.
     pub fn record_times(&self, wait_us: u64, run_us: u64) {
         let Some(mut times) = self.times.try_lock() else { return };
-        times.wait_us.saturating_record(wait_us);
-        times.run_us.saturating_record(run_us);
+        // Recording fails only for a value that no histogram can grow to.
+        let _ = times.wait_us.record(wait_us.min(RECORDED_MAX_US));
+        let _ = times.run_us.record(run_us.min(RECORDED_MAX_US));
     }
 
     pub fn on_started(&self, cell: ActorCell) {
@@ -215,7 +216,11 @@ impl ActorRegistry {
 }
 
 /// Returns a histogram of up to a minute with two significant digits, which takes a few kilobytes.
+/// Longer times are recorded as this.
+const RECORDED_MAX_US: u64 = 60_000_000;
+
+/// Returns a histogram that grows with its largest value, to at most 10 KiB.
 fn histogram() -> Histogram<u32> {
-    #[expect(clippy::expect_used, reason = "the bounds are constants that the crate accepts")]
-    Histogram::new_with_bounds(1, 60_000_000, 2).expect("bounds are valid")
+    #[expect(clippy::expect_used, reason = "the precision is a constant that the crate accepts")]
+    Histogram::new(2).expect("the precision is valid")
 }

@@ -294,7 +294,11 @@ impl Actor for Supervisor {
         _: ActorRef<SupervisorMsg>,
         state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
-        state.children.iter().for_each(|child| child.spec.stats.on_stopped());
+        for child in &state.children {
+            child.spec.stats.on_stopped();
+            // ractor would kill them too, but in the random order of a hash map.
+            child.cell.iter().for_each(ActorCell::kill);
+        }
         Ok(())
     }
 }

@@ -51,7 +51,7 @@ impl TaskScope {
     /// Runs blocking work to completion on the blocking thread pool.
     pub fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         let actor = self.actor.clone();
-        tokio::task::spawn_blocking(move || {
+        nomad_ports::spawn_blocking(move || {
             if let Err(panic) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
                 fail(&actor, &*panic);
             }

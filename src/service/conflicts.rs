@@ -421,7 +421,7 @@ impl ConflictResolver {
             let after = Some(ObjectId::network_state_end().to_string());
             let query = ListingQuery { prefix, after, limit: RETAINED_MAX };
             let list = move || store.list(Tier::Group, &query, wall);
-            let page = tokio::task::spawn_blocking(list).await;
+            let page = nomad_ports::spawn_blocking(list).await;
             let items = page.ok().and_then(Result::ok).unwrap_or_default().items;
             let bytes = items.iter().map(|item| item.size_bytes).sum();
             *self.usage.lock() =

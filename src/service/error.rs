@@ -25,7 +25,7 @@ use nomad_core::{
     watch::WatchError,
     world::{AreaError, PositionError},
 };
-use nomad_ports::object_store::StoreError;
+use nomad_ports::{object_store::StoreError, planted::PlantedBug};
 use nomad_runtime::AskError;
 
 /// The suggested delay before retrying a retryable error.
@@ -67,6 +67,12 @@ pub enum ServiceError {
     /// Never returned: a spatial query can ask any number of groups.
     #[error("too many groups may have matching objects")]
     ManyGroups,
+    /// Some objects of a lost group may be in no group yet.
+    #[error(
+        "the result is incomplete, because the objects of a lost group are still being adopted; try \
+         again in a moment, or accept a partial result (partial=allow)"
+    )]
+    Adopting,
     /// The network table cannot be confirmed or changed.
     #[error(transparent)]
     Network(#[from] NetworkError),
@@ -281,6 +287,7 @@ impl ServiceError {
             | Self::LiveClock(_)
             | Self::SilentGroups(_)
             | Self::Listing(_)
+            | Self::Adopting
             | Self::ManyGroups => Kind::Unavailable,
             Self::Ask(AskError::DeadlinePassed { .. })
             | Self::Interrupted { .. }
@@ -318,6 +325,7 @@ impl ServiceError {
     /// taken the change first.
     pub(crate) fn of_change(error: impl Into<Self>) -> Self {
         match error.into() {
+            error if PlantedBug::DroppedWaiterIsUnavailable.is_planted() => error,
             Self::Ask(AskError::Gone { actor }) => Self::Interrupted { actor },
             error => error,
         }

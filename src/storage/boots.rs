@@ -30,6 +30,11 @@ pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, boots: &dyn BootChangeS
     revision
 }
 
+/// Returns the batch that removes all boot records.
+pub fn removals(table: &impl RecordTable) -> Result<BTreeMap<Vec<u8>, Option<Bytes>>, StoreError> {
+    Ok(read(table)?.into_iter().map(|known| (key(known.node), None)).collect())
+}
+
 /// Reads all boot records. The error names the node whose record is corrupt.
 pub fn read(table: &impl RecordTable) -> Result<Vec<BootRecord>, StoreError> {
     let records = table.range(vec![TAG_BOOT], vec![TAG_BOOT + 1]);

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use tracing::error;
 
 use super::{
-    StoreOpenError, StoreOptions,
+    NodeStore, StoreOpenError, StoreOptions,
     batch::QueuedJob,
     boots,
     cache::RecordCache,
@@ -154,31 +154,6 @@ impl FjallStore {
         &self.shared.options
     }
 
-    /// Returns the persisted boot records of other nodes. Fails if one is corrupt.
-    pub fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
-        self.shared.with_engine(boots::read)
-    }
-
-    /// Durably deletes all boot records. Call before
-    /// [`attach_boot_registry`](Self::attach_boot_registry).
-    pub fn clear_boot_records(&self) -> Result<(), StoreError> {
-        self.shared.with_engine(|engine| {
-            let known = boots::read(engine)?;
-            let forgotten = known.into_iter().map(|known| (boots::key(known.node), None));
-            engine.write_unnumbered(forgotten.collect(), true).map_err(StoreError::Engine)
-        })
-    }
-
-    /// Calls `listener` with the cause and its remedy once a table is found to be corrupt.
-    pub fn on_corruption(&self, listener: impl FnOnce(String) + Send + 'static) {
-        self.shared.damage.set_listener(Box::new(listener));
-    }
-
-    /// Persists the registry's changes with subsequent batches.
-    pub fn attach_boot_registry(&self, boots: Arc<dyn BootChangeSource>) {
-        let _ = self.shared.boots.set(boots);
-    }
-
     /// Finishes the queued jobs, makes them durable, and closes the database. Later writes get
     /// [`StoreError::Closed`].
     pub fn close(&self) {
@@ -191,6 +166,30 @@ impl FjallStore {
             error!("the writer thread ended in a panic");
         }
         *self.shared.engine.write() = None;
+    }
+}
+
+impl NodeStore for FjallStore {
+    fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
+        self.shared.with_engine(boots::read)
+    }
+
+    fn clear_boot_records(&self) -> Result<(), StoreError> {
+        self.shared.with_engine(|engine| {
+            engine.write_unnumbered(boots::removals(engine)?, true).map_err(StoreError::Engine)
+        })
+    }
+
+    fn attach_boot_registry(&self, boots: Arc<dyn BootChangeSource>) {
+        let _ = self.shared.boots.set(boots);
+    }
+
+    fn on_corruption(&self, listener: Box<dyn FnOnce(String) + Send>) {
+        self.shared.damage.set_listener(listener);
+    }
+
+    fn finish(&self) {
+        self.close();
     }
 }
 

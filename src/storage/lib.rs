@@ -18,6 +18,7 @@ mod cache;
 mod compaction;
 mod corruption;
 mod dir_check;
+mod dir_files;
 mod disk_space;
 #[deny(missing_docs, reason = "part of the library API")]
 mod embedded;
@@ -28,6 +29,8 @@ mod intents;
 mod journal_check;
 mod location_records;
 mod memory;
+mod memory_disk;
+mod node_store;
 mod reader;
 mod records;
 mod recovery;
@@ -45,10 +48,13 @@ use std::{
 };
 
 pub use compaction::SPACE_OVERHEAD_BYTES;
+pub use dir_files::DirFiles;
 pub use embedded::{Store, StoreWriteError};
 pub use engine::Engine;
 pub use fjall_store::FjallStore;
 pub use memory::MemoryStore;
+pub use memory_disk::MemoryDisk;
+pub use node_store::NodeStore;
 pub use recovery::{EngineOptions, open_engine, open_tables_max, renew};
 pub use sequence::{BatchNumber, Sequence};
 use thiserror::Error;

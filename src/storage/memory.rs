@@ -1,20 +1,27 @@
-//! An in-memory store for tests under paused time: it has no thread and applies jobs synchronously.
+//! An in-memory store for paused time. It has no thread.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt, mem,
+    sync::{Arc, Weak},
+};
 
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
+    MemoryDisk, NodeStore, Sequence, StoreOptions,
     batch::{BatchBuilder, QueuedJob, StagedBatch},
+    boots,
     corruption::CorruptionTracker,
-    format::object_key,
+    format::{KEY_CLOCK, encode_clock, object_key},
     intents::IntentIndex,
-    location_records,
+    location_records, memory_disk,
     reader::{self, StoreMetadata},
+    recovery,
     spatial_index::SpatialIndex,
     table::Map,
 };
 use nomad_core::{
+    boot::BootRecord,
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
@@ -30,13 +37,11 @@ use nomad_ports::{
     Clock, LocationStore, ObjectStore,
     holders::LocationUsage,
     object_store::{
-        Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError, StoreHealth,
-        StoreJob, StoreStats,
+        BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
+        StoreHealth, StoreJob, StoreStats,
     },
+    spawn_blocking,
 };
-
-/// Quota for location records.
-const HELD_BYTES_MAX: u64 = 64 << 20;
 
 pub struct MemoryStore {
     clock: Arc<dyn Clock>,
@@ -44,10 +49,18 @@ pub struct MemoryStore {
     /// Shared with `state`, which updates it.
     spatial_index: Arc<SpatialIndex>,
     corrupt: CorruptionTracker,
+    /// Set if jobs are committed later, as blocking work.
+    this: Option<Weak<Self>>,
 }
 
 struct State {
     records: Map,
+    /// The jobs that a crash would lose.
+    queue: Vec<QueuedJob>,
+    is_closed: bool,
+    sequence: Arc<Sequence>,
+    boots: Option<Arc<dyn BootChangeSource>>,
+    held_bytes_max: u64,
     versions: HybridClock,
     metadata: StoreMetadata,
     spatial_index: Arc<SpatialIndex>,
@@ -60,26 +73,65 @@ struct State {
 }
 
 impl MemoryStore {
+    /// Creates an empty store that commits each job before `submit` returns.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let state = State {
-            records: Map::new(),
-            versions: HybridClock::new(1, None),
-            metadata: StoreMetadata::default(),
-            spatial_index: Arc::default(),
-            intents: IntentIndex::default(),
+        let options =
+            StoreOptions { clock, node_tag: 1, held_bytes_max: 64 << 20, ..StoreOptions::new("") };
+        Self::load(options, &MemoryDisk::default()).expect("an empty disk has no corrupt record")
+    }
+
+    /// Opens a copy of a disk. As in the real store, the jobs that have queued up are committed
+    /// together, and are invisible until they are durable.
+    pub fn open(options: StoreOptions, disk: &MemoryDisk) -> Result<Arc<Self>, StoreError> {
+        let store = Self::load(options, disk)?;
+        Ok(Arc::new_cyclic(|this| Self { this: Some(this.clone()), ..store }))
+    }
+
+    fn load(options: StoreOptions, disk: &MemoryDisk) -> Result<Self, StoreError> {
+        let StoreOptions { clock, sequence, node_tag, held_bytes_max, .. } = options;
+        let records = disk.load(&sequence)?;
+        let found = recovery::load_state(&records)?;
+        let spatial_index = Arc::<SpatialIndex>::default();
+        spatial_index.load_in_order(&records)?;
+        let state = Mutex::new(State {
+            records,
+            queue: Vec::new(),
+            is_closed: false,
+            sequence,
+            boots: None,
+            held_bytes_max,
+            versions: HybridClock::new(node_tag, found.clock),
+            metadata: found.metadata,
+            spatial_index: Arc::clone(&spatial_index),
+            intents: found.intents,
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
             health: StoreHealth::Up,
-            latest: UnixMs(0),
-        };
-        // Loading from an empty map cannot fail.
-        let _ = state.spatial_index.load(&state.records);
-        let spatial_index = Arc::clone(&state.spatial_index);
-        Self {
-            clock,
-            state: Mutex::new(state),
-            spatial_index,
-            corrupt: CorruptionTracker::default(),
+            latest: found.latest,
+        });
+        Ok(Self { clock, state, spatial_index, corrupt: CorruptionTracker::default(), this: None })
+    }
+
+    /// Returns what a power cut would leave.
+    pub fn image(&self) -> MemoryDisk {
+        MemoryDisk::of(self.state().records.clone())
+    }
+
+    /// Commits the queued jobs as one batch.
+    fn commit(&self) {
+        let mut state = self.state();
+        let (mut staged, boots) = (state.stage(&*self.clock), state.boots.clone());
+        let boots = boots.filter(|_| !staged.is_empty());
+        let piggybacked = boots.map(|source| (boots::add(&mut staged.ops, &*source), source));
+        state.apply(&mut staged);
+        // Unlock first: a completion callback may submit again.
+        drop(state);
+        if let Some((revision, source)) = piggybacked {
+            source.on_written(revision);
+        }
+        let batch_len = staged.responses.len();
+        for response in staged.responses {
+            response.send(None, 0, batch_len);
         }
     }
 
@@ -121,50 +173,85 @@ impl State {
         self.latest(UnixMs(now.0.saturating_mul(1000))).secs()
     }
 
-    /// Applies a job as its own batch, and returns the batch with its response.
-    fn run(&mut self, job: StoreJob, clock: &dyn Clock) -> StagedBatch {
+    fn stage(&mut self, clock: &dyn Clock) -> StagedBatch {
         let (now, start) = (self.latest(clock.wall()), clock.monotonic());
-        let no_space_reason = self.health.refusal().map(str::to_owned);
+        if clock.status().knows_time() {
+            self.versions.correct_drift(clock.wall(), clock.skew());
+        }
         let stage = BatchBuilder {
             table: &self.records,
             clock: &mut self.versions,
             now,
             sweep_from: &mut self.sweep_from,
-            no_space_reason: no_space_reason.as_deref(),
-            held_max: HELD_BYTES_MAX,
+            no_space_reason: self.health.refusal(),
+            held_max: self.held_bytes_max,
             staged: StagedBatch { metadata: self.metadata, ..StagedBatch::default() },
         };
-        let mut staged = stage.run(vec![QueuedJob { job, at: start }], start);
-        self.counts.batches += u64::from(!staged.ops.is_empty() || staged.persists_clock);
-        for (key, record) in std::mem::take(&mut staged.ops) {
-            match record {
-                Some(record) => self.records.insert(key, record),
-                None => self.records.remove(&key),
-            };
+        stage.run(mem::take(&mut self.queue), start)
+    }
+
+    fn apply(&mut self, staged: &mut StagedBatch) {
+        if !staged.is_empty() {
+            self.counts.batches += 1;
+            let clock = encode_clock(self.versions.last(), self.latest).to_vec();
+            staged.ops.insert(KEY_CLOCK.to_vec(), Some(clock.into()));
+            memory_disk::commit(
+                &mut self.records,
+                mem::take(&mut staged.ops),
+                Some(&self.sequence),
+            );
         }
         self.metadata = staged.metadata;
-        self.spatial_index.apply(std::mem::take(&mut staged.position_changes));
-        self.intents.apply(std::mem::take(&mut staged.intent_changes));
+        self.spatial_index.apply(mem::take(&mut staged.position_changes));
+        self.intents.apply(mem::take(&mut staged.intent_changes));
         self.counts.writes += staged.writes;
         self.counts.register_writes += staged.register_writes;
         self.counts.swept += staged.swept;
-        staged
+    }
+}
+
+impl NodeStore for MemoryStore {
+    fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
+        boots::read(&self.state().records)
+    }
+
+    fn clear_boot_records(&self) -> Result<(), StoreError> {
+        let records = &mut self.state().records;
+        let removals = boots::removals(records)?;
+        memory_disk::commit(records, removals, None);
+        Ok(())
+    }
+
+    fn attach_boot_registry(&self, boots: Arc<dyn BootChangeSource>) {
+        self.state().boots = Some(boots);
+    }
+
+    /// It has no tables.
+    fn on_corruption(&self, _: Box<dyn FnOnce(String) + Send>) {}
+
+    fn finish(&self) {
+        self.state().is_closed = true;
+        self.commit();
+        self.state().boots = None;
     }
 }
 
 impl ObjectStore for MemoryStore {
     fn submit(&self, job: StoreJob) {
         let mut state = self.state();
-        if let Some(reason) = state.health.refusal_of_deletions() {
-            let reason = reason.to_owned();
+        let read_only = |reason: &str| StoreError::ReadOnly { reason: reason.to_owned() };
+        let refusal = state.health.refusal_of_deletions().map(read_only);
+        if let Some(error) = refusal.or(state.is_closed.then_some(StoreError::Closed)) {
             drop(state);
-            return job.refuse(StoreError::ReadOnly { reason });
+            return job.refuse(error);
         }
-        let staged = state.run(job, &*self.clock);
-        // Unlock first: a completion callback may submit again.
+        state.queue.push(QueuedJob { job, at: self.clock.monotonic() });
+        let is_first = state.queue.len() == 1;
         drop(state);
-        for response in staged.responses {
-            response.send(None, 0, 1);
+        match self.this.as_ref().and_then(Weak::upgrade) {
+            None => self.commit(),
+            Some(this) if is_first => drop(spawn_blocking(move || this.commit())),
+            Some(_) => {}
         }
     }
 
@@ -298,7 +385,8 @@ impl LocationStore for MemoryStore {
     }
 
     fn location_usage(&self) -> (LocationUsage, u64) {
-        (self.state().metadata.held, HELD_BYTES_MAX)
+        let state = self.state();
+        (state.metadata.held, state.held_bytes_max)
     }
 
     fn publish_checkpoint(&self) -> Result<Option<PublishCheckpoint>, StoreError> {

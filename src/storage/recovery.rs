@@ -25,7 +25,7 @@ use super::{
     journal_check,
     reader::StoreMetadata,
     records::register_key,
-    table::RecordTable as _,
+    table::RecordTable,
     table_check::{self, TableDamage},
 };
 use nomad_core::model::{
@@ -106,7 +106,7 @@ pub fn open(options: &StoreOptions) -> Result<(Engine, RecoveredState), StoreOpe
     Ok((engine, opened))
 }
 
-fn load_state(engine: &Engine) -> Result<RecoveredState, StoreError> {
+pub fn load_state(engine: &impl RecordTable) -> Result<RecoveredState, StoreError> {
     let clock = engine.get(KEY_CLOCK)?.and_then(|bytes| format::decode_clock(&bytes));
     let mut metadata = StoreMetadata::load(engine)?;
     metadata.is_loose = metadata.is_loose && has_loose(engine)?;
@@ -121,7 +121,7 @@ fn load_state(engine: &Engine) -> Result<RecoveredState, StoreError> {
 
 /// Whether the group tier may have an object without a register. Assumes so if the scan limit is
 /// reached.
-fn has_loose(engine: &Engine) -> Result<bool, StoreError> {
+fn has_loose(engine: &impl RecordTable) -> Result<bool, StoreError> {
     let tag = tier_tag(Tier::Group);
     for (scanned, entry) in engine.range(vec![tag], vec![tag + 1]).enumerate() {
         let id = ObjectId::read(entry?.0.get(1..).unwrap_or_default());
@@ -192,7 +192,7 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
         before_batch: Mutex::default(),
         is_format_old: AtomicBool::new(false),
     };
-    engine.load_sequence().map_err(|error| StoreOpenError::from_read(dir, &error))?;
+    engine.sequence.load(&engine).map_err(|error| StoreOpenError::from_read(dir, &error))?;
     Ok(engine)
 }
 

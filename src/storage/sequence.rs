@@ -12,7 +12,7 @@ use std::sync::{
 use fjall::OwnedWriteBatch;
 
 use super::Engine;
-use super::table::RecordTable as _;
+use super::table::{Map, RecordTable};
 use nomad_ports::object_store::StoreError;
 
 /// Key of the last batch's boot and number.
@@ -58,6 +58,31 @@ impl Sequence {
         let _ = self.observer.set(Box::new(observer));
     }
 
+    /// Loads the boot and number of the last batch. Fails if the record is corrupt.
+    pub(super) fn load(&self, table: &impl RecordTable) -> Result<(), StoreError> {
+        let Some(record) = table.get(KEY_BATCH)? else { return Ok(()) };
+        let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
+        let halves = record.split_at_checked(8);
+        let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
+        let (boot, batch) = read
+            .ok_or_else(|| StoreError::Engine("the number of its last batch is corrupt".into()))?;
+        self.restore(boot, batch);
+        Ok(())
+    }
+
+    /// Returns the next batch's number, and the record of it.
+    fn next(&self) -> (u64, Vec<u8>) {
+        let number = self.number() + 1;
+        (number, [self.boot().to_be_bytes(), number.to_be_bytes()].concat())
+    }
+
+    /// Numbers a batch that was just applied to a table in memory.
+    pub(super) fn number_batch(&self, records: &mut Map) {
+        let (number, record) = self.next();
+        records.insert(KEY_BATCH.to_vec(), record.into());
+        self.advance(number);
+    }
+
     fn restore(&self, boot: u64, number: u64) {
         // A reopened database keeps the boot of this process.
         let _ = self.boot.compare_exchange(0, boot, SeqCst, SeqCst);
@@ -77,22 +102,9 @@ impl Sequence {
 pub struct BatchNumber(u64);
 
 impl Engine {
-    /// Loads the boot and number of the last batch. Fails if the record is corrupt.
-    pub(super) fn load_sequence(&self) -> Result<(), StoreError> {
-        let Some(record) = self.get(KEY_BATCH)? else { return Ok(()) };
-        let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
-        let halves = record.split_at_checked(8);
-        let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
-        let (boot, batch) = read
-            .ok_or_else(|| StoreError::Engine("the number of its last batch is corrupt".into()))?;
-        self.sequence.restore(boot, batch);
-        Ok(())
-    }
-
     /// Adds the next number to a batch.
     pub fn assign_number(&self, batch: &mut OwnedWriteBatch) -> BatchNumber {
-        let number = self.sequence.number() + 1;
-        let record = [self.sequence.boot().to_be_bytes(), number.to_be_bytes()].concat();
+        let (number, record) = self.sequence.next();
         batch.insert(&self.objects, KEY_BATCH, record);
         BatchNumber(number)
     }

@@ -6,7 +6,7 @@ use std::{
     panic::resume_unwind,
     sync::{
         atomic::{AtomicU64, Ordering::Relaxed},
-        mpsc::{self, SyncSender},
+        mpsc,
     },
     thread,
 };
@@ -75,8 +75,11 @@ impl SpatialIndex {
         let index = thread::scope(|scope| {
             let readers = (0..READERS).map(|first| {
                 let sender = sender.clone();
+                // The receiver outlives the readers.
+                let mut send = move |part| drop(sender.send(part));
                 let mut shards = (0..SHARDS).skip(first).step_by(READERS);
-                scope.spawn(move || shards.try_for_each(|shard| read_shard(table, shard, &sender)))
+                scope
+                    .spawn(move || shards.try_for_each(|shard| read_shard(table, shard, &mut send)))
             });
             let readers: Vec<_> = readers.collect();
             drop(sender);
@@ -86,12 +89,25 @@ impl SpatialIndex {
             }
             Ok::<_, StoreError>(index)
         })?;
+        self.install(index);
+        Ok(())
+    }
+
+    /// Like [`load`](Self::load), on the caller's thread.
+    pub fn load_in_order(&self, table: &impl RecordTable) -> Result<(), StoreError> {
+        let mut found = Vec::new();
+        (0..SHARDS)
+            .try_for_each(|shard| read_shard(table, shard, &mut |part| found.extend(part)))?;
+        self.install(PositionIndex::load(found));
+        Ok(())
+    }
+
+    fn install(&self, index: PositionIndex) {
         let mut state = self.state.write();
         let before = std::mem::replace(&mut *state, IndexState::Ready(index));
         if let (IndexState::Loading(changed), IndexState::Ready(index)) = (before, &mut *state) {
             apply_changes(index, changed);
         }
-        Ok(())
     }
 
     /// Applies committed changes.
@@ -159,7 +175,7 @@ impl LiveIndex for SpatialIndex {
 fn read_shard(
     table: &impl RecordTable,
     shard: u8,
-    found: &SyncSender<Vec<PlacedObject>>,
+    found: &mut dyn FnMut(Vec<PlacedObject>),
 ) -> Result<(), StoreError> {
     let (start, end) = register_keys(shard);
     let mut part = Vec::with_capacity(CHUNK_LEN);
@@ -172,11 +188,10 @@ fn read_shard(
         // A corrupt record is indexed when repair rewrites it.
         part.extend(id.and_then(|id| RegisterRecord::read_position(&id, &record)));
         if part.len() == CHUNK_LEN {
-            // The receiver outlives the readers.
-            let _ = found.send(std::mem::replace(&mut part, Vec::with_capacity(CHUNK_LEN)));
+            found(std::mem::replace(&mut part, Vec::with_capacity(CHUNK_LEN)));
         }
     }
-    let _ = found.send(part);
+    found(part);
     Ok(())
 }
 

@@ -10,18 +10,23 @@ use nomad_ports::{BootTracker, boot_registry::BootUpdate};
 
 /// A stateless boot registry that introduces the given boot.
 #[derive(Debug)]
-pub struct StubBootRegistry(pub BootIntroduction);
+pub struct StubBootRegistry {
+    pub own: BootIntroduction,
+    /// The records that it reports, as revision 1.
+    pub others: Vec<BootRecord>,
+}
 
 impl StubBootRegistry {
     /// Creates a registry with a first boot named `name`.
     pub fn new(name: u64) -> Self {
-        Self(BootHistory::first(1, name, DurableSeq::default()).introduce(DurableSeq::default()))
+        let seq = DurableSeq::default();
+        Self { own: BootHistory::first(1, name, seq).introduce(seq), others: Vec::new() }
     }
 }
 
 impl BootTracker for StubBootRegistry {
     fn introduce(&self) -> BootIntroduction {
-        self.0.clone()
+        self.own.clone()
     }
 
     fn record(&self, _: NodeId) -> Option<BootRecord> {
@@ -46,8 +51,9 @@ impl BootTracker for StubBootRegistry {
         true
     }
 
-    fn update_since(&self, revision: u64, _: bool) -> BootUpdate {
-        BootUpdate { durable_seq: self.0.durable_seq, known: Vec::new(), revision }
+    fn update_since(&self, since: u64, _: bool) -> BootUpdate {
+        let known = if since == 0 { self.others.clone() } else { Vec::new() };
+        BootUpdate { durable_seq: self.own.durable_seq, known, revision: since.max(1) }
     }
 
     fn observe(&self, _: NodeId, _: (u64, u64), _: DurableSeq, _: &[BootRecord]) -> bool {

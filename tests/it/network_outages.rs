@@ -177,11 +177,9 @@ async fn kill_and_adopt(network: &mut Network, victims: &[usize], survivors: &[u
     let command = ["adopt", "--yes"].into_iter().chain(names.iter().copied());
     nomad(command).on(network.node(survivors[0])).ok().await;
 
-    // Safe queries work at once.
-    let page = safe_query(&network.http(survivors[0]), WITHIN).await.ok();
-    assert_eq!(page["complete"], true, "{page}");
-    let found = item_ids(&page);
-    assert!(survivors.iter().flat_map(|group| &ids[*group]).all(|id| found.contains(id)), "{page}");
+    // No result is complete without the objects of the lost groups (network rule 13).
+    let found = first_complete_result(&network.http(survivors[0]), WITHIN).await;
+    assert_eq!(found, sorted(ids.concat()));
 
     let settled = network.wait_until_settled(survivors.iter().copied()).await;
     assert!(survivors.iter().any(|group| settled["root"] == network.name(*group)), "{settled}");

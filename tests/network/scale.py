@@ -86,16 +86,16 @@ def loopback_rate(seconds: float) -> float:
 
 
 def idle(network: Fleet, seconds: float) -> None:
-    """Grows an empty network to 10 and to 60 nodes, and compares their idle traffic."""
+    """Grows an empty network to 10, 30 and 60 nodes, and compares their idle traffic."""
     noise = loopback_rate(2)
     check(noise <= NOISE_BYTES_PER_S_MAX, f"other programs send {noise:.0f} B/s over loopback")
     sites, rates = grid(4, 3), []
-    for groups in (2, 12):
+    for groups in (2, 6, 12):
         network.add_groups(sites[len(network.groups) : groups])
         time.sleep(IDLE_DELAY_S)
         rates.append(loopback_rate(seconds) / len(network.nodes))
         print(f"{len(network.nodes)} nodes: {rates[-1]:.0f} B/s per node")
-    ratio = rates[1] / rates[0]
+    ratio = rates[-1] / rates[0]
     print(f"ratio: {ratio:.2f}, at most {IDLE_RATIO_MAX}")
     check(ratio <= IDLE_RATIO_MAX, f"idle traffic per node grows {ratio:.2f} times")
 

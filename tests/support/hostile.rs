@@ -19,7 +19,7 @@ use nomad_core::{
     model::{hlc::Skew, node_id::NodeId, trace::TraceContext},
 };
 use nomad_doubles::StubBootRegistry;
-use nomad_network::{Libp2pOverlay, LinkOptions, Links, overlay::OverlayOptions};
+use nomad_network::{LinkOptions, Links, SwarmOverlay, overlay::OverlayOptions};
 use nomad_ports::{
     GroupClock, OsEntropy, PeerTransport as _, SystemClock,
     overlay::{Overlay as _, OverlayRun as _},
@@ -55,7 +55,11 @@ impl HostilePeer {
         let boot_marker = std::fs::read(boot_marker).unwrap();
         let number = |at: usize| u64::from_be_bytes(boot_marker[at..at + 8].try_into().unwrap());
         let durable_seq = DurableSeq { store: number(8), log: number(16) };
-        Self::with_key(network, key, StubBootRegistry(boots.introduce(durable_seq)))
+        Self::with_key(
+            network,
+            key,
+            StubBootRegistry { own: boots.introduce(durable_seq), others: Vec::new() },
+        )
     }
 
     fn with_key(network: &str, key: Keypair, boot: StubBootRegistry) -> Self {
@@ -97,7 +101,7 @@ impl HostilePeer {
 /// An overlay node with a fresh key that advertises whatever a test wants. Stops when dropped.
 pub struct HostileOverlay {
     pub id: NodeId,
-    overlay: Arc<Libp2pOverlay>,
+    overlay: Arc<SwarmOverlay>,
     run: JoinHandle<String>,
 }
 
@@ -118,11 +122,12 @@ impl HostileOverlay {
             connections_max: 64,
             discovery_window: Duration::from_secs(1),
             dht_bootstrap: Duration::from_secs(500),
-            data_dir: None,
+            files: None,
+            entropy: Arc::new(OsEntropy),
             clock: Arc::new(SystemClock::new()),
             security: None,
         };
-        let overlay = Libp2pOverlay::bind(options).await.unwrap();
+        let overlay = SwarmOverlay::bind(options).await.unwrap();
         let run = tokio::spawn(overlay.run());
         Self { id: NodeId::from_key(public.to_bytes()), overlay, run }
     }

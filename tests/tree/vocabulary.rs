@@ -69,6 +69,7 @@ const PINNED: &[(&str, &str)] = &[
     // Messages and fields of the released protos.
     ("proto/Link.proto", "Beat beat STRANGER"),
     ("src/network/link", "Answer Beat beat kept Notice Stranger"),
+    ("tests/simulation/links.rs", "beat Notice"),
     ("src/api/grpc", "answers"),
     // Fields and schemas of the REST API.
     ("src/api/metrics/storage.rs", "kept_for kept_tombstones"),

@@ -126,7 +126,7 @@ impl Persister {
         let persist_loop = async move {
             while let Some((hard_state, guard, ticket)) = waiting.recv().await {
                 let to = Arc::clone(&to);
-                let saved = tokio::task::spawn_blocking(move || to.save(&hard_state)).await;
+                let saved = nomad_ports::spawn_blocking(move || to.save(&hard_state)).await;
                 match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
                     Ok(()) => guard.complete(MembershipEvent::Persisted(ticket)),
                     Err(error) => {

@@ -462,7 +462,14 @@ impl MembershipActor {
         let seen = machine.observations();
         let observations = seen.iter().map(|(node, seen)| {
             let last_seen = seen.last_seen.map(at);
-            (*node, LivenessObservation { liveness: seen.liveness, last_seen })
+            (
+                *node,
+                LivenessObservation {
+                    liveness: seen.liveness,
+                    last_seen,
+                    is_linked: seen.is_linked,
+                },
+            )
         });
         let old = self.args.view.load();
         let has_group = machine.hard_state().group.is_some();

@@ -38,6 +38,8 @@ pub struct TableStore {
     ended: Mutex<Option<NetworkId>>,
     /// The lost and ended groups that a release without a table has stored.
     pub(super) former: LostGroups,
+    /// The number of lost groups when the last complete adoption pass of this node began.
+    pub(crate) adopted: std::sync::atomic::AtomicU32,
 }
 
 impl TableStore {
@@ -51,6 +53,7 @@ impl TableStore {
             signed: watch::Sender::new(signed),
             ended: Mutex::default(),
             former,
+            adopted: Default::default(),
         })
     }
 
@@ -120,7 +123,7 @@ impl TableStore {
         while changes.changed().await.is_ok() {
             let store = Arc::clone(&self);
             // `flush` logs its own failure.
-            let _ = tokio::task::spawn_blocking(move || store.flush()).await;
+            let _ = nomad_ports::spawn_blocking(move || store.flush()).await;
         }
     }
 }

@@ -8,8 +8,9 @@ mod handle;
 mod rpc;
 mod scan;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 use tracing::{debug, info, warn};
 
@@ -129,8 +130,8 @@ pub struct NetworkTableActor {
     /// Holds a state machine while the node's group is federated.
     driver: Driver<Option<NetworkNode>>,
     env: Option<Environment>,
-    callers: HashMap<OpId, TableReply>,
-    peers: HashMap<OpId, Reply<NetworkResponse>>,
+    callers: FxHashMap<OpId, TableReply>,
+    peers: FxHashMap<OpId, Reply<NetworkResponse>>,
     last_op: OpId,
     /// Since when the group has been too small to host objects, and whether that is logged.
     undersized: Option<(MonotonicUs, bool)>,
@@ -264,7 +265,7 @@ impl NetworkTableActor {
                 let (store, tables) = (Arc::clone(&self.args.store), Arc::clone(&self.args.tables));
                 let group = own.clone();
                 let read = move || {
-                    scan::read_page(&*store, &group, &request, &tables.former).map_err(|error| {
+                    scan::read_page(&*store, &group, &request, &tables).map_err(|error| {
                         warn!(%error, "cannot read the store for the directory");
                         NoResponse
                     })

@@ -1,9 +1,10 @@
 //! Reads one page of this node's store for an import, a rebuild or a handover.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
+use super::TableStore;
 use nomad_core::{
-    home::{GroupName, Ownership, holder::LocationRecord, lost_groups::LostGroups},
+    home::{GroupName, Ownership, holder::LocationRecord},
     model::object::ObjectId,
     network::{
         NetworkFaults,
@@ -29,8 +30,11 @@ pub(super) fn read_page(
     store: &dyn LocationStore,
     group: &GroupName,
     request: &ScanRequest,
-    lost_groups: &LostGroups,
+    tables: &TableStore,
 ) -> Result<Option<ScanPage>, StoreError> {
+    if let ScanKind::Adoption { lost } = request.kind {
+        return Ok((tables.adopted.load(Relaxed) == lost).then(ScanPage::default));
+    }
     let is_installed = || {
         (0..SHARDS).try_fold(true, |all, shard| {
             let state = store.shard_state(shard)?.filter(|state| *state.group == **group);
@@ -45,7 +49,7 @@ pub(super) fn read_page(
     let next = reader.read(request.after.clone())?;
     let PageReader { items, mut former, .. } = reader;
     if *kind == ScanKind::FormerGroups && request.after.is_none() {
-        former.extend(lost_groups.states());
+        former.extend(tables.former.states());
     }
     // A later configuration may have moved replicas away during the read.
     Ok(is_installed()?.then(|| ScanPage { items, former: former.into_iter().collect(), next }))

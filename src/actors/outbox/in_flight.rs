@@ -1,9 +1,10 @@
 //! Merges in flight: at most one per object across all generations of the outbox. Each completes
 //! exactly once.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustc_hash::FxHashSet;
 
 use super::{OutboxCompletion, OutboxMsg};
 use nomad_core::{
@@ -30,10 +31,10 @@ pub trait MergeSink: Send + Sync + 'static {
 
 /// The objects with a merge in flight, shared by all generations of the outbox.
 #[derive(Debug, Clone, Default)]
-pub struct ActiveMerges(Arc<Mutex<HashSet<ObjectId>>>);
+pub struct ActiveMerges(Arc<Mutex<FxHashSet<ObjectId>>>);
 
 impl ActiveMerges {
-    fn with<T>(&self, change: impl FnOnce(&mut HashSet<ObjectId>) -> T) -> T {
+    fn with<T>(&self, change: impl FnOnce(&mut FxHashSet<ObjectId>) -> T) -> T {
         change(&mut self.0.lock())
     }
 }

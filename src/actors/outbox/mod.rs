@@ -9,8 +9,9 @@ mod in_flight;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
@@ -198,7 +199,7 @@ pub struct OutboxActor {
     args: OutboxArgs,
     /// Counters of earlier generations.
     stats_before: OutboxStats,
-    callers: HashMap<OpId, Caller>,
+    callers: FxHashMap<OpId, Caller>,
     next_op: OpId,
 }
 
@@ -232,7 +233,7 @@ impl Worker for OutboxActor {
             driver: Driver::new(cx, machine),
             args: args.clone(),
             stats_before: args.status_cell.read(),
-            callers: HashMap::new(),
+            callers: FxHashMap::default(),
             next_op: 0,
         };
         actor.step(cx, OutboxEvent::Tick);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use tokio::task::spawn_blocking;
+use nomad_ports::spawn_blocking;
 
 use super::{PublisherArgs, requests::Publication};
 use nomad_core::{

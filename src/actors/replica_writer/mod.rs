@@ -18,16 +18,14 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use tokio::sync::watch;
 use tracing::{error, warn};
 
@@ -334,7 +332,7 @@ pub struct ReplicaWriter {
     /// Holds the state machine while the shard is active.
     driver: Driver<Option<Registers>>,
     state: WriterState,
-    ops: HashMap<OpId, OpCaller>,
+    ops: FxHashMap<OpId, OpCaller>,
     next_op: OpId,
     /// Time of the last check for abandoned operations.
     abandon_checked_at: MonotonicUs,
@@ -367,7 +365,7 @@ impl Worker for ReplicaWriter {
             name: Arc::clone(cx.me.name()),
             driver,
             state: WriterState::Idle,
-            ops: HashMap::new(),
+            ops: FxHashMap::default(),
             next_op: 0,
             abandon_checked_at: MonotonicUs(0),
             deferred: Vec::new(),

@@ -230,7 +230,7 @@ async fn read_page(
             Ok((page, Some(last.map_or(Cursor::Register(None), |last| Cursor::Queued(Some(last))))))
         }
     };
-    tokio::task::spawn_blocking(read_page).await.unwrap_or(Err(StoreError::Closed))
+    nomad_ports::spawn_blocking(read_page).await.unwrap_or(Err(StoreError::Closed))
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ impl RevocationStore {
             return (entries, Ok(()));
         }
         let store = Arc::clone(self);
-        let written = tokio::task::spawn_blocking(move || store.write()).await;
+        let written = nomad_ports::spawn_blocking(move || store.write()).await;
         let written = written.unwrap_or_else(|error| Err(error.into()));
         (entries, written.map_err(|error| format!("cannot write the revocations: {error}")))
     }

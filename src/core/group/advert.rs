@@ -82,6 +82,20 @@ impl GroupAdvert {
         self.capacity.saturating_sub(self.members)
     }
 
+    /// Returns whether a large group can do without announcing `new` in place of this advert: only a
+    /// few members differ, which changes no node's choice of a group to join or to merge into. Otherwise
+    /// every join and death anywhere would be gossiped to every node.
+    pub fn is_close_to(&self, new: &Self) -> bool {
+        let (tolerance, fewer) = (self.capacity / 8, self.members.min(new.members));
+        let is_size_close = self.members == new.members
+            || (fewer > self.capacity / 2
+                && self.members.abs_diff(new.members) <= tolerance
+                && self.free_slots().min(new.free_slots()) > 0);
+        tolerance > 0
+            && is_size_close
+            && *self == Self { members: self.members, epoch: self.epoch, ..new.clone() }
+    }
+
     /// Returns the squared distance of the group's site from a position, as measured in its world.
     pub fn distance_squared(&self, from: Position) -> f64 {
         self.world.geometry.distance_squared(from, self.site)
@@ -201,9 +215,8 @@ mod tests {
     /// Invalidates one field of an advert.
     type Mutation = fn(&mut GroupAdvert);
 
-    #[test]
-    fn invalid_adverts_are_rejected() {
-        let good = GroupAdvert {
+    fn valid_advert() -> GroupAdvert {
+        GroupAdvert {
             group: "group-x".into(),
             super_peer: NodeId::from_key([1; 32]),
             peer: "[::1]:5001".into(),
@@ -218,7 +231,26 @@ mod tests {
             seq: 1,
             world: crate::world::World::plane(10.0, 10.0),
             extent: None,
-        };
+        }
+    }
+
+    #[test]
+    fn only_large_group_with_free_slots_skips_small_changes() {
+        let advert = |members, capacity| GroupAdvert { members, capacity, ..valid_advert() };
+        let is_skipped =
+            |old, new, capacity| advert(old, capacity).is_close_to(&advert(new, capacity));
+        assert!(is_skipped(25, 27, 30) && is_skipped(25, 22, 30));
+        assert!(!is_skipped(25, 29, 30), "too large a change");
+        assert!(!is_skipped(29, 30, 30) && !is_skipped(30, 29, 30), "it is or was full");
+        assert!(!is_skipped(16, 15, 30), "it may merge");
+        assert!(!is_skipped(4, 4, 5), "a small group announces every epoch");
+        let moved = GroupAdvert { site: Position::default(), ..advert(25, 30) };
+        assert!(!advert(25, 30).is_close_to(&moved));
+    }
+
+    #[test]
+    fn invalid_adverts_are_rejected() {
+        let good = valid_advert();
         assert_eq!(good.check(), Ok(()));
         assert_eq!(good.free_slots(), 0);
         let mutations: [Mutation; 16] = [

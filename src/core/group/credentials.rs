@@ -5,7 +5,7 @@
 //! the group. Outsiders see only the [`GroupCertificate`]; see
 //! [`advert_signature`](super::advert_signature).
 
-use std::{cell::RefCell, collections::VecDeque, fmt};
+use std::{cell::RefCell, collections::BTreeSet, fmt};
 
 use libp2p_identity::ed25519::{Keypair, PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
@@ -30,18 +30,29 @@ pub fn certificate_payload(group: &str, public: &[u8; 32]) -> Vec<u8> {
     [b"nomad group, version 1\0", group.as_bytes(), &[0], public].concat()
 }
 
-/// Verifies an ed25519 signature.
-pub(crate) fn is_signed(key: &[u8; 32], text: &[u8], signature: &[u8]) -> bool {
-    PublicKey::try_from_bytes(key).is_ok_and(|key| key.verify(text, signature))
-}
-
-/// Capacity of the per-thread certificate cache.
-const VERIFIED_CERTIFICATES_MAX: usize = 64;
+/// The cache holds up to twice this many signatures per thread.
+const VERIFIED_MAX: usize = 2_048;
 
 thread_local! {
-    /// Recently verified certificates. Every signed statement includes one, and verifying it costs
-    /// as much as verifying the statement. Results never depend on this cache.
-    static VERIFIED_CERTIFICATES: RefCell<VecDeque<GroupCertificate>> = const { RefCell::new(VecDeque::new()) };
+    /// Hashes of the valid signatures: the recent ones, and those before. Every signed statement repeats
+    /// its group's certificate. Results never depend on this cache.
+    static VERIFIED: RefCell<[BTreeSet<[u8; 32]>; 2]> = RefCell::default();
+}
+
+/// Verifies an ed25519 signature.
+pub(crate) fn is_signed(key: &[u8; 32], text: &[u8], signature: &[u8]) -> bool {
+    let Ok(signature) = <&[u8; 64]>::try_from(signature) else { return false };
+    let hash =
+        Sha256::new_with_prefix(key).chain_update(signature).chain_update(text).finalize().into();
+    VERIFIED.with_borrow_mut(|[recent, earlier]| {
+        let is_valid = recent.contains(&hash)
+            || earlier.contains(&hash)
+            || PublicKey::try_from_bytes(key).is_ok_and(|key| key.verify(text, signature));
+        if is_valid && recent.insert(hash) && recent.len() == VERIFIED_MAX {
+            *earlier = std::mem::take(recent);
+        }
+        is_valid
+    })
 }
 
 /// The public part of the credentials: the group's public key, signed by the founder.
@@ -60,24 +71,12 @@ pub struct GroupCertificate {
 impl GroupCertificate {
     /// Returns whether the founder of `group` has certified this key.
     pub fn is_valid_for(&self, group: &str) -> bool {
-        if group_name(&self.founder, self.incarnation) != group {
-            return false;
-        }
-        VERIFIED_CERTIFICATES.with_borrow_mut(|known| {
-            if known.contains(self) {
-                return true;
-            }
-            let is_valid = is_signed(
+        group_name(&self.founder, self.incarnation) == group
+            && is_signed(
                 self.founder.key(),
                 &certificate_payload(group, &self.key),
                 &self.signature,
-            );
-            if is_valid {
-                known.truncate(VERIFIED_CERTIFICATES_MAX - 1);
-                known.push_front(self.clone());
-            }
-            is_valid
-        })
+            )
     }
 }
 

@@ -86,6 +86,8 @@ pub struct LivenessObservation {
     pub liveness: Liveness,
     /// Time of the last contact; `None` if there was none.
     pub last_seen: Option<UnixMs>,
+    /// Whether the link to it is up. `last_seen` is then `None`, so that time alone changes no view.
+    pub is_linked: bool,
 }
 
 /// Unready reason for a skewed clock. Callers add both clock readings when they report it.
@@ -279,8 +281,14 @@ impl View {
     /// Returns a member's liveness. This node is alive; a member not yet observed is suspect.
     pub fn observation(&self, node: &NodeId) -> LivenessObservation {
         let unseen = || match *node == self.this.node {
-            true => LivenessObservation { liveness: Liveness::Alive, last_seen: None },
-            false => LivenessObservation { liveness: Liveness::Suspect, last_seen: None },
+            true => {
+                LivenessObservation { liveness: Liveness::Alive, last_seen: None, is_linked: false }
+            }
+            false => LivenessObservation {
+                liveness: Liveness::Suspect,
+                last_seen: None,
+                is_linked: false,
+            },
         };
         self.observations.get(node).copied().unwrap_or_else(unseen)
     }
@@ -475,7 +483,10 @@ mod tests {
         view.voters = (0..voters).map(node).collect();
         for key in 0..members {
             let liveness = if gone.contains(&key) { Liveness::Dead } else { Liveness::Alive };
-            view.observations.insert(node(key), LivenessObservation { liveness, last_seen: None });
+            view.observations.insert(
+                node(key),
+                LivenessObservation { liveness, last_seen: None, is_linked: false },
+            );
         }
         view.tolerates()
     }

@@ -47,7 +47,10 @@ impl Membership {
         let table = self.table().filter(|table| is_advertising && table.dissolved.is_none());
         let advert =
             table.map(|table| GroupAdvert { seq: self.announced.seq, ..self.advert(table) });
-        if advert == self.announced.advert {
+        let is_close = |(new, old): (&GroupAdvert, &GroupAdvert)| old.is_close_to(new);
+        if advert == self.announced.advert
+            || advert.as_ref().zip(self.announced.advert.as_ref()).is_some_and(is_close)
+        {
             return;
         }
         self.announced.seq += 1;

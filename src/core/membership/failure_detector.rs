@@ -109,7 +109,6 @@ impl FailureDetector {
         others: impl Iterator<Item = NodeId>,
         now: ActiveTime,
         dead_after_us: u64,
-        clock: MonotonicUs,
     ) -> BTreeMap<NodeId, MemberLiveness> {
         let seen = |node: NodeId| {
             let is_missed =
@@ -121,10 +120,11 @@ impl FailureDetector {
                 ago if ago < dead_after_us => Liveness::Suspect,
                 _ => Liveness::Dead,
             };
-            let linked = self.links.contains(&node).then_some(clock);
+            let is_linked = self.links.contains(&node);
             MemberLiveness {
                 liveness,
-                last_seen: linked.or(self.last_contact.get(&node).map(|(_, at)| *at)),
+                is_linked,
+                last_seen: self.last_contact.get(&node).filter(|_| !is_linked).map(|(_, at)| *at),
             }
         };
         others.map(|node| (node, seen(node))).collect()

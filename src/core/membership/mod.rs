@@ -92,6 +92,8 @@ pub struct MemberLiveness {
     pub liveness: Liveness,
     /// Time of the last contact; `None` if there was none since startup.
     pub last_seen: Option<MonotonicUs>,
+    /// Whether the link to it is up. `last_seen` is then `None`, so that time alone changes nothing.
+    pub is_linked: bool,
 }
 
 /// Number of dissolved groups remembered, to inform members that missed the dissolution.
@@ -590,7 +592,7 @@ impl Membership {
         let others = self.table().into_iter().flat_map(|table| table.entries.keys().copied());
         let others = others.filter(|node| *node != this);
         let dead_after_us = 2 * self.config.health_check_us;
-        self.detector.observations(others, self.clock.now(), dead_after_us, self.clock.monotonic())
+        self.detector.observations(others, self.clock.now(), dead_after_us)
     }
 
     /// Returns whether a majority of the voters was reachable within one election timeout.

@@ -41,6 +41,11 @@ impl NodeId {
         [&PREFIX[..], &self.0].concat()
     }
 
+    /// Returns the id in the bytes of a peer id; `None` unless its key is ed25519.
+    pub fn from_peer_id_bytes(bytes: &[u8]) -> Option<Self> {
+        Some(Self(bytes.strip_prefix(&PREFIX)?.try_into().ok()?))
+    }
+
     /// Returns the node's tag in versions: the last 8 bytes of the key.
     pub fn tag(&self) -> u64 {
         let [.., a, b, c, d, e, f, g, h] = self.0;
@@ -54,8 +59,7 @@ impl FromStr for NodeId {
     fn from_str(text: &str) -> Result<Self, NodeIdError> {
         let refused = || NodeIdError { given: text.chars().take(80).collect() };
         let bytes = text.parse::<PeerId>().map_err(|_| refused())?.to_bytes();
-        let key = bytes.strip_prefix(&PREFIX).ok_or_else(refused)?;
-        Ok(Self(key.try_into().map_err(|_| refused())?))
+        Self::from_peer_id_bytes(&bytes).ok_or_else(refused)
     }
 }
 

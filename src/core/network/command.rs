@@ -68,6 +68,10 @@ pub enum NetworkCommand {
     },
     /// Lists all groups of a network that has yielded.
     Absorb(Box<NetworkTable>),
+    /// All objects of which the sender's members have copies from the `lost` lost groups are adopted.
+    Adopted {
+        lost: u32,
+    },
 }
 
 /// Orders networks that meet: weight, then id. The lower one joins the higher one.
@@ -145,6 +149,13 @@ impl<'a> TableDraft<'a> {
                 let is_current = self.header.rebuild == Some(*generation);
                 if let Some(entry) = self.groups.get_mut(from).filter(|_| is_current) {
                     entry.must_report = false;
+                }
+            }
+            NetworkCommand::Adopted { lost } => {
+                let is_current =
+                    self.groups.values().filter(|it| it.is_lost()).count() == *lost as usize;
+                if let Some(entry) = self.groups.get_mut(from).filter(|_| is_current) {
+                    entry.must_adopt = false;
                 }
             }
             NetworkCommand::Fence { generation } => {
@@ -288,6 +299,7 @@ impl<'a> TableDraft<'a> {
         let mut slots = std::mem::take(&mut entry.slots);
         slots.iter_mut().for_each(|slots| slots.is_rebuilding = true);
         self.cancel_handovers_to(group);
+        self.groups.values_mut().for_each(|entry| entry.must_adopt = entry.is_live());
         let owner = self.next_owner();
         if let Some(entry) = self.groups.get_mut(&owner) {
             entry.slots.append(&mut slots);

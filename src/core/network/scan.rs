@@ -39,6 +39,8 @@ pub enum ScanKind {
     Entries { network: NetworkId, slots: Vec<SlotRange> },
     /// The groups that data of a release without a table names.
     FormerGroups,
+    /// An empty page, once the member has had the objects of `lost` lost groups adopted.
+    Adoption { lost: u32 },
 }
 
 /// A position in a member's store. All members scan in the same order.
@@ -74,6 +76,7 @@ impl ScanKind {
                 slots.iter().any(|range| range.contains(slot))
             }
             Self::FormerGroups => true,
+            Self::Adoption { .. } => false,
         }
     }
 }

@@ -61,6 +61,8 @@ pub struct GroupEntry {
     pub handover: Option<Handover>,
     /// Whether the rebuild in progress waits for this group's report.
     pub must_report: bool,
+    /// Whether its members may still have copies of lost groups' objects that no group has adopted.
+    pub must_adopt: bool,
     /// The group's membership epoch when `info` last changed.
     pub epoch: u64,
     /// The number of the version that last changed this entry.
@@ -151,6 +153,7 @@ struct Index {
     importing: Vec<GroupName>,
     last_import: TableVersion,
     has_full_sized_group: bool,
+    is_adopting: bool,
 }
 
 impl PartialEq for CachedIndex {
@@ -164,17 +167,49 @@ impl GroupInfo {
     pub fn is_full_sized(&self) -> bool {
         self.member_count >= self.replication_factor
     }
+
+    /// Returns whether this description can stand for `new`, whose group has `members`. That of a large
+    /// group does while its size is near and its contacts are valid. Otherwise every join and death
+    /// anywhere would be a new table for every node.
+    pub fn is_close_to(&self, new: &Self, members: &[NodeId]) -> bool {
+        let (tolerance, member_count) =
+            (self.member_count.min(new.member_count) / 8, self.member_count);
+        let is_valid = |listed: &MemberAddresses| {
+            members.contains(&listed.node)
+                && new.contacts.iter().all(|it| it.node != listed.node || it == listed)
+        };
+        self == new
+            || (tolerance > 0
+                && member_count.abs_diff(new.member_count) <= tolerance
+                && self.is_full_sized()
+                && new.is_full_sized()
+                && self.contacts.iter().all(is_valid)
+                && *self == Self { member_count, contacts: self.contacts.clone(), ..new.clone() })
+    }
 }
 
 impl GroupEntry {
     pub(super) fn new(state: EntryState, info: Option<GroupInfo>) -> Self {
         let (slots, handover) = (Vec::new(), None);
-        Self { state, info, slots, handover, must_report: false, epoch: 0, changed_at: 0 }
+        Self {
+            state,
+            info,
+            slots,
+            handover,
+            must_report: false,
+            must_adopt: false,
+            epoch: 0,
+            changed_at: 0,
+        }
     }
 
     /// Returns whether the group has neither ended nor been declared lost.
     pub fn is_live(&self) -> bool {
         matches!(self.state, EntryState::Importing { .. } | EntryState::Active)
+    }
+
+    pub fn is_lost(&self) -> bool {
+        matches!(self.state, EntryState::Lost { .. })
     }
 
     pub fn is_draining(&self) -> bool {
@@ -306,6 +341,15 @@ impl NetworkTable {
         self.live_groups().filter(|(_, entry)| entry.must_report).map(|(group, _)| group)
     }
 
+    /// Returns whether some objects of lost groups may be in no group yet (network rule 13).
+    pub fn is_adopting(&self) -> bool {
+        self.index().is_adopting
+    }
+
+    pub fn lost_count(&self) -> u32 {
+        self.groups.values().filter(|entry| entry.is_lost()).count() as u32
+    }
+
     /// Returns whether this is the table of `network`, or of one that it has joined.
     pub fn continues(&self, network: NetworkId) -> bool {
         self.network() == network || self.header.absorbed.contains(&network)
@@ -336,6 +380,7 @@ impl NetworkTable {
                     index.importing.push(group.clone());
                     index.last_import = index.last_import.max(since);
                 }
+                index.is_adopting |= entry.must_adopt;
                 let info = entry.info.as_ref().filter(|info| !info.is_draining);
                 index.has_full_sized_group |= info.is_some_and(GroupInfo::is_full_sized);
             }

@@ -174,6 +174,35 @@ fn second_loss_restarts_rebuild() {
 }
 
 #[test]
+fn adoption_ends_when_every_group_has_confirmed_the_latest_loss() {
+    let mut table = network(4);
+    let lose = |n| NetworkCommand::DeclareLost { groups: vec![name(n)], at: UnixMs(1) };
+    assert!(!table.is_adopting());
+    apply(&mut table, 0, &lose(1));
+    apply(&mut table, 0, &NetworkCommand::Adopted { lost: 1 });
+    apply(&mut table, 0, &lose(2));
+    apply(&mut table, 3, &NetworkCommand::Adopted { lost: 2 });
+    apply(&mut table, 0, &NetworkCommand::Adopted { lost: 1 });
+    assert!(table.is_adopting(), "the first group has confirmed only the first loss");
+    apply(&mut table, 0, &NetworkCommand::Adopted { lost: 2 });
+    assert!(!table.is_adopting());
+}
+
+#[test]
+fn only_large_group_skips_small_changes_of_its_description() {
+    let is_skipped = |listed, new| info(listed).is_close_to(&info(new), &[]);
+    assert!(is_skipped(25, 27) && is_skipped(25, 23));
+    assert!(!is_skipped(25, 29) && !is_skipped(7, 6));
+    assert!(!info(25).is_close_to(&GroupInfo { is_draining: true, ..info(25) }, &[]));
+    let node = crate::model::node_id::NodeId::from_key([1; 32]);
+    let [peer, rest, storage] = [(); 3].map(|()| "host:1".to_owned());
+    let contacts = vec![super::table::MemberAddresses { node, peer, rest, storage }];
+    let listed = GroupInfo { contacts, ..info(25) };
+    assert!(listed.is_close_to(&info(25), &[node]));
+    assert!(!listed.is_close_to(&info(25), &[]), "its contact has left");
+}
+
+#[test]
 fn table_refuses_more_groups_than_its_limit() {
     let mut table = network(1);
     let former = (1..GROUPS_MAX).map(|n| (name(n), FormerState::Named)).collect();

@@ -246,7 +246,8 @@ mod tests {
         let other = Founder::example(8).this.node;
         assert_eq!(forgettable_member(&view, "a:81"), Ok(Some(other)));
         assert_eq!(forgettable_member(&view, "you"), Ok(None));
-        let seen = LivenessObservation { liveness: Liveness::Alive, last_seen: None };
+        let seen =
+            LivenessObservation { liveness: Liveness::Alive, last_seen: None, is_linked: false };
         view.observations.insert(other, seen);
         assert_eq!(forgettable_member(&view, "a:81"), Err(PeerError::Alive { node: other }));
     }

@@ -7,7 +7,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -16,7 +16,7 @@ use futures::StreamExt as _;
 use tracing::{error, warn};
 
 use super::{
-    LinksInner, connection,
+    LinksInner,
     handshake::{self, HandshakeError, HandshakeSide},
     send_stream::{SendItem, SendStream},
 };
@@ -24,8 +24,8 @@ use nomad_core::{
     boot::{BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq, EndedBoot},
     model::node_id::NodeId,
 };
-use nomad_ports::BootTracker;
-use nomad_proto::link::{Ended, Frames, Known, Refusal, Start, refusal};
+use nomad_ports::{BootTracker, peer_transport::Service};
+use nomad_proto::link::{Ended, Frame, Frames, Known, Refusal, Start, refusal};
 
 /// Time a node has to show that it is still running.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -136,11 +136,8 @@ impl LinksInner {
         let hello = self.hello_as_opener(Some(node));
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
         sender.try_send(SendItem::Message(Box::new(message))).ok()?;
-        let (origin, stream) =
-            (connection::origin(address).ok()?, self.connect(address).await.ok()?);
-        let opened = connection::open(origin, stream, outgoing, &self.options).await;
-        let (_connection, mut messages) = opened.ok()?;
-        let response = messages.next().await?.ok()?;
+        let mut stream = self.open_stream(address, outgoing).await.ok()?;
+        let response = stream.messages.next().await?.ok()?;
         let (theirs, proof) = (response.hello?, response.proof?);
         let speaker = (HandshakeSide::Acceptor, response.start.as_ref());
         handshake::verify(node, &proof, speaker, &hello, &theirs).ok()?;
@@ -179,16 +176,40 @@ pub(super) struct LinkBoots {
     boot: BootId,
     /// Registry revisions sent to the peer: of boot changes, and of all changes.
     sent_revisions: [AtomicU64; 2],
+    /// Whether the peer may be in this group. Any other would ignore the records of third nodes,
+    /// whose number grows with the network.
+    is_reporting: AtomicBool,
 }
 
 impl LinkBoots {
     pub(super) fn new(registry: Option<Arc<dyn BootTracker>>, boot: BootId) -> Self {
-        Self { registry, boot, sent_revisions: Default::default() }
+        Self { registry, boot, sent_revisions: Default::default(), is_reporting: false.into() }
+    }
+
+    /// Makes the next batch begin with all records, unless one has.
+    pub(super) fn start_reporting(&self) {
+        self.is_reporting.store(true, SeqCst);
+    }
+
+    /// Rule 19: the reports precede a group's first message and its response, whatever the group
+    /// table of this node says.
+    pub(super) fn report_if_within_group(&self, frames: &[Frame]) {
+        let mut services = frames.iter().filter_map(|frame| Service::from_number(frame.service));
+        if !self.is_reporting.load(SeqCst) && services.any(|it| !it.is_between_groups()) {
+            self.start_reporting();
+        }
     }
 
     /// Piggybacks durable sequence numbers and boot updates on an outgoing batch.
     pub(super) fn annotate(&self, frames: &mut Frames) {
         let Some(registry) = &self.registry else { return };
+        self.report_if_within_group(&frames.frames);
+        if !self.is_reporting.load(SeqCst) {
+            // No record is newer than that.
+            let DurableSeq { store, log } = registry.update_since(u64::MAX, false).durable_seq;
+            (frames.kept, frames.logged) = (store, log);
+            return;
+        }
         let (is_heartbeat, [boots, all]) = (frames.beat.is_some(), &self.sent_revisions);
         let update = registry
             .update_since(if is_heartbeat { all } else { boots }.load(SeqCst), is_heartbeat);
@@ -317,5 +338,36 @@ fn rejection_from_wire(why: refusal::Why) -> BootRejection {
         refusal::Why::Forked => BootRejection::Unknown,
         refusal::Why::Older => BootRejection::RolledBack,
         refusal::Why::Runs => BootRejection::OriginalRunning,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nomad_doubles::StubBootRegistry;
+
+    #[test]
+    fn records_precede_first_message_within_group_only() {
+        let mut registry = StubBootRegistry::new(7);
+        registry.own.durable_seq.store = 5;
+        registry.others.push(registry.own.to_record(NodeId::from_key([3; 32])));
+        let registry: Arc<dyn BootTracker> = Arc::new(registry);
+        let link = || LinkBoots::new(Some(Arc::clone(&registry)), (1, 1));
+        let frames = |service: Service| vec![Frame { service: service as u32, ..Frame::default() }];
+        let records_sent = |link: &LinkBoots, frames| {
+            let mut batch = Frames { frames, ..Frames::default() };
+            link.annotate(&mut batch);
+            assert_eq!(batch.kept, 5, "every batch has the sender's own numbers");
+            batch.known.len()
+        };
+        let sender = link();
+        let services = [Service::Home, Service::Replica, Service::Replica];
+        assert_eq!(services.map(|service| records_sent(&sender, frames(service))), [0, 1, 0]);
+        // A response names no service.
+        let responder = link();
+        for (request, expected) in [(Service::Spatial, 0), (Service::Log, 1)] {
+            responder.report_if_within_group(&frames(request));
+            assert_eq!(records_sent(&responder, vec![Frame::default()]), expected);
+        }
     }
 }

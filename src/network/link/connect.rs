@@ -6,7 +6,8 @@ use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
 use super::{
-    LinksInner, connection,
+    LinksInner,
+    connection::{self, LinkConnection},
     handshake::HandshakeError,
     handshake_io::{FrameStream, refusal_frames},
     left,
@@ -20,7 +21,7 @@ use nomad_ports::{
     peer_transport::{LinkEnd, LinkError},
 };
 use nomad_proto::link::Frames;
-use nomad_security::Channel;
+use nomad_security::{CertificateDer, Channel};
 
 /// What a dial does if a link to the node is open by the time of the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,14 @@ pub(super) enum DialPurpose {
     /// It gives up.
     Connect,
     Replace,
+}
+
+/// An outbound stream before its handshake.
+pub(super) struct OpenStream {
+    pub messages: FrameStream,
+    connection: Option<LinkConnection>,
+    /// The other node's certificates, if the connection is secured.
+    chain: Option<Vec<CertificateDer<'static>>>,
 }
 
 impl LinksInner {
@@ -165,11 +174,8 @@ impl LinksInner {
         let hello = self.hello_as_opener(expected);
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
         let _ = sender.try_send(SendItem::Message(Box::new(message)));
-        let origin = connection::origin(address).map_err(HandshakeError::Broken)?;
-        let stream = self.connect(address).await?;
-        let chain = dialer::peer_chain(&stream);
-        let opened = connection::open(origin, stream, outgoing, &self.options).await;
-        let (connection, mut messages) = opened.map_err(HandshakeError::Broken)?;
+        let OpenStream { mut messages, connection, chain } =
+            self.open_stream(address, outgoing).await?;
         let target = (address, expected);
         let link = self
             .handshake_outbound(target, purpose, (hello, recorded), &mut messages, &sender)
@@ -177,13 +183,32 @@ impl LinksInner {
         let (inner, node) = (Arc::clone(self), link.node);
         self.tasks.spawn(async move {
             let _monitor = inner.monitor_certificate(&link, chain);
-            inner.run_link(link, messages, Some(connection)).await;
+            inner.run_link(link, messages, connection).await;
         });
         Ok(node)
     }
 
+    /// Opens a stream to a peer listener. Every outbound connection of the links begins here.
+    pub(super) async fn open_stream(
+        &self,
+        address: &str,
+        outgoing: SendStream,
+    ) -> Result<OpenStream, HandshakeError> {
+        if let Some(dialer) = self.dialer.get() {
+            let messages =
+                dialer.dial(address, Box::pin(outgoing)).await.map_err(HandshakeError::Broken)?;
+            return Ok(OpenStream { messages, connection: None, chain: None });
+        }
+        let origin = connection::origin(address).map_err(HandshakeError::Broken)?;
+        let stream = self.connect(address).await?;
+        let chain = dialer::peer_chain(&stream);
+        let opened = connection::open(origin, stream, outgoing, &self.options).await;
+        let (connection, messages) = opened.map_err(HandshakeError::Broken)?;
+        Ok(OpenStream { messages, connection: Some(connection), chain })
+    }
+
     /// Connects to a peer listener, and logs a refusal by either side.
-    pub(super) async fn connect(&self, address: &str) -> Result<PeerStream, HandshakeError> {
+    async fn connect(&self, address: &str) -> Result<PeerStream, HandshakeError> {
         let security = self.security.get().map(Arc::as_ref);
         let connected = dialer::dial(address, self.options.connect_timeout, security).await;
         connected.map_err(|error| {

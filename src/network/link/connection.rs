@@ -1,9 +1,9 @@
 //! Outbound connections, one per dialed link, and dead-peer detection.
 //!
-//! TCP keep-alive probes after two seconds of silence, and the kernel closes the connection after
-//! 3.5 seconds without an acknowledgement. This costs the process nothing and works on both sides,
-//! because accepted sockets inherit the listener's setting. In addition, HTTP/2 pings from the
-//! dialing side detect a stopped process on a running machine.
+//! The kernel closes a connection 3.5 seconds after a message or a heartbeat that is not acknowledged.
+//! TCP keep-alive covers a connection without heartbeats. Both work on both sides, because accepted sockets
+//! inherit the listener's settings. In addition, HTTP/2 pings from the dialing side detect a stopped
+//! process on a running machine.
 
 use std::{future::Future, io, os::fd::AsFd, time::Duration};
 
@@ -15,13 +15,13 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{options::LinkOptions, send_stream::SendStream};
+use super::{heartbeat::INTERVAL_MAX, options::LinkOptions, send_stream::SendStream};
 use crate::dialer::{GrpcSender, PeerStream};
 use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 
 /// TCP keep-alive: idle time before the first probe, probe interval, and user timeout.
-const PROBE_AFTER: Duration = Duration::from_secs(2);
+const PROBE_AFTER: Duration = INTERVAL_MAX.saturating_add(Duration::from_secs(2));
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_millis(3_500);
@@ -29,7 +29,7 @@ const USER_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// HTTP/2 flow-control window of a link.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// Enables TCP keep-alive, so that the kernel detects a dead peer within about four seconds. Works
+/// Enables the user timeout and TCP keep-alive, so that the kernel detects a dead peer. Works
 /// on streams and on listeners, whose streams inherit it.
 pub fn enable_keep_alive(socket: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(socket);

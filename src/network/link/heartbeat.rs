@@ -1,11 +1,22 @@
-//! Link heartbeats: once a second, each side sends its wall clock and echoes the last heartbeat
-//! received. No IO.
+//! Link heartbeats: each side periodically sends its wall clock and echoes the last heartbeat received.
+//! No IO.
+
+use std::time::Duration;
 
 use nomad_core::{
     group::clock_skew::ClockSample,
     model::time::{MonotonicUs, UnixMs},
 };
 use nomad_proto::link::Beat;
+
+/// Short enough for three clock samples within the time that one is valid.
+pub(super) const INTERVAL_MAX: Duration = Duration::from_secs(20);
+
+/// Returns the interval of each link's heartbeats in a group of `members`. It is a second up to 6 members.
+/// Beyond that it grows, so that a node sends two to five heartbeats a second in all.
+pub fn heartbeat_interval(members: usize) -> Duration {
+    Duration::from_secs((members.saturating_sub(3) / 2).max(1) as u64).min(INTERVAL_MAX)
+}
 
 /// Heartbeat state of one link.
 #[derive(Debug, Default)]
@@ -58,6 +69,15 @@ impl Heartbeats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn node_sends_at_most_five_heartbeats_a_second_up_to_a_hundred_members() {
+        for members in 2..=100 {
+            let rate = (members - 1) as f64 / heartbeat_interval(members).as_secs_f64();
+            assert!(rate <= 5.0, "{members} members: {rate}");
+        }
+        assert_eq!([1, 6, 25, 1_024].map(|it| heartbeat_interval(it).as_secs()), [1, 1, 11, 20]);
+    }
 
     /// The two monotonic clocks are unrelated, and the wall clock of `b` is an hour ahead.
     #[test]

@@ -38,7 +38,10 @@ mod tests;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -53,7 +56,10 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-pub use self::{connection::enable_keep_alive, options::LinkOptions, table::LinkSink};
+pub use self::{
+    connection::enable_keep_alive, heartbeat::heartbeat_interval, options::LinkOptions,
+    table::LinkSink,
+};
 use self::{
     dispatch::Dispatcher,
     handshake::LinkIdentity,
@@ -67,11 +73,12 @@ use nomad_core::model::{
     log_limiter::LogLimiter, node_id::NodeId, time::MonotonicUs, trace::TraceContext,
 };
 use nomad_ports::{
-    BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, PeerHandler,
-    PeerTransport,
+    BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, LinkDialer,
+    PeerHandler, PeerTransport,
     peer_transport::{LinkEnd, LinkError, LinkStats, Service},
 };
-use nomad_proto::link::{Frames, refusal::Reason};
+pub use nomad_proto::link::Frames;
+use nomad_proto::link::refusal::Reason;
 use nomad_security::NodeSecurity;
 
 /// The node's key is not an ed25519 key.
@@ -95,8 +102,12 @@ struct LinksInner {
     boots: OnceLock<Arc<dyn BootTracker>>,
     /// Set at most once; never in open mode.
     security: OnceLock<Arc<NodeSecurity>>,
+    /// Set at most once; only in a simulation.
+    dialer: OnceLock<Arc<dyn LinkDialer<Frames>>>,
     table: LinkTable,
     dispatcher: Dispatcher,
+    /// Number of maintained nodes, plus this one.
+    members: AtomicUsize,
     /// Number of links this node has opened.
     opened: AtomicU64,
     /// Limits the inbound streams that are not yet authenticated.
@@ -127,6 +138,7 @@ impl Links {
             own: LinkIdentity { node, key, network, name, process_nonce },
             table: LinkTable::new(options.guests_max, sink),
             dispatcher: Dispatcher::default(),
+            members: AtomicUsize::new(1),
             opened: AtomicU64::new(0),
             handshake_slots: Arc::new(Semaphore::new(options.handshakes_max)),
             opening: Mutex::default(),
@@ -139,6 +151,7 @@ impl Links {
             entropy,
             boots: OnceLock::new(),
             security: OnceLock::new(),
+            dialer: OnceLock::new(),
         };
         Ok(Arc::new(Self { inner: Arc::new(inner), _stop: stop.drop_guard() }))
     }
@@ -151,6 +164,11 @@ impl Links {
     /// Enables boot checks in every handshake and batch. Call before the first link, or not at all.
     pub fn set_boot_registry(&self, registry: Arc<dyn BootTracker>) {
         let _ = self.inner.boots.set(registry);
+    }
+
+    /// Makes this node dial through `dialer`. Call before the first link, or not at all.
+    pub fn set_dialer(&self, dialer: Arc<dyn LinkDialer<Frames>>) {
+        let _ = self.inner.dialer.set(dialer);
     }
 
     /// Makes this node dial with mutual TLS. Call before the first link, or not at all.
@@ -217,6 +235,7 @@ impl Links {
 impl PeerTransport for Links {
     fn maintain(&self, mut peers: BTreeMap<NodeId, String>) {
         peers.remove(&self.inner.own.node);
+        self.inner.members.store(peers.len() + 1, Relaxed);
         self.inner.clock.set_peers(peers.keys().copied().collect());
         self.inner.table.maintain(peers);
     }

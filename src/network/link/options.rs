@@ -36,7 +36,7 @@ pub struct LinkOptions {
     pub idle_timeout: Duration,
     /// Time a replaced link has to drain.
     pub linger_timeout: Duration,
-    /// Interval of HTTP/2 pings from the dialing side.
+    /// Silence after which the dialing side sends an HTTP/2 ping. Longer than the interval of heartbeats.
     pub keep_alive_interval: Duration,
     /// Timeout of those pings.
     pub keep_alive_timeout: Duration,

@@ -1,7 +1,10 @@
 //! The read loop of an established link: dispatches incoming batches and closes the link when it is
 //! no longer needed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures::StreamExt as _;
 
@@ -9,6 +12,7 @@ use super::{
     LinksInner,
     connection::LinkConnection,
     handshake_io::FrameStream,
+    heartbeat::heartbeat_interval,
     link::{CLOSED, Link, LinkState},
 };
 use nomad_core::boot::DurableSeq;
@@ -16,8 +20,6 @@ use nomad_proto::link::{Beat, Frames};
 
 /// Interval for checking whether a replaced link has drained.
 const LINGER_TICK: Duration = Duration::from_millis(100);
-
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time the peer has to close its half after this side has closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -47,9 +49,9 @@ impl LinksInner {
         // The link may have been replaced before this loop started.
         state.mark_changed();
         let mut idle_check = IdleCheck::new(self.options.idle_timeout / 2);
-        let mut heartbeats = IdleCheck::new(HEARTBEAT_PERIOD).ticks;
+        let heartbeat = tokio::time::sleep(Duration::ZERO);
         let stopped = self.stop.cancelled();
-        tokio::pin!(stopped);
+        tokio::pin!(stopped, heartbeat);
         loop {
             let message = tokio::select! {
                 biased;
@@ -68,7 +70,11 @@ impl LinksInner {
                     Some(reason) => return reason.to_owned(),
                     None => continue,
                 },
-                _ = heartbeats.tick() => {
+                () = &mut heartbeat => {
+                    heartbeat.set(tokio::time::sleep(heartbeat_interval(self.members.load(Relaxed))));
+                    if self.table.address(link.node).is_some() {
+                        link.boots.start_reporting();
+                    }
                     link.send_heartbeat();
                     continue;
                 }
@@ -97,6 +103,7 @@ impl LinksInner {
                     ) {
                         return "another boot of the node has superseded it".to_owned();
                     }
+                    link.boots.report_if_within_group(&frames);
                     if let Some(heartbeat) = &heartbeat {
                         self.on_heartbeat(link, heartbeat);
                     }

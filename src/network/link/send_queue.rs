@@ -4,13 +4,10 @@
 //! does not delay a heartbeat. Neither queue can starve the other. Order is not preserved across
 //! queues.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::Arc,
-    task::Waker,
-};
+use std::{collections::VecDeque, sync::Arc, task::Waker};
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
 use super::{inbound_limit::Work, options::LinkOptions};
@@ -86,7 +83,7 @@ pub(super) struct SendQueue {
     bulk: VecDeque<QueuedFrame>,
     /// Whether the next batch begins with `bulk`, whose front did not fit into the last one.
     bulk_is_next: bool,
-    pending: HashMap<u64, PendingRequest>,
+    pending: FxHashMap<u64, PendingRequest>,
     last_id: u64,
     /// Count and bytes of queued requests and notifications.
     own_count: usize,

@@ -8,12 +8,16 @@ use std::{
 
 use libp2p::{Multiaddr, PeerId, multiaddr::Protocol};
 
-use nomad_core::model::address::{Host, HostPort};
+use nomad_core::{
+    model::{
+        address::{Host, HostPort},
+        node_id::NodeId,
+    },
+    overlay::{ADDRESSES_MAX, OverlayAddress, ResolvedAddress},
+};
 
 /// Default port of a name in `bootstrap.dns`.
 pub const DEFAULT_PORT: u16 = 4001;
-/// Maximum number of addresses stored per node.
-pub const PER_NODE_MAX: usize = 8;
 /// Maximum number of addresses per DNS name.
 const PER_NAME_MAX: usize = 64;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,6 +74,37 @@ impl BootstrapAddress {
             }
         }
     }
+}
+
+/// Resolves an entry of `bootstrap.peers` or `bootstrap.dns`.
+pub async fn resolve(text: &str) -> Result<Vec<ResolvedAddress>, String> {
+    let found =
+        BootstrapAddress::parse(text)?.resolve().await.map_err(|error| error.to_string())?;
+    let split = |address| {
+        let (address, peer) = split_peer(address);
+        let node =
+            peer.map(|peer| to_node_id(&peer).ok_or_else(|| format!("{peer} is not a node id")));
+        Ok((address.to_string().into(), node.transpose()?))
+    };
+    found.iter().map(split).collect()
+}
+
+/// The node id of a peer id; `None` unless its key is ed25519.
+pub fn to_node_id(peer: &PeerId) -> Option<NodeId> {
+    NodeId::from_peer_id_bytes(&peer.to_bytes())
+}
+
+pub fn to_peer_id(node: NodeId) -> Option<PeerId> {
+    PeerId::from_bytes(&node.peer_id_bytes()).ok()
+}
+
+pub fn to_texts<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<OverlayAddress> {
+    addresses.into_iter().map(|address| address.to_string().into()).collect()
+}
+
+/// Parses addresses, and skips the invalid ones.
+pub fn parse_all(addresses: &[OverlayAddress]) -> Vec<Multiaddr> {
+    addresses.iter().filter_map(|address| address.parse().ok()).collect()
 }
 
 async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -136,7 +171,7 @@ fn tcp_port(address: &Multiaddr) -> Option<u16> {
 }
 
 /// Filters the addresses advertised by a peer connected from `remote`: only plain TCP, and loopback
-/// only if the peer is local. The observed address comes first. Returns at most [`PER_NODE_MAX`].
+/// only if the peer is local. The observed address comes first. Returns at most [`ADDRESSES_MAX`].
 pub fn usable(remote: Option<IpAddr>, advertised: &[Multiaddr]) -> Vec<Multiaddr> {
     let is_here = remote.is_none_or(|remote| remote.is_loopback());
     let is_routable = |address: &Multiaddr| {
@@ -157,7 +192,7 @@ pub fn usable(remote: Option<IpAddr>, advertised: &[Multiaddr]) -> Vec<Multiaddr
     }
     let mut selected: Vec<Multiaddr> = Vec::new();
     for address in seen.into_iter().chain(others) {
-        if selected.len() < PER_NODE_MAX && !selected.contains(&address) {
+        if selected.len() < ADDRESSES_MAX && !selected.contains(&address) {
             selected.push(address);
         }
     }
@@ -222,6 +257,6 @@ mod tests {
         assert_eq!(from_here[0], advertised[0]);
         let many: Vec<_> =
             (1..200).map(|port| multi(&format!("/ip4/10.0.0.7/tcp/{port}"))).collect();
-        assert_eq!(usable(None, &many).len(), PER_NODE_MAX);
+        assert_eq!(usable(None, &many).len(), ADDRESSES_MAX);
     }
 }

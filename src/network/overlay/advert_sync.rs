@@ -1,35 +1,21 @@
 //! Anti-entropy of the advert cache: a node pulls the announcements that gossip did not bring it,
 //! because it has just started, was cut off, or a message was lost.
-//!
-//! It compares a digest with a newly connected peer, and periodically with a random one. Equal
-//! digests end the exchange, so its idle cost is the same in a network of any size.
 
 use std::collections::BTreeSet;
 
-use libp2p::{
-    PeerId,
-    request_response::{Event, Message, OutboundRequestId, ResponseChannel},
-};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{event_loop::SwarmLoop, events::to_node_id, state::SharedOverlayState};
-use nomad_core::{
-    group::{
-        advert::ADVERTS_MAX, advert_cache::SUPER_PEERS_MAX, advert_signature::SignedAdvert,
-        announcement::Announcement,
-    },
-    model::{node_id::NodeId, time::MonotonicUs},
+use super::{
+    event_loop::{PendingRequest, SwarmLoop},
+    state::SharedOverlayState,
 };
-
-/// Interval between comparisons with a random peer.
-const SYNC_INTERVAL_US: u64 = 15_000_000;
-/// Minimum interval between comparisons with new peers.
-const SYNC_GAP_US: u64 = 1_000_000;
-/// Delay after a failed exchange.
-const RETRY_US: u64 = 3_000_000;
-/// Maximum number of requests in one exchange: the comparison, and the pages of a full cache.
-const REQUESTS_MAX: usize = SUPER_PEERS_MAX / ADVERTS_MAX + 2;
+use nomad_core::{
+    group::{advert::ADVERTS_MAX, advert_signature::SignedAdvert, announcement::Announcement},
+    model::node_id::NodeId,
+    overlay::{OverlayEvent, SyncProgress, SyncStep},
+};
+use nomad_ports::swarm::{RequestFailure, Responder, SwarmRequest, SwarmResponse};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SyncRequest {
@@ -55,24 +41,6 @@ pub struct SyncResponse {
     pub has_more: bool,
     /// An advert in the requester's name from another boot, which may reveal a clone.
     pub other_boot: Option<SignedAdvert>,
-}
-
-/// The requester's side. One exchange runs at a time.
-#[derive(Default)]
-pub(super) struct AdvertSync {
-    exchange: Option<Exchange>,
-    /// The most recently connected peer, until it is compared with.
-    new_peer: Option<PeerId>,
-    started_at: Option<MonotonicUs>,
-    next_at: MonotonicUs,
-}
-
-struct Exchange {
-    peer: PeerId,
-    in_flight: Option<OutboundRequestId>,
-    /// The last super-peer of the previous page.
-    after: Option<NodeId>,
-    requests: usize,
 }
 
 fn fingerprint(announcement: &Announcement) -> u64 {
@@ -168,82 +136,44 @@ impl SharedOverlayState {
 }
 
 impl SwarmLoop {
-    pub(super) fn sync_with_new_peer(&mut self, peer: PeerId) {
-        self.sync.new_peer = Some(peer);
-        self.run_sync();
-    }
-
-    /// Requests the next page, or starts an exchange that is due.
-    pub(super) fn run_sync(&mut self) {
-        let now = self.now();
-        let (peer, request) = match &self.sync.exchange {
-            Some(Exchange { in_flight: Some(_), .. }) => return,
-            Some(exchange) => (exchange.peer, self.shared.pull_request(exchange.after)),
-            None => match self.next_sync_peer(now) {
-                Some(peer) => (peer, self.shared.compare_request()),
-                None => return,
-            },
+    pub(super) fn send_sync_request(&mut self, to: NodeId, step: SyncStep) {
+        let request = match step {
+            SyncStep::Compare => self.shared.compare_request(),
+            SyncStep::Pull { after } => self.shared.pull_request(after),
         };
         // Encoding cannot fail: the request is numbers only.
         let packet = postcard::to_allocvec(&request).unwrap_or_default();
-        let id = self.swarm.behaviour_mut().sync.send_request(&peer, packet);
-        let new = Exchange { peer, in_flight: None, after: None, requests: 0 };
-        let exchange = self.sync.exchange.get_or_insert(new);
-        (exchange.in_flight, exchange.requests) = (Some(id), exchange.requests + 1);
+        self.request(to, SwarmRequest::Adverts(packet), PendingRequest::Sync);
     }
 
-    fn next_sync_peer(&mut self, now: MonotonicUs) -> Option<PeerId> {
-        let is_early = self.sync.started_at.is_some_and(|at| now.since(at) < SYNC_GAP_US);
-        if is_early || (self.sync.new_peer.is_none() && now < self.sync.next_at) {
-            return None;
-        }
-        let connected = self.connected();
-        let new_peer = self.sync.new_peer.take().filter(|peer| connected.contains(peer));
-        let index = self.random().checked_rem(connected.len() as u64)?;
-        (self.sync.started_at, self.sync.next_at) = (Some(now), now.plus_us(SYNC_INTERVAL_US));
-        new_peer.or_else(|| connected.into_iter().nth(index as usize))
-    }
-
-    pub(super) fn on_sync_event(&mut self, event: Event<Vec<u8>, Vec<u8>>) {
-        match event {
-            Event::Message { peer, message: Message::Request { request, channel, .. }, .. } => {
-                self.on_sync_request(peer, &request, channel);
-            }
-            Event::Message { message: Message::Response { request_id, response }, .. } => {
-                self.on_sync_result(request_id, postcard::from_bytes(&response).ok());
-            }
-            Event::OutboundFailure { peer, request_id, error, .. } => {
-                tracing::debug!(%peer, %error, "adverts were not pulled");
-                self.on_sync_result(request_id, None);
-            }
-            _ => {}
-        }
-    }
-
-    fn on_sync_request(&mut self, peer: PeerId, packet: &[u8], channel: ResponseChannel<Vec<u8>>) {
-        let Some(from) = self.admit_request(&peer) else { return };
+    pub(super) fn on_sync_request(&mut self, from: NodeId, packet: &[u8], responder: Responder) {
         let Ok(request) = postcard::from_bytes(packet) else { return };
         let response = postcard::to_allocvec(&self.shared.serve_sync(from, &request));
-        // Fails only if the requester is gone.
-        let _ =
-            self.swarm.behaviour_mut().sync.send_response(channel, response.unwrap_or_default());
+        self.swarm.respond(responder, SwarmResponse::Adverts(response.unwrap_or_default()));
     }
 
-    fn on_sync_result(&mut self, id: OutboundRequestId, response: Option<SyncResponse>) {
-        let Some(exchange) = self.sync.exchange.take_if(|it| it.in_flight == Some(id)) else {
-            return;
-        };
-        let Some((from, response)) = to_node_id(&exchange.peer).zip(response) else {
-            self.sync.next_at = self.now().plus_us(RETRY_US);
-            return;
-        };
-        let after = response.announcements.last().map(|(last, _)| last.super_peer());
-        if self.shared.on_sync_response(from, response) && exchange.requests < REQUESTS_MAX {
-            self.sync.exchange = Some(Exchange { in_flight: None, after, ..exchange });
-            // Later pages wait for the tick, to stay within the peer's rate limit.
-            if exchange.requests == 1 {
-                self.run_sync();
+    pub(super) fn on_sync_response(
+        &mut self,
+        from: NodeId,
+        result: Result<SwarmResponse, RequestFailure>,
+    ) {
+        let response = match result {
+            Ok(SwarmResponse::Adverts(packet)) => {
+                postcard::from_bytes::<SyncResponse>(&packet).ok()
             }
-        }
+            Ok(_) => None,
+            Err(error) => {
+                tracing::debug!(%from, %error, "adverts were not pulled");
+                None
+            }
+        };
+        let progress = response.map_or(SyncProgress::Failed, |response| {
+            let after = response.announcements.last().map(|(last, _)| last.super_peer());
+            match self.shared.on_sync_response(from, response) {
+                true => SyncProgress::More { after },
+                false => SyncProgress::Done,
+            }
+        });
+        self.step(OverlayEvent::Synced(progress));
     }
 }

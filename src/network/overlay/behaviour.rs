@@ -21,14 +21,13 @@ use libp2p::{
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     tcp, yamux,
 };
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{OverlayOptions, authentication::Authenticator, codec::PacketCodec};
 use nomad_core::{
-    group::advert::{OverlayResponse, Seeker},
+    group::advert::OverlayResponse,
     model::wire::{FIRST_NEGOTIATED, WIRE_VERSION, WireVersions},
-    world::Position,
+    overlay::{OverlayRequest, identity::identity},
 };
 
 /// Two nodes that dial each other at the same moment have two connections for a while.
@@ -57,17 +56,6 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 type BuildError = Box<dyn Error + Send + Sync>;
-
-/// A group discovery request.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct OverlayRequest {
-    /// The position to search near.
-    pub near: Position,
-    /// Set if the requester is itself looking for a group.
-    pub seeker: Option<Seeker>,
-    /// Digest of the announcements that the requester has; `None` if it wants no relayed ones.
-    pub digest: Option<u64>,
-}
 
 /// Gossip that uses one topic and stores no messages of others.
 pub type Gossip = gossipsub::Behaviour<IdentityTransform, WhitelistSubscriptionFilter>;
@@ -104,7 +92,7 @@ pub struct ProtocolNames {
 impl ProtocolNames {
     pub fn new(network: &str) -> Self {
         Self {
-            identity: format!("nomad/{network}/{}", WireVersions::SPOKEN),
+            identity: identity(network),
             topic: IdentTopic::new(format!("nomad/{network}/{WIRE_VERSION}/groups")),
             network: network.to_owned(),
         }
@@ -256,6 +244,10 @@ fn kad(me: libp2p::PeerId, protocol: StreamProtocol) -> kad::Behaviour<kad::stor
     kad
 }
 
+pub fn message_id(message: &[u8]) -> MessageId {
+    Sha256::digest(message).to_vec().into()
+}
+
 fn gossip(names: &ProtocolNames) -> Result<Gossip, BuildError> {
     let mut config = gossipsub::ConfigBuilder::default();
     config
@@ -274,7 +266,7 @@ fn gossip(names: &ProtocolNames) -> Result<Gossip, BuildError> {
         .max_publish_messages(64)
         .max_control_messages_sent(256)
         .connection_handler_queue_len(256)
-        .message_id_fn(|message| MessageId::from(Sha256::digest(&message.data).to_vec()));
+        .message_id_fn(|message| message_id(&message.data));
     let filter = WhitelistSubscriptionFilter([names.topic.hash()].into());
     let mut gossip = Gossip::new_with_subscription_filter(
         MessageAuthenticity::Anonymous,

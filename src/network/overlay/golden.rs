@@ -4,14 +4,13 @@ use std::fs;
 
 use futures::executor::block_on;
 use libp2p::{
-    Multiaddr, PeerId, StreamProtocol,
+    StreamProtocol,
     request_response::{Codec as _, cbor},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     advert_sync::{SyncRequest, SyncResponse},
-    behaviour::OverlayRequest,
     codec::PacketCodec,
     peer_cache::PeerCache,
 };
@@ -27,6 +26,7 @@ use nomad_core::{
         remote_groups::MembershipProof,
     },
     model::{node_id::NodeId, wire::WIRE_VERSION},
+    overlay::OverlayRequest,
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_json, check_type, samples};
 
@@ -109,10 +109,11 @@ fn signed_texts_match() {
 #[test]
 fn peers_file_matches_and_decodes() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, path) = (PeerCache::in_dir(dir.path(), "golden"), dir.path().join("peers.json"));
-    let peer = PeerId::from_bytes(&NodeId::from_key([7; 32]).peer_id_bytes()).unwrap();
-    let address: Multiaddr = "/ip4/192.0.2.1/tcp/4001".parse().unwrap();
-    let peers = vec![(peer, vec![address])];
+    let (file, path) = (
+        PeerCache::new(nomad_storage::DirFiles::open(dir.path()), "golden"),
+        dir.path().join("peers.json"),
+    );
+    let peers = vec![(NodeId::from_key([7; 32]), vec!["/ip4/192.0.2.1/tcp/4001".into()])];
     file.write(&peers).unwrap();
     check_json("file-peers", 1, [fs::read_to_string(&path).unwrap()]);
     for text in all_versions("file-peers") {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use tokio::{sync::oneshot, task::spawn_blocking};
+use tokio::sync::oneshot;
 
 use super::{
     holder_service::{MessageDirection, decode, decode_packet},
@@ -25,6 +25,7 @@ use nomad_core::{
 use nomad_ports::{
     holders::{HolderJob, LocationStore},
     object_store::{StoreError, StoreJob},
+    spawn_blocking,
 };
 
 /// Time budget of an inventory, and the location records read per page.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::{Libp2pOverlay, codec::PACKET_BYTES_MAX, state::SharedOverlayState};
+use super::{SwarmOverlay, codec::PACKET_BYTES_MAX, state::SharedOverlayState};
 use nomad_core::{
     home::{
         chunks::{Assembly, CHUNK_BYTES, Chunk, ChunkBuffers},
@@ -160,7 +160,7 @@ impl HolderService {
     }
 }
 
-impl Holders for Libp2pOverlay {
+impl Holders for SwarmOverlay {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
         let (shared, id) = (Arc::clone(&self.shared), id.clone());
         Box::pin(async move {

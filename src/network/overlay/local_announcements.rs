@@ -24,7 +24,7 @@ pub struct LocalAnnouncements {
     issued: Option<IssuedAnnouncement>,
     credentials: Option<GroupCredentials>,
     /// Whether `issued` is yet to be gossiped.
-    is_pending: bool,
+    pub is_pending: bool,
 }
 
 #[derive(Debug)]

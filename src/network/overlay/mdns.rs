@@ -8,7 +8,7 @@
 
 use std::{
     io,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
     str::FromStr as _,
     time::Duration,
 };
@@ -28,7 +28,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::addresses::{PER_NODE_MAX, split_peer, usable};
+use super::{
+    OverlayOptions,
+    addresses::{split_peer, usable},
+};
+use nomad_core::overlay::ADDRESSES_MAX;
 
 /// The mDNS multicast group.
 const GROUP: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(224, 0, 0, 251), 5353);
@@ -69,7 +73,45 @@ struct Sockets {
     send: UdpSocket,
 }
 
+/// The interfaces on which mDNS must run for the listener to be discoverable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MulticastPlan {
+    /// libp2p's mDNS, on all interfaces except loopback; `Some(true)` selects IPv6.
+    pub everywhere: Option<bool>,
+    /// On the interface with this address.
+    pub on: Option<Ipv4Addr>,
+}
+
+impl MulticastPlan {
+    pub fn from_options(options: &OverlayOptions) -> Self {
+        let nowhere = Self { everywhere: None, on: None };
+        match options.listen {
+            _ if !options.mdns => nowhere,
+            IpAddr::V4(ip) if ip.is_unspecified() => {
+                Self { everywhere: Some(false), on: Some(Ipv4Addr::LOCALHOST) }
+            }
+            IpAddr::V4(ip) => Self { everywhere: None, on: Some(ip) },
+            IpAddr::V6(ip) if ip.is_unspecified() => Self { everywhere: Some(true), on: None },
+            IpAddr::V6(_) => {
+                tracing::warn!(listen = %options.listen, "mDNS over IPv6 needs node.listen to be ::, so it is disabled");
+                nowhere
+            }
+        }
+    }
+}
+
 impl InterfaceMdns {
+    /// Runs until the swarm is gone, retrying after an OS error.
+    pub async fn run_forever(mut self) {
+        let mut is_logged = false;
+        while let Err(error) = self.run().await {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(ip = %self.ip, %error, "mDNS does not work on this interface; it is tried again every half minute");
+            }
+            tokio::time::sleep(Duration::from_secs(30)).await;
+        }
+    }
+
     /// Sends queries and responses until an error occurs.
     ///
     /// # Errors
@@ -177,7 +219,7 @@ fn encode_response(me: &PeerId, listens: &[Multiaddr]) -> io::Result<Vec<u8>> {
     message.metadata.authoritative = true;
     let pointer = RData::PTR(PTR(own.clone()));
     message.add_answer(Record::from_rdata(name(SERVICE)?, TTL_S, pointer));
-    for address in listens.iter().take(PER_NODE_MAX) {
+    for address in listens.iter().take(ADDRESSES_MAX) {
         let text = format!("dnsaddr={address}/p2p/{me}");
         if text.len() <= 255 {
             let text = RData::TXT(TXT::new(vec![text]));
@@ -221,7 +263,7 @@ fn read(packet: &[u8], from: SocketAddr) -> Packet {
             Some((peer?, address))
         };
         let advertised: Vec<_> =
-            texts.flatten().filter_map(|text| read(text)).take(PER_NODE_MAX).collect();
+            texts.flatten().filter_map(|text| read(text)).take(ADDRESSES_MAX).collect();
         let Some(&(peer, _)) = advertised.first() else { continue };
         let of_peer = advertised.into_iter().filter(|(of, _)| *of == peer);
         let addresses: Vec<_> = of_peer.map(|(_, address)| address).collect();

@@ -2,35 +2,32 @@
 //! discovers their groups.
 //!
 //! Kademlia maintains the routing table (server mode, no records), gossip carries the super-peers'
-//! announcements, and a request asks a peer for the groups near a position. [`Libp2pOverlay`]
-//! implements the port. Its swarm runs in one task, which the `overlay` actor owns and restarts.
-//! Own and received adverts survive a restart.
+//! announcements, and a request asks a peer for the groups near a position. [`SwarmOverlay`]
+//! implements the port. Its event loop connects the policy, `nomad_core::overlay`, to a swarm. It runs
+//! in one task, which the `overlay` actor owns and restarts. Own and received adverts survive a
+//! restart.
 //!
 //! Invariants: nothing from another network is stored; input from unknown nodes is bounded before
 //! it is stored; whoever delivers an announcement, only data signed by the super-peer and the group
 //! is trusted (see `nomad_core::group::advert_signature`); no periodic traffic of a node grows with
 //! the network. In enforced mode the swarm sees no connection without a valid node certificate.
 
-mod address_book;
 mod addresses;
 mod advert_sync;
 mod advert_verifier;
 mod authentication;
 mod behaviour;
-mod blocklist;
 mod codec;
 mod event_loop;
-mod events;
 mod group_discovery;
 mod holder_lookup;
 mod holder_server;
 mod holder_service;
+mod libp2p_events;
+mod libp2p_swarm;
 mod local_announcements;
 mod mdns;
 mod peer_cache;
-mod pruning;
-mod refusals;
-mod routes;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -38,8 +35,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     fmt,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
-    path::PathBuf,
+    net::{IpAddr, SocketAddr, TcpListener},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -52,11 +48,7 @@ use tokio::sync::{mpsc, watch};
 
 pub use self::addresses::DEFAULT_PORT;
 pub use self::state::OverlayHooks;
-use self::{
-    event_loop::SwarmLoop,
-    peer_cache::PeerCache,
-    state::{SearchHandle, SharedOverlayState},
-};
+use self::{event_loop::SwarmLoop, libp2p_swarm::Libp2pFactory, state::SharedOverlayState};
 use nomad_core::{
     group::{
         advert::{GroupAdvert, OverlayResponse, Seeker, Whereabouts},
@@ -69,8 +61,9 @@ use nomad_core::{
     world::Position,
 };
 use nomad_ports::{
-    Clock, LocationStore,
+    Clock, Entropy, Files, LocationStore,
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
+    swarm::SwarmFactory,
 };
 use nomad_security::NodeSecurity;
 
@@ -103,9 +96,10 @@ pub struct OverlayOptions {
     pub discovery_window: Duration,
     /// `schedule.dhtBootstrap`.
     pub dht_bootstrap: Duration,
-    /// Directory of the peer cache; `None` disables it.
-    pub data_dir: Option<PathBuf>,
+    /// The directory of the peer cache; `None` disables it.
+    pub files: Option<Arc<dyn Files>>,
     pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
     /// `None` in open mode.
     pub security: Option<Arc<NodeSecurity>>,
 }
@@ -130,49 +124,57 @@ pub enum OverlayError {
 }
 
 /// The overlay of one node.
-pub struct Libp2pOverlay {
+pub struct SwarmOverlay {
     options: OverlayOptions,
     shared: Arc<SharedOverlayState>,
-    /// The bound port, the same in every run.
-    port: u16,
+    swarms: Arc<dyn SwarmFactory>,
     sources: OverlaySources,
-    /// The swarm built by `bind`, used for the first run.
+    /// The swarm built by `open`, used for the first run.
     first: Mutex<Option<SwarmLoop>>,
 }
 
-impl fmt::Debug for Libp2pOverlay {
+impl fmt::Debug for SwarmOverlay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Libp2pOverlay({})", self.shared.node)
+        write!(f, "SwarmOverlay({})", self.shared.node)
     }
 }
 
-impl Libp2pOverlay {
-    /// Binds the listener; [`Overlay::state`] reports its addresses from then on. Nothing else
-    /// happens before the first [`run`](OverlayRun::run). Needs a tokio runtime.
+impl SwarmOverlay {
+    /// Like [`open`](Self::open), with libp2p's swarm.
     ///
     /// # Errors
     /// If the listener cannot be bound; the message names the address and the configuration keys.
-    pub fn bind(options: OverlayOptions) -> BoxFuture<'static, Result<Arc<Self>, OverlayError>> {
-        // Boxed, or the swarm would be compiled again in the awaiting crate.
-        Box::pin(async move {
-            let make = |reason: String| OverlayError::Make { reason };
-            let public = options.keypair.public().try_into_ed25519();
-            let public = public.map_err(|error| make(error.to_string()))?;
-            let node = NodeId::from_key(public.to_bytes());
-            let address = SocketAddr::new(options.listen, options.port);
-            // libp2p would share a port with another node of the same user, and each would get half of the connections.
-            let free = TcpListener::bind(address)
-                .and_then(|socket| socket.local_addr())
-                .map_err(|source| OverlayError::Bind { address, source })?;
-            let port = free.port();
-            let (key, clock) = (options.keypair.clone(), Arc::clone(&options.clock));
-            let shared = Arc::new(SharedOverlayState::new(node, key, clock));
-            let driver =
-                SwarmLoop::start(&options, port, Arc::clone(&shared)).await.map_err(make)?;
-            let sources = driver.sources();
-            let first = Mutex::new(Some(driver));
-            Ok(Arc::new(Self { options, shared, port, sources, first }))
-        })
+    pub async fn bind(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
+        let address = SocketAddr::new(options.listen, options.port);
+        // libp2p would share a port with another node of the same user, and each would get half of the connections.
+        let free = TcpListener::bind(address)
+            .and_then(|socket| socket.local_addr())
+            .map_err(|source| OverlayError::Bind { address, source })?;
+        let swarms = Libp2pFactory { options: options.clone(), port: free.port() };
+        Self::open(options, Arc::new(swarms)).await
+    }
+
+    /// Opens the first swarm; [`Overlay::state`] reports its addresses from then on. Nothing else
+    /// happens before the first [`run`](OverlayRun::run). Needs a tokio runtime.
+    pub async fn open(
+        options: OverlayOptions,
+        swarms: Arc<dyn SwarmFactory>,
+    ) -> Result<Arc<Self>, OverlayError> {
+        let make = |reason: String| OverlayError::Make { reason };
+        let public = options.keypair.public().try_into_ed25519();
+        let node = NodeId::from_key(public.map_err(|error| make(error.to_string()))?.to_bytes());
+        let (key, clock) = (options.keypair.clone(), Arc::clone(&options.clock));
+        let shared = Arc::new(SharedOverlayState::new(node, key, clock));
+        let first =
+            SwarmLoop::new(&options, swarms.open().await.map_err(make)?, Arc::clone(&shared));
+        let sources = first.sources();
+        Ok(Arc::new(Self { options, shared, swarms, sources, first: Mutex::new(Some(first)) }))
+    }
+
+    /// Repeats this node's advert now, if it has one. For measuring the steady state early.
+    #[doc(hidden)]
+    pub fn repeat_advert(&self) {
+        self.shared.repeat_advert(true);
     }
 
     /// Sets the hooks into the rest of the node. Call before the first run, or not at all.
@@ -185,30 +187,26 @@ impl Libp2pOverlay {
     pub fn set_location_store(&self, store: Arc<dyn LocationStore>) {
         let _ = self.shared.holders.store.set(store);
     }
-
-    pub fn port(&self) -> u16 {
-        self.port
-    }
 }
 
-impl OverlayRun for Libp2pOverlay {
+impl OverlayRun for SwarmOverlay {
     fn run(&self) -> BoxFuture<'static, String> {
-        let (options, shared, port) = (self.options.clone(), Arc::clone(&self.shared), self.port);
-        let first = self.first.lock().take();
+        let (options, shared) = (self.options.clone(), Arc::clone(&self.shared));
+        let (first, swarms) = (self.first.lock().take(), Arc::clone(&self.swarms));
         Box::pin(async move {
-            let driver = match first {
-                Some(driver) => driver,
-                None => match SwarmLoop::start(&options, port, shared).await {
-                    Ok(driver) => driver,
+            let swarm_loop = match first {
+                Some(first) => first,
+                None => match swarms.open().await {
+                    Ok(swarm) => SwarmLoop::new(&options, swarm, shared),
                     Err(reason) => return reason,
                 },
             };
-            driver.run().await
+            swarm_loop.run().await
         })
     }
 }
 
-impl Overlay for Libp2pOverlay {
+impl Overlay for SwarmOverlay {
     fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>) {
         self.shared.announce(advert, credentials);
     }
@@ -230,8 +228,7 @@ impl Overlay for Libp2pOverlay {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
             let (responses, received) = mpsc::channel(RESPONSES_WAITING_MAX);
-            let handle = Arc::new(SearchHandle { near, responses, asked: Mutex::default() });
-            if shared.start_search(Arc::clone(&handle)).is_none() {
+            if shared.start_search(near, responses).is_none() {
                 tracing::debug!("too many searches in flight; this one queries no peers");
             }
             let mut search = GroupSearch { shared, near, responses: BTreeMap::new() };
@@ -329,38 +326,6 @@ impl GroupSearch {
         found.adverts = adverts.into_iter().cloned().collect();
         found
     }
-}
-
-/// The interfaces on which mDNS must run for the listener to be discoverable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct MulticastPlan {
-    /// libp2p's mDNS, on all interfaces except loopback; `Some(true)` selects IPv6.
-    everywhere: Option<bool>,
-    /// On the interface with this address.
-    on: Option<Ipv4Addr>,
-}
-
-impl MulticastPlan {
-    fn from_options(options: &OverlayOptions) -> Self {
-        let nowhere = Self { everywhere: None, on: None };
-        match options.listen {
-            _ if !options.mdns => nowhere,
-            IpAddr::V4(ip) if ip.is_unspecified() => {
-                Self { everywhere: Some(false), on: Some(Ipv4Addr::LOCALHOST) }
-            }
-            IpAddr::V4(ip) => Self { everywhere: None, on: Some(ip) },
-            IpAddr::V6(ip) if ip.is_unspecified() => Self { everywhere: Some(true), on: None },
-            IpAddr::V6(_) => {
-                tracing::warn!(listen = %options.listen, "mDNS over IPv6 needs node.listen to be ::, so it is disabled");
-                nowhere
-            }
-        }
-    }
-}
-
-fn peer_cache(options: &OverlayOptions) -> Option<PeerCache> {
-    let dir = options.data_dir.as_deref()?;
-    Some(PeerCache::in_dir(dir, &options.network))
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use std::{
     },
 };
 
-use libp2p::{PeerId, identity::Keypair};
+use libp2p::identity::Keypair;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::{
-    advert_verifier::AdvertVerifier, behaviour::OverlayRequest, holder_service::HolderService,
+    advert_verifier::AdvertVerifier, holder_service::HolderService,
     local_announcements::LocalAnnouncements,
 };
 use nomad_core::{
@@ -26,6 +26,7 @@ use nomad_core::{
     home::{HomeEpoch, holder_message::HomeClaim},
     model::{node_id::NodeId, time::MonotonicUs},
     network::table::GROUPS_MAX,
+    overlay::{OverlayRequest, SearchId},
     world::Position,
 };
 use nomad_ports::{Clock, overlay::OverlayState};
@@ -49,11 +50,10 @@ pub struct OverlayHooks {
 /// A search in flight.
 #[derive(Debug)]
 pub struct SearchHandle {
+    pub id: SearchId,
     /// The position to search near.
     pub near: Position,
     pub responses: mpsc::Sender<(NodeId, OverlayResponse)>,
-    /// Peers already queried.
-    pub asked: Mutex<BTreeSet<PeerId>>,
 }
 
 pub struct SharedOverlayState {
@@ -79,8 +79,7 @@ pub struct SharedOverlayState {
     /// Wakes the running swarm.
     pub wake: Notify,
     pub holders: HolderService,
-    /// Number of refused nodes.
-    pub refused: AtomicU64,
+    last_search: AtomicU64,
     /// Whether an unconnected bootstrap address is still within the discovery window.
     pub is_trying: AtomicBool,
 }
@@ -102,7 +101,7 @@ impl SharedOverlayState {
             saved: watch::Sender::new(0),
             wake: Notify::new(),
             holders: HolderService::new(node),
-            refused: AtomicU64::new(0),
+            last_search: AtomicU64::new(0),
             is_trying: AtomicBool::new(false),
         }
     }
@@ -153,9 +152,11 @@ impl SharedOverlayState {
         self.verifier.lock().verify(self.clock.monotonic(), from, announcement)
     }
 
-    /// Removes expired adverts.
+    /// Removes expired adverts and abandoned transfers.
     pub fn expire(&self) {
-        let has_expired = self.cache.lock().expire(self.clock.monotonic());
+        let now = self.clock.monotonic();
+        self.holders.chunks.lock().expire(now);
+        let has_expired = self.cache.lock().expire(now);
         if has_expired {
             self.on_adverts_changed();
         }
@@ -216,13 +217,18 @@ impl SharedOverlayState {
     }
 
     /// Starts a search. `None` if too many are in flight.
-    pub fn start_search(&self, search: Arc<SearchHandle>) -> Option<()> {
+    pub fn start_search(
+        &self,
+        near: Position,
+        responses: mpsc::Sender<(NodeId, OverlayResponse)>,
+    ) -> Option<()> {
         let mut searches = self.searches.lock();
         searches.retain(|search| !search.responses.is_closed());
         if searches.len() >= SEARCHES_MAX {
             return None;
         }
-        searches.push(search);
+        let id = SearchId(self.last_search.fetch_add(1, Relaxed));
+        searches.push(Arc::new(SearchHandle { id, near, responses }));
         drop(searches);
         self.wake.notify_one();
         Some(())
@@ -288,9 +294,5 @@ impl SharedOverlayState {
             *clone_checked_at = Some(now);
             (hooks.identify)(address.clone());
         }
-    }
-
-    pub fn count_refused(&self) -> u64 {
-        self.refused.fetch_add(1, Relaxed) + 1
     }
 }

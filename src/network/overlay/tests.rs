@@ -6,6 +6,7 @@ mod connections;
 mod holders;
 
 use std::{
+    net::Ipv4Addr,
     sync::{Arc, Mutex, atomic::AtomicU64},
     time::{Duration, Instant},
 };
@@ -25,7 +26,8 @@ use nomad_core::{
     },
     model::time::{MonotonicUs, UnixMs, UnixSecs},
 };
-use nomad_ports::SystemClock;
+use nomad_ports::{OsEntropy, SystemClock};
+use nomad_storage::DirFiles;
 
 const HERE: Position = Position { x: 0.0, y: 0.0 };
 /// Far longer than any step should take.
@@ -44,7 +46,8 @@ fn options(network: &str) -> OverlayOptions {
         connections_max: 256,
         discovery_window: Duration::from_secs(1),
         dht_bootstrap: Duration::from_secs(500),
-        data_dir: None,
+        files: None,
+        entropy: Arc::new(OsEntropy),
         clock: Arc::new(SystemClock::new()),
         security: None,
     }
@@ -75,7 +78,7 @@ impl Clock for SkippingClock {
 
 /// A running overlay.
 struct Running {
-    overlay: Arc<Libp2pOverlay>,
+    overlay: Arc<SwarmOverlay>,
     run: JoinHandle<String>,
 }
 
@@ -87,7 +90,7 @@ impl Drop for Running {
 
 impl Running {
     async fn start(options: OverlayOptions) -> Self {
-        let overlay = Libp2pOverlay::bind(options).await.unwrap();
+        let overlay = SwarmOverlay::bind(options).await.unwrap();
         let run = tokio::spawn(overlay.run());
         Self { overlay, run }
     }
@@ -100,12 +103,16 @@ impl Running {
         self.overlay.state().listens[0].clone()
     }
 
+    fn port(&self) -> u16 {
+        self.address().split('/').nth(4).unwrap().parse().unwrap()
+    }
+
     fn socket(&self) -> String {
-        format!("127.0.0.1:{}", self.overlay.port())
+        format!("127.0.0.1:{}", self.port())
     }
 
     /// Waits until the condition holds, rechecking on every change.
-    async fn until(&self, what: &str, holds: impl Fn(&Libp2pOverlay) -> bool) {
+    async fn until(&self, what: &str, holds: impl Fn(&SwarmOverlay) -> bool) {
         let shared = &self.overlay.shared;
         let (mut state, mut changes) =
             (shared.state.subscribe(), shared.advert_changes.subscribe());
@@ -179,7 +186,7 @@ async fn announcement_reaches_node_two_hops_away() {
     // A change arrives at once, not with the next repetition; a withdrawal too.
     let start = Instant::now();
     a.overlay.announce(Some(GroupAdvert { members: 3, ..a.advert() }), None);
-    let members = |overlay: &Libp2pOverlay| overlay.known(HERE).first().map(|o| o.members);
+    let members = |overlay: &SwarmOverlay| overlay.known(HERE).first().map(|o| o.members);
     c.until("changed", |overlay| members(overlay) == Some(3)).await;
     a.overlay.announce(None, None);
     c.until("withdrawn", |overlay| overlay.known(HERE).is_empty()).await;
@@ -191,10 +198,10 @@ async fn announcement_reaches_node_two_hops_away() {
 async fn each_bootstrap_source_suffices() {
     let dir = tempfile::tempdir().unwrap();
     let a = Running::start(options("n")).await;
-    let port = a.overlay.port();
-    let data_dir = Some(dir.path().to_owned());
+    let port = a.port();
+    let files = Some(DirFiles::open(dir.path()));
     let configs = [
-        OverlayOptions { peers: vec![a.address()], data_dir: data_dir.clone(), ..options("n") },
+        OverlayOptions { peers: vec![a.address()], files: files.clone(), ..options("n") },
         OverlayOptions { peers: vec![a.socket()], ..options("n") },
         OverlayOptions { peers: vec![format!("localhost:{port}")], ..options("n") },
         OverlayOptions { peers: vec![format!("/dns4/localhost/tcp/{port}")], ..options("n") },
@@ -210,7 +217,7 @@ async fn each_bootstrap_source_suffices() {
         }
     }
     // Only the first node's peer cache, with a new key, as after a disk loss.
-    let c = Running::start(OverlayOptions { data_dir, ..options("n") }).await;
+    let c = Running::start(OverlayOptions { files, ..options("n") }).await;
     assert_eq!(c.overlay.sources(), OverlaySources::Addresses);
     c.until_connected(&a).await;
     let nobody = Running::start(options("n")).await;
@@ -420,8 +427,8 @@ async fn foreign_network_peer_is_refused_and_not_cached() {
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let dir = tempfile::tempdir().unwrap();
     let a = Running::start(options("one")).await;
-    let data_dir = Some(dir.path().to_owned());
-    let b = OverlayOptions { peers: vec![a.address()], data_dir, ..options("two") };
+    let files = Some(DirFiles::open(dir.path()));
+    let b = OverlayOptions { peers: vec![a.address()], files, ..options("two") };
     let b = Running::start(b).await;
     a.until("refused", |overlay| overlay.state().refused == 1).await;
     b.until("refused", |overlay| overlay.state().refused == 1).await;
@@ -466,8 +473,8 @@ async fn restart_reuses_port_and_reconnects() {
 #[tokio::test]
 async fn port_in_use_error_names_config_key() {
     let a = Running::start(options("n")).await;
-    let taken = OverlayOptions { port: a.overlay.port(), ..options("n") };
-    let error = Libp2pOverlay::bind(taken).await.unwrap_err().to_string();
+    let taken = OverlayOptions { port: a.port(), ..options("n") };
+    let error = SwarmOverlay::bind(taken).await.unwrap_err().to_string();
     assert!(error.contains(&a.socket()) && error.contains("node.ports.overlay"), "{error}");
 }
 
@@ -475,7 +482,7 @@ async fn port_in_use_error_names_config_key() {
 async fn advertised_hostname_is_listed_first() {
     let named = OverlayOptions { hostname: Some("node-0.example.org".into()), ..options("n") };
     let a = Running::start(named).await;
-    let port = a.overlay.port();
+    let port = a.port();
     let listens = a.overlay.state().listens;
     let node = a.node();
     assert_eq!(

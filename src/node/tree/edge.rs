@@ -26,8 +26,8 @@ use nomad_api::{
         listener::{Listener, ListenerArgs, ListenerMsg},
     },
 };
-use nomad_network::{GrpcProbe, Libp2pOverlay, Links};
-use nomad_ports::{ObjectStore as _, Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
+use nomad_network::{GrpcProbe, Links, SwarmOverlay};
+use nomad_ports::{Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker};
 use nomad_security::SecurityError;
 use nomad_service::{NodeService, Storage, latency::OperationLatencies};
@@ -37,6 +37,7 @@ pub fn wire(
     backend: &Arc<Backend>,
 ) -> (Vec<Address<ListenerMsg>>, Vec<ChildSpec>) {
     let Resources { system, sockets, limits, .. } = node;
+    let Some(sockets) = &sockets.listeners else { return Default::default() };
     let rest = rest::edge(Arc::clone(backend)).listen(
         ListenerArgs::default(),
         Arc::clone(&sockets.rest),
@@ -147,7 +148,7 @@ fn with_collectors(
 
 /// Returns the accessors through which status and metrics read the overlay and the links.
 fn network_status(
-    overlay: &Arc<Libp2pOverlay>,
+    overlay: &Arc<SwarmOverlay>,
     links: &Arc<Links>,
     refused: impl Fn() -> u64 + Send + Sync + 'static,
 ) -> Network {

@@ -56,7 +56,7 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         ),
         view: Arc::clone(&node.view),
         store: Arc::new(IncarnationStore {
-            file: MembershipFile::new(node.data_dir.path()),
+            file: MembershipFile::new(&node.files),
             boots: Arc::clone(&node.boots),
             links: Arc::clone(&node.links),
         }),

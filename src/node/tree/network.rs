@@ -217,7 +217,7 @@ fn wire_revocations(
 ) -> (RevocationsHandle, ChildSpec) {
     let peers = RevocationPeers {
         system: node.system.clone(),
-        store: crate::revocations_file::store(node.data_dir.path(), node.revocations.clone()),
+        store: crate::revocations_file::store(&node.files, node.revocations.clone()),
         view: Arc::clone(&node.view),
         transport: node.peer_links.clone(),
         remote: Some((groups.with_service(Service::RemoteRevocations), Arc::clone(&node.tables))),

@@ -52,7 +52,7 @@ impl GeofenceCache {
             parsed
         };
         let area = parsed.get_or_init(|| async {
-            let parsed = tokio::task::spawn_blocking(parse).await;
+            let parsed = nomad_ports::spawn_blocking(parse).await;
             parsed.unwrap_or_else(|error| Err(AreaError::GeoJson(error.to_string())))
         });
         area.await.clone().map_err(|error| failed(Some(Box::new(error))))

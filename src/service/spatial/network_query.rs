@@ -19,6 +19,7 @@ use nomad_core::{
     },
     world::Extent,
 };
+use nomad_ports::planted::PlantedBug;
 use nomad_runtime::RequestContext;
 
 /// The timeout of a request to another group.
@@ -167,7 +168,7 @@ impl ServiceCall {
         if !silent.is_empty() {
             missing.get_or_insert(ServiceError::SilentGroups(silent.join(", ")));
         }
-        let missing = missing.or(unconfirmed.map(ServiceError::from));
+        let missing = missing.or(unconfirmed);
         let is_complete = missing.is_none();
         if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
             return Err(missing);
@@ -181,30 +182,38 @@ impl ServiceCall {
     }
 
     /// Returns the other live groups with their extents, and the reason if there may be more
-    /// (network rule 7).
+    /// objects (network rules 7 and 13).
     async fn other_groups(
         &self,
         own: &GroupName,
         is_safe: bool,
-    ) -> (Vec<(GroupName, Extent)>, Option<NetworkError>) {
+    ) -> (Vec<(GroupName, Extent)>, Option<ServiceError>) {
         let mut unconfirmed = None;
         if is_safe {
             match self.confirm_table(own).await {
                 Ok(table) => {
                     let others = table.live_groups().filter(|(group, _)| *group != own);
                     let others = others.map(|(group, _)| (Arc::clone(group), Extent::everywhere()));
-                    return (others.collect(), None);
+                    return (
+                        others.collect(),
+                        table.is_adopting().then_some(ServiceError::Adopting),
+                    );
                 }
                 // The node's own table still gives a partial result, and names the silent groups.
-                Err(error) => unconfirmed = Some(error),
+                Err(error) => unconfirmed = Some(error.into()),
             }
         }
         let known = self.service.map.known();
         if !known.table.as_ref().is_some_and(|table| table.is_live(own)) {
-            unconfirmed.get_or_insert(NetworkError::NotJoined);
+            unconfirmed.get_or_insert(NetworkError::NotJoined.into());
         }
+        if known.table.as_ref().is_some_and(|table| table.is_adopting()) {
+            unconfirmed.get_or_insert(ServiceError::Adopting);
+        }
+        let is_forgetful = PlantedBug::RestartForgetsGroups.is_planted();
         let others =
-            known.groups.iter().map(|(group, known)| (Arc::clone(group), known.extent.clone()));
+            known.groups.iter().filter(|(_, known)| !is_forgetful || known.advert.is_some());
+        let others = others.map(|(group, known)| (Arc::clone(group), known.extent.clone()));
         (others.collect(), unconfirmed)
     }
 

@@ -36,7 +36,7 @@ async fn status_shows_members_with_local_liveness() {
     assert_eq!((&me["role"], &me["state"]), (&json!("super-peer"), &json!("alive")));
     assert_eq!(me["lastSeen"], json!(null));
 
-    let dead = LivenessObservation { liveness: Liveness::Dead, last_seen: None };
+    let dead = LivenessObservation { liveness: Liveness::Dead, last_seen: None, is_linked: false };
     client.node.update_view(|view| {
         view.observations.insert(other, dead);
         view.super_peer = None;

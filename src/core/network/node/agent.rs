@@ -141,7 +141,8 @@ impl Step<'_> {
         at
     }
 
-    /// Reports the group's objects to the directory. Returns the command once that is complete.
+    /// Reports the group's objects to the directory, and waits for its members' adoptions. Returns the
+    /// command once one of these is complete.
     fn run_report(
         &mut self,
         agent: &mut Agent,
@@ -153,10 +154,14 @@ impl Step<'_> {
             (None, EntryState::Importing { since }) => Some((since, Goal::Import(since))),
             (None, _) => None,
         };
-        let goal = goal.filter(|(floor, _)| self.has_floor(*floor)).map(|(_, goal)| goal);
+        let adoption =
+            (goal.is_none() && entry.must_adopt).then(|| Goal::Adoption(table.lost_count()));
+        let goal =
+            goal.filter(|(floor, _)| self.has_floor(*floor)).map(|(_, goal)| goal).or(adoption);
         match (self.run_scan(agent, Lane::Report, goal.clone()), goal?) {
             (true, Goal::Rebuild(generation)) => Some(NetworkCommand::Reported { generation }),
             (true, Goal::Import(since)) => Some(NetworkCommand::Imported { since }),
+            (true, Goal::Adoption(lost)) => Some(NetworkCommand::Adopted { lost }),
             _ => None,
         }
     }
@@ -191,7 +196,7 @@ impl Step<'_> {
         let is_urgent = listed.is_none_or(|listed| essentials(listed) != essentials(&facts.info));
         let is_newest = entry.is_none_or(|entry| entry.epoch <= facts.epoch);
         let is_due = is_newest
-            && listed != Some(&facts.info)
+            && !listed.is_some_and(|listed| listed.is_close_to(&facts.info, &facts.members))
             && (is_urgent || self.is_due(agent.describe_at));
         is_due.then(|| NetworkCommand::Describe {
             info: facts.info.clone(),

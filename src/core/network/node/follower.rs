@@ -26,8 +26,10 @@ use crate::{
 
 /// Maximum number of concurrent comparisons.
 const IN_FLIGHT_MAX: usize = 32;
-/// Minimum interval between two broadcasts. Changes in between share the next one.
+/// Minimum interval between two broadcasts. Changes in between share the next one. A new table costs
+/// each node time for every group, so the interval is that much longer for each [`BROADCAST_GROUPS`].
 const BROADCAST_INTERVAL_US: u64 = 100_000;
+const BROADCAST_GROUPS: usize = 16;
 /// A group counts as unreachable after this many failures in a row, which outlast an election.
 const FAILURES_MAX: u32 = 3;
 /// The interval of polls while a node lacks the table, and of probes of a group that has just
@@ -111,7 +113,9 @@ impl Step<'_> {
         self.probe_suspects();
         if self.node.follower.wants_broadcast && self.is_due(self.node.follower.broadcast_at) {
             self.node.follower.wants_broadcast = false;
-            self.node.follower.broadcast_at = self.now.monotonic.plus_us(BROADCAST_INTERVAL_US);
+            let groups = self.table().map_or(0, |table| table.live_groups().count());
+            let interval_us = BROADCAST_INTERVAL_US * (groups / BROADCAST_GROUPS).max(1) as u64;
+            self.node.follower.broadcast_at = self.now.monotonic.plus_us(interval_us);
             for (group, _) in self.table().iter().flat_map(|table| table.live_groups()) {
                 self.on_check(group.clone());
             }

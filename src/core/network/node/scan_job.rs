@@ -52,6 +52,8 @@ pub(super) enum Goal {
     FormerGroups,
     Import(TableVersion),
     Rebuild(TableVersion),
+    /// Every member has had the objects of this many lost groups adopted.
+    Adoption(u32),
     Handover(Handover),
     /// Delete the entries of these slots, and all entries of the networks that were absorbed.
     Cleanup {
@@ -127,6 +129,7 @@ impl Goal {
                 let owned = table.live_groups().flat_map(|(_, entry)| &entry.slots);
                 homes(owned.filter(|slots| slots.is_rebuilding).map(|slots| slots.range).collect())
             }
+            Self::Adoption(lost) => vec![ScanKind::Adoption { lost: *lost }],
             Self::Handover(handover) => vec![entries(table.network(), vec![handover.range])],
             Self::Cleanup { slots, absorbed } => {
                 let former = absorbed.iter().map(|network| entries(*network, vec![SlotRange::ALL]));
@@ -201,7 +204,7 @@ impl Step<'_> {
         let missing = pages.iter().filter(|page| page.is_none()).count();
         let replicas = pages.len().min(self.facts().info.replication_factor as usize);
         // A granted claim is on a majority of its replicas, but a single one can revive a create.
-        let needs_all = matches!(job.goal, Goal::Import(_) | Goal::Rebuild(_));
+        let needs_all = matches!(job.goal, Goal::Import(_) | Goal::Rebuild(_) | Goal::Adoption(_));
         if missing > if needs_all { 0 } else { replicas.saturating_sub(1) / 2 } {
             return self.retry_later(job);
         }

@@ -308,6 +308,8 @@ impl World {
         let group = Some(&self.groups[n]).filter(|group| group.epoch == request.epoch)?;
         let (mut items, mut page) = (Vec::new(), ScanPage::default());
         match &request.kind {
+            // Here, objects are adopted only on demand.
+            ScanKind::Adoption { .. } => {}
             ScanKind::FormerGroups => {
                 let named =
                     self.groups.iter().filter(|_| group.is_upgraded).filter(|it| it.is_upgraded);

@@ -505,7 +505,7 @@ impl Sim {
         }
     }
 
-    /// Queries all reachable nodes, like `Libp2pOverlay::find`. Second-hand adverts count only for
+    /// Queries all reachable nodes, like `SwarmOverlay::find`. Second-hand adverts count only for
     /// super-peers not heard from directly.
     fn found_groups(&mut self, n: usize, near: Position) -> FoundGroups {
         let (now, id) = (MonotonicUs(self.now), self.nodes[n].id);

@@ -50,7 +50,7 @@ async fn burst_of_announcements_is_received() {
             }
         }
     };
-    let has_last = |overlay: &Libp2pOverlay| overlay.known(HERE).iter().any(|it| it.seq == 25);
+    let has_last = |overlay: &SwarmOverlay| overlay.known(HERE).iter().any(|it| it.seq == 25);
     tokio::select! {
         () = publish => {}
         () = node.until("the last one is received", has_last) => {}

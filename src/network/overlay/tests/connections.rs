@@ -43,20 +43,6 @@ async fn until_evicted(node: &Running, clock: &SkippingClock, dead: NodeId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_peer_is_evicted_among_many_connections() {
-    let clock = Arc::new(SkippingClock::default());
-    let hub = Running::start(OverlayOptions { clock: clock.clone(), ..options("n") }).await;
-    let mut nodes = start_around(&hub, 35).await;
-    // The first peer finds its bucket empty.
-    let dead = nodes.remove(0);
-    let (id, mut known_peers) = (dead.node(), hub.overlay.known_peers());
-    timeout(TIMEOUT, known_peers.wait_for(|known| known.contains(id))).await.unwrap().unwrap();
-    drop(dead);
-    until_evicted(&hub, &clock, id).await;
-    assert_eq!(hub.overlay.state().connected.len(), 34);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pruned_peer_does_not_redial_and_is_evicted_only_when_dead() {
     let clock = Arc::new(SkippingClock::default());
     let dht_bootstrap = Duration::from_secs(100);
@@ -137,7 +123,7 @@ async fn unspecified_ipv6_listener_accepts_both_families() {
     let listen = Ipv6Addr::UNSPECIFIED.into();
     let node = Running::start(OverlayOptions { listen, ..options("n") }).await;
     for host in ["127.0.0.1", "[::1]"] {
-        let peers = vec![format!("{host}:{}", node.overlay.port())];
+        let peers = vec![format!("{host}:{}", node.port())];
         let other = Running::start(OverlayOptions { peers, ..options("n") }).await;
         other.until_connected(&node).await;
     }

@@ -157,7 +157,7 @@ async fn two_of_five_nodes_can_leave_together() {
     let mut network = Network::start(5).await;
     let gone: Vec<_> = network.nodes.drain(3..).map(|node| node.node()).collect();
     for node in &network.nodes {
-        let is_lost = |overlay: &Libp2pOverlay| {
+        let is_lost = |overlay: &SwarmOverlay| {
             gone.iter().all(|gone| !overlay.state().connected.contains(gone))
         };
         node.until("two are lost", is_lost).await;

@@ -3,12 +3,8 @@
 //! The peer is asked to close the connection, so both sides know that the other is alive: neither
 //! evicts it from the routing table or redials it. Any other closed connection means a lost peer.
 
-use std::collections::BTreeSet;
-
-use libp2p::request_response::{Event, Message};
-
-use super::event_loop::SwarmLoop;
-use nomad_core::model::time::MonotonicUs;
+use super::{OverlayEffect, OverlayEnv, OverlayPolicy, SwarmCommand};
+use crate::model::{node_id::NodeId, time::MonotonicUs};
 
 /// Bounds of the high water mark, which is half of the connection limit. Above it, connections are
 /// closed down to two thirds of it.
@@ -23,35 +19,38 @@ pub(super) fn high_water(connections_max: u32) -> usize {
     (connections_max as usize / 2).clamp(HIGH_WATER_MIN, HIGH_WATER_MAX)
 }
 
-impl SwarmLoop {
+impl OverlayPolicy {
     /// Prunes the least recently used connections outside the gossip mesh.
-    pub(super) fn prune(&mut self, now: MonotonicUs) {
-        let open = self.peers.iter().filter(|(_, peer)| peer.node.is_some() && !peer.is_pruned);
+    pub(super) fn prune(&mut self, now: MonotonicUs, env: &dyn OverlayEnv) {
+        if self.connected.len() <= self.high_water {
+            return;
+        }
+        let open = self
+            .peers
+            .iter()
+            .filter(|(node, peer)| !peer.is_pruned && self.connected.contains(node));
         let count = open.clone().count();
         if count <= self.high_water {
             return;
         }
-        let mesh: BTreeSet<_> = self.swarm.behaviour().gossip.all_mesh_peers().collect();
-        let idle =
-            open.filter(|(id, peer)| !mesh.contains(id) && now.since(peer.used_at) >= IDLE_MIN_US);
-        let mut idle: Vec<_> = idle.map(|(id, peer)| (peer.used_at, *id)).collect();
+        let mesh = env.mesh();
+        let idle = open
+            .filter(|(node, peer)| !mesh.contains(node) && now.since(peer.used_at) >= IDLE_MIN_US);
+        let mut idle: Vec<_> = idle.map(|(node, peer)| (peer.used_at, *node)).collect();
         idle.sort_unstable();
         idle.truncate(count - self.high_water * 2 / 3);
-        for (_, id) in idle {
-            if let Some(peer) = self.peers.get_mut(&id) {
+        for (_, node) in idle {
+            if let Some(peer) = self.peers.get_mut(&node) {
                 (peer.is_pruned, peer.close_at) = (true, Some(now.plus_us(CLOSE_TIMEOUT_US)));
             }
-            self.swarm.behaviour_mut().close.send_request(&id, Vec::new());
+            self.effects.push(OverlayEffect::RequestClose(node));
         }
     }
 
-    pub(super) fn on_close_event(&mut self, event: Event<Vec<u8>, Vec<u8>>) {
-        if let Event::Message { peer: id, message: Message::Request { .. }, .. } = event
-            && let Some(peer) = self.peers.get_mut(&id)
-        {
+    pub(super) fn on_close_requested(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_pruned = true;
-            // Fails only if the peer is already disconnected.
-            let _ = self.swarm.disconnect_peer_id(id);
+            self.command(SwarmCommand::Disconnect(node));
         }
     }
 }

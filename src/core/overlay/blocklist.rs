@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use libp2p::PeerId;
-
-use nomad_core::model::{time::MonotonicUs, wire::WireVersions};
+use crate::model::{node_id::NodeId, time::MonotonicUs};
 
 /// Duration of a block. Short, because the node may restart with the right network name.
 const BLOCK_US: u64 = 20_000_000;
@@ -23,12 +21,12 @@ struct BlockedPeer {
 
 #[derive(Debug, Default)]
 pub struct Blocklist {
-    peers: BTreeMap<PeerId, BlockedPeer>, // invariant: at most BLOCKED_MAX
+    peers: BTreeMap<NodeId, BlockedPeer>, // invariant: at most BLOCKED_MAX
 }
 
 impl Blocklist {
     /// Blocks a node and returns whether to log it. Returns `false` if the list is full.
-    pub fn block(&mut self, now: MonotonicUs, peer: PeerId) -> bool {
+    pub fn block(&mut self, now: MonotonicUs, peer: NodeId) -> bool {
         let blocked_until = now.plus_us(BLOCK_US);
         if let Some(blocked_peer) = self.peers.get_mut(&peer) {
             let should_log = now.since(blocked_peer.logged) >= LOG_INTERVAL_US;
@@ -49,12 +47,12 @@ impl Blocklist {
         true
     }
 
-    pub fn is_blocked(&self, peer: &PeerId) -> bool {
+    pub fn is_blocked(&self, peer: &NodeId) -> bool {
         self.peers.get(peer).is_some_and(|blocked_peer| blocked_peer.is_blocked)
     }
 
     /// Lifts the expired blocks and returns their nodes.
-    pub fn unblock_expired(&mut self, now: MonotonicUs) -> Vec<PeerId> {
+    pub fn unblock_expired(&mut self, now: MonotonicUs) -> Vec<NodeId> {
         let over = |blocked_peer: &BlockedPeer| {
             blocked_peer.is_blocked && blocked_peer.blocked_until <= now
         };
@@ -67,53 +65,15 @@ impl Blocklist {
     }
 }
 
-/// Checks a peer's identity, `nomad/<network>/<wire versions>`, against this node's. The error names both
-/// values.
-pub fn check(network: &str, identity: &str) -> Result<(), String> {
-    let shown = |text: &str| text.chars().take(80).collect::<String>();
-    let parts = identity.strip_prefix("nomad/").and_then(|rest| rest.rsplit_once('/'));
-    let Some((theirs, version)) = parts else {
-        return Err(format!(
-            "it identifies as {:?}, which is not a nomad node; this node is in the network {network:?}",
-            shown(identity)
-        ));
-    };
-    if theirs != network {
-        return Err(format!(
-            "it belongs to the network {:?}, this node to {network:?}; see network.name",
-            shown(theirs)
-        ));
-    }
-    let theirs = version
-        .parse()
-        .map_err(|_| format!("its wire version {:?} is not a number or a range", shown(version)))?;
-    WireVersions::SPOKEN.negotiate(theirs).map(drop).map_err(|mismatch| mismatch.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn network_or_version_mismatch_names_both_values() {
-        let version = WireVersions::SPOKEN.to_string();
-        assert_eq!(check("a", &format!("nomad/a/{version}")), Ok(()));
-        let error = check("a", &format!("nomad/b/{version}")).unwrap_err();
-        assert!(error.contains("\"a\"") && error.contains("\"b\""), "{error}");
-        let error = check("a", "nomad/a/5").unwrap_err();
-        assert!(error.contains("version 5") && error.contains(&version), "{error}");
-        assert!(error.contains("stop all, start all"), "{error}");
-        let newest = WireVersions::SPOKEN.max;
-        assert_eq!(check("a", &format!("nomad/a/{newest}-{}", newest + 1)), Ok(()));
-        for identity in ["", "ipfs/0.1.0", "nomad/a", "nomad/a/x", &"x".repeat(10_000)] {
-            assert!(check("a", identity).unwrap_err().len() < 300);
-        }
-    }
+    use crate::overlay::tests::new_peer;
 
     #[test]
     fn block_expires_and_logging_is_rate_limited() {
         let mut blocklist = Blocklist::default();
-        let peer = PeerId::random();
+        let peer = new_peer();
         let at = |s: u64| MonotonicUs(s * 1_000_000);
         assert!(blocklist.block(at(1), peer));
         assert!(!blocklist.block(at(2), peer));
@@ -124,7 +84,7 @@ mod tests {
         blocklist.unblock_expired(at(100));
         assert!(blocklist.block(at(700), peer));
         for _ in 0..2 * BLOCKED_MAX {
-            blocklist.block(at(701), PeerId::random());
+            blocklist.block(at(701), new_peer());
         }
         assert_eq!(blocklist.peers.len(), BLOCKED_MAX);
     }

@@ -1,20 +1,17 @@
 //! Dial scheduling for bootstrap addresses, which are retried forever, and for learned peers.
 //!
-//! Pure except for jitter: the caller supplies the time and the connected peers. Backoff grows from
-//! 250 ms to 15 s, so that a healed network reconnects soon. It is a minute for peers that have
-//! long been gone, and at most a few seconds while no peer is connected.
+//! Backoff grows from 250 ms to 15 s, so that a healed network reconnects soon. It is a minute for
+//! peers that have long been gone, and at most a few seconds while no peer is connected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
-use libp2p::{Multiaddr, PeerId};
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use super::addresses::{BootstrapAddress, PER_NODE_MAX};
-use nomad_core::model::time::MonotonicUs;
-use nomad_ports::overlay::UnreachableBootstrap;
+use super::{ADDRESSES_MAX, OverlayAddress};
+use crate::model::{backoff, node_id::NodeId, time::MonotonicUs};
 
 /// With this many peers connected, no more learned peers are dialed.
 pub const CONNECTED_TARGET: usize = 8;
@@ -38,38 +35,49 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time since the last dial before rediscovering a peer resets its backoff.
 const BACKOFF_RESET_US: u64 = 5_000_000;
 
-/// Bounded exponential backoff with jitter.
-struct Backoff(ExponentialBackoff);
-
-impl Default for Backoff {
-    fn default() -> Self {
-        let builder = ExponentialBuilder::default()
-            .with_min_delay(BACKOFF_MIN)
-            .with_max_delay(BACKOFF_MAX)
-            .with_factor(2.0)
-            .with_jitter()
-            .without_max_times();
-        Self(builder.build())
-    }
+/// Bounded exponential backoff, with up to 100 % of jitter added.
+#[derive(Default)]
+struct Backoff {
+    attempts: u32,
 }
 
 impl Backoff {
-    fn next(&mut self, is_isolated: bool) -> Duration {
-        let delay = self.0.next().unwrap_or(BACKOFF_MAX);
-        delay.min(if is_isolated { ISOLATED_BACKOFF_MAX } else { BACKOFF_MAX })
+    fn next(&mut self, is_isolated: bool, rng: &mut SmallRng) -> Duration {
+        let max = if is_isolated { ISOLATED_BACKOFF_MAX } else { BACKOFF_MAX };
+        let base_us = backoff::exponential(micros(BACKOFF_MIN), self.attempts, micros(max));
+        self.attempts = self.attempts.saturating_add(1);
+        Duration::from_micros(base_us + rng.random_range(0..base_us)).min(max)
     }
+}
+
+/// An entry of `bootstrap.peers` or `bootstrap.dns`.
+#[derive(Debug, Clone)]
+pub struct BootstrapEntry {
+    pub text: String,
+    /// Whether it is from `bootstrap.dns`, and so is resolved again while it is connected.
+    pub is_name: bool,
+}
+
+/// A bootstrap address at which no node responds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnreachableBootstrap {
+    /// The address as configured.
+    pub address: String,
+    /// Time of the first failed attempt.
+    pub since: MonotonicUs,
+    /// The error of the last attempt.
+    pub reason: String,
 }
 
 /// A configured bootstrap address.
 struct BootstrapTarget {
     text: String,
-    address: BootstrapAddress,
     is_name: bool,
     backoff: Backoff,
     next: MonotonicUs,
     /// Whether a DNS lookup is in flight.
     is_resolving: bool,
-    found: BTreeSet<PeerId>,
+    found: BTreeSet<NodeId>,
     /// Whether the address leads to this node.
     is_self: bool,
     /// Start of the current run of failed attempts; `None` if no attempt has ended since the last
@@ -92,7 +100,7 @@ enum Pruning {
 
 impl BootstrapTarget {
     /// Whether the address needs no dial.
-    fn is_satisfied(&self, connected: &BTreeSet<PeerId>) -> bool {
+    fn is_satisfied(&self, connected: &BTreeSet<NodeId>) -> bool {
         self.found.iter().any(|peer| connected.contains(peer))
             || (self.pruning == Pruning::Pruned && connected.len() >= CONNECTED_TARGET)
     }
@@ -101,7 +109,7 @@ impl BootstrapTarget {
 /// A peer that was connected or discovered.
 #[derive(Default)]
 struct LearnedPeer {
-    addresses: Vec<Multiaddr>,
+    addresses: Vec<OverlayAddress>,
     backoff: Backoff,
     next: MonotonicUs,
     last: MonotonicUs,
@@ -111,27 +119,24 @@ struct LearnedPeer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialAttempt {
     /// Resolve this bootstrap address, then dial the results.
-    Bootstrap(usize, BootstrapAddress),
+    Bootstrap(usize, String),
     /// Dial this node at these addresses.
-    Node(PeerId, Vec<Multiaddr>),
+    Node(NodeId, Vec<OverlayAddress>),
 }
 
 /// All dialable addresses.
-#[derive(Default)]
 pub struct AddressBook {
+    rng: SmallRng,
     targets: Vec<BootstrapTarget>,
-    learned: BTreeMap<PeerId, LearnedPeer>, // invariant: at most LEARNED_MAX
+    learned: BTreeMap<NodeId, LearnedPeer>, // invariant: at most LEARNED_MAX
 }
 
 impl AddressBook {
-    /// Parses the bootstrap addresses. Invalid ones are logged and skipped.
-    pub fn new(peers: &[String], dns: &[String]) -> Self {
-        let texts = peers.iter().map(|text| (text, false));
-        let texts = texts.chain(dns.iter().map(|text| (text, true)));
-        let targets = texts.filter_map(|(text, is_name)| match BootstrapAddress::parse(text) {
-            Ok(address) => Some(BootstrapTarget {
-                text: text.clone(),
-                address,
+    /// `seed` determines the jitter.
+    pub fn new(bootstrap: Vec<BootstrapEntry>, seed: u64) -> Self {
+        let targets =
+            bootstrap.into_iter().map(|BootstrapEntry { text, is_name }| BootstrapTarget {
+                text,
                 is_name,
                 backoff: Backoff::default(),
                 next: MonotonicUs(0),
@@ -141,13 +146,9 @@ impl AddressBook {
                 tried_since: None,
                 reason: "no response".to_owned(),
                 pruning: Pruning::NotPruned,
-            }),
-            Err(error) => {
-                tracing::warn!(%error, "ignoring an invalid bootstrap address");
-                None
-            }
-        });
-        Self { targets: targets.collect(), learned: BTreeMap::new() }
+            });
+        let rng = SmallRng::seed_from_u64(seed);
+        Self { rng, targets: targets.collect(), learned: BTreeMap::new() }
     }
 
     /// Whether there is nothing to dial.
@@ -160,8 +161,8 @@ impl AddressBook {
     pub fn learn(
         &mut self,
         now: MonotonicUs,
-        peer: PeerId,
-        addresses: Vec<Multiaddr>,
+        peer: NodeId,
+        addresses: Vec<OverlayAddress>,
         delay_us: u64,
     ) {
         if addresses.is_empty() {
@@ -178,7 +179,7 @@ impl AddressBook {
         let mut known = std::mem::replace(&mut learned.addresses, addresses);
         known.retain(|address| !learned.addresses.contains(address));
         learned.addresses.extend(known);
-        learned.addresses.truncate(PER_NODE_MAX);
+        learned.addresses.truncate(ADDRESSES_MAX);
         if learned.last == MonotonicUs(0) || now.since(learned.last) >= BACKOFF_RESET_US {
             learned.backoff = Backoff::default();
             learned.next = now.plus_us(delay_us);
@@ -186,7 +187,7 @@ impl AddressBook {
     }
 
     /// Removes an address at which another node was found.
-    pub fn remove_address(&mut self, peer: &PeerId, address: &Multiaddr) {
+    pub fn remove_address(&mut self, peer: &NodeId, address: &OverlayAddress) {
         let Some(learned) = self.learned.get_mut(peer) else { return };
         learned.addresses.retain(|known| known != address);
         if learned.addresses.is_empty() {
@@ -194,7 +195,7 @@ impl AddressBook {
         }
     }
 
-    pub fn forget(&mut self, peer: &PeerId) {
+    pub fn forget(&mut self, peer: &NodeId) {
         self.learned.remove(peer);
         for target in &mut self.targets {
             target.found.remove(peer);
@@ -202,7 +203,7 @@ impl AddressBook {
     }
 
     /// Returns the dials that are due, and counts each as attempted.
-    pub fn due(&mut self, now: MonotonicUs, connected: &BTreeSet<PeerId>) -> Vec<DialAttempt> {
+    pub fn due(&mut self, now: MonotonicUs, connected: &BTreeSet<NodeId>) -> Vec<DialAttempt> {
         let is_isolated = connected.is_empty();
         let mut attempts = Vec::new();
         for (index, target) in self.targets.iter_mut().enumerate() {
@@ -219,13 +220,13 @@ impl AddressBook {
                 })
             } else {
                 target.pruning = Pruning::NotPruned;
-                target.backoff.next(is_isolated)
+                target.backoff.next(is_isolated, &mut self.rng)
             };
             target.next = later(now, delay);
             // A DNS name may resolve to other nodes by now.
             if !is_satisfied || target.is_name {
                 target.is_resolving = true;
-                attempts.push(DialAttempt::Bootstrap(index, target.address.clone()));
+                attempts.push(DialAttempt::Bootstrap(index, target.text.clone()));
             }
         }
         if connected.len() >= CONNECTED_TARGET {
@@ -240,7 +241,7 @@ impl AddressBook {
             if connected.contains(peer) || (learned.next > now && !is_capped) {
                 continue;
             }
-            let delay = match learned.backoff.next(is_isolated) {
+            let delay = match learned.backoff.next(is_isolated, &mut self.rng) {
                 delay if is_isolated || learned.failures <= GONE_AFTER_FAILURES => delay,
                 _ => GONE_BACKOFF,
             };
@@ -253,29 +254,20 @@ impl AddressBook {
     }
 
     /// Whether a bootstrap name is resolved only in case it leads to other nodes by now.
-    pub fn is_only_rechecked(&self, index: usize, connected: &BTreeSet<PeerId>) -> bool {
+    pub fn is_only_rechecked(&self, index: usize, connected: &BTreeSet<NodeId>) -> bool {
         connected.len() >= CONNECTED_TARGET
             && self.targets.get(index).is_some_and(|target| target.is_satisfied(connected))
     }
 
-    /// Records the DNS result of a bootstrap address.
-    pub fn on_resolved(
-        &mut self,
-        now: MonotonicUs,
-        index: usize,
-        outcome: &std::io::Result<Vec<Multiaddr>>,
-    ) {
-        let Some(target) = self.targets.get_mut(index) else { return };
-        target.is_resolving = false;
-        target.tried_since.get_or_insert(now);
-        match outcome {
-            Ok(found) if found.is_empty() => target.reason = "it has no address".to_owned(),
-            Ok(_) => {}
-            Err(error) => target.reason = error.to_string(),
+    /// Records that the DNS lookup of a bootstrap address has ended.
+    pub fn on_resolved(&mut self, now: MonotonicUs, index: usize) {
+        if let Some(target) = self.targets.get_mut(index) {
+            target.is_resolving = false;
+            target.tried_since.get_or_insert(now);
         }
     }
 
-    /// Records why dialing a bootstrap address failed.
+    /// Records why resolving or dialing a bootstrap address failed.
     pub fn on_dial_failed(&mut self, index: usize, reason: String) {
         if let Some(target) = self.targets.get_mut(index) {
             target.reason = reason;
@@ -294,7 +286,7 @@ impl AddressBook {
     pub fn unreachable_bootstrap(
         &self,
         now: MonotonicUs,
-        connected: &BTreeSet<PeerId>,
+        connected: &BTreeSet<NodeId>,
         window_us: u64,
     ) -> (Vec<UnreachableBootstrap>, bool) {
         let (mut silent, mut is_trying) = (Vec::new(), false);
@@ -314,7 +306,7 @@ impl AddressBook {
     }
 
     /// Records the peer found at a bootstrap address.
-    pub fn on_bootstrap_connected(&mut self, index: usize, peer: PeerId) {
+    pub fn on_bootstrap_connected(&mut self, index: usize, peer: NodeId) {
         if let Some(target) = self.targets.get_mut(index) {
             target.tried_since = None;
             target.reason = "no response".to_owned();
@@ -326,7 +318,7 @@ impl AddressBook {
     }
 
     /// Resets the backoff of a connected peer of this network.
-    pub fn on_connected(&mut self, peer: &PeerId) {
+    pub fn on_connected(&mut self, peer: &NodeId) {
         if let Some(learned) = self.learned.get_mut(peer) {
             learned.backoff = Backoff::default();
             learned.failures = 0;
@@ -334,9 +326,9 @@ impl AddressBook {
     }
 
     /// Schedules a prompt redial of a disconnected peer.
-    pub fn on_disconnected(&mut self, now: MonotonicUs, peer: &PeerId) {
+    pub fn on_disconnected(&mut self, now: MonotonicUs, peer: &NodeId) {
         if let Some(learned) = self.learned.get_mut(peer) {
-            learned.next = later(now, learned.backoff.next(true));
+            learned.next = later(now, learned.backoff.next(true, &mut self.rng));
         }
         for target in &mut self.targets {
             if target.found.contains(peer) {
@@ -349,7 +341,7 @@ impl AddressBook {
     }
 
     /// Records that a live peer's connection was closed because one side had too many.
-    pub fn on_pruned(&mut self, now: MonotonicUs, peer: &PeerId) {
+    pub fn on_pruned(&mut self, now: MonotonicUs, peer: &NodeId) {
         if let Some(learned) = self.learned.get_mut(peer) {
             learned.next = later(now, BACKOFF_MAX);
         }
@@ -359,7 +351,7 @@ impl AddressBook {
     }
 
     /// Returns the peers to cache, those with the fewest failed dials first.
-    pub fn peers_to_cache(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
+    pub fn peers_to_cache(&self) -> Vec<(NodeId, Vec<OverlayAddress>)> {
         let mut met: Vec<_> = self.learned.iter().collect();
         met.sort_by_key(|(_, learned)| learned.failures);
         met.into_iter().map(|(peer, learned)| (*peer, learned.addresses.clone())).collect()
@@ -377,31 +369,35 @@ fn later(now: MonotonicUs, delay: Duration) -> MonotonicUs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::overlay::tests::new_peer;
+
+    fn book(texts: &[&str], is_name: bool) -> AddressBook {
+        let entries = texts.iter().map(|text| BootstrapEntry { text: (*text).into(), is_name });
+        AddressBook::new(entries.collect(), 1)
+    }
 
     fn at(ms: u64) -> MonotonicUs {
         MonotonicUs(1_000_000 + ms * 1000)
     }
 
-    fn address() -> Vec<Multiaddr> {
-        vec!["/ip4/127.0.0.1/tcp/4001".parse().unwrap()]
+    fn address() -> Vec<OverlayAddress> {
+        vec!["/ip4/127.0.0.1/tcp/4001".into()]
     }
 
     #[test]
     fn redials_bootstrap_only_while_isolated() {
-        let mut address_book =
-            AddressBook::new(&["localhost:1".into(), "what".into(), "/x".into()], &[]);
+        let mut address_book = book(&["localhost:1", "what"], false);
         let (mut attempts, nobody) = (0, BTreeSet::new());
         for ms in (0..600_000).step_by(250) {
             for due in address_book.due(at(ms), &nobody) {
                 let DialAttempt::Bootstrap(index, _) = due else { panic!("{due:?}") };
-                address_book.on_resolved(at(0), index, &Ok(Vec::new()));
+                address_book.on_resolved(at(0), index);
                 attempts += 1;
             }
         }
-        // Two targets ("what" is a name without a port), each dialed at least every 4 seconds but
-        // far less than every round.
+        // Each target is dialed at least every 4 seconds, but far less than every round.
         assert!((300..420).contains(&attempts), "{attempts}");
-        let peer = PeerId::random();
+        let peer = new_peer();
         address_book.on_bootstrap_connected(0, peer);
         address_book.on_bootstrap_connected(1, peer);
         let connected = BTreeSet::from([peer]);
@@ -414,10 +410,9 @@ mod tests {
 
     #[test]
     fn bootstrap_is_unreachable_after_discovery_window() {
-        let addresses = ["a:1", "b:2", "c:3"].map(str::to_owned);
-        let mut address_book = AddressBook::new(&addresses, &[]);
+        let mut address_book = book(&["a:1", "b:2", "c:3"], false);
         let (connected, window_us) = (BTreeSet::new(), 5_000_000);
-        let silent = |address_book: &AddressBook, ms, connected: &BTreeSet<PeerId>| {
+        let silent = |address_book: &AddressBook, ms, connected: &BTreeSet<NodeId>| {
             let (silent, is_trying) =
                 address_book.unreachable_bootstrap(at(ms), connected, window_us);
             let silent = silent.into_iter().map(|silent| (silent.address, silent.reason));
@@ -426,7 +421,7 @@ mod tests {
         // Slow DNS resolution does not shorten the window.
         assert_eq!(silent(&address_book, 9_000, &connected), (vec![], true));
         for index in 0..3 {
-            address_book.on_resolved(at(9_000), index, &Ok(address()));
+            address_book.on_resolved(at(9_000), index);
         }
         address_book.mark_self(2);
         address_book.on_dial_failed(1, "refused".to_owned());
@@ -434,7 +429,7 @@ mod tests {
         let both = ["a:1", "b:2"].map(str::to_owned);
         let both = both.into_iter().zip(["no response", "refused"].map(str::to_owned)).collect();
         assert_eq!(silent(&address_book, 14_000, &connected), (both, false));
-        let peer = PeerId::random();
+        let peer = new_peer();
         address_book.on_bootstrap_connected(1, peer);
         let (left, is_trying) = silent(&address_book, 14_000, &BTreeSet::from([peer]));
         assert_eq!((left.len(), is_trying), (1, false));
@@ -445,34 +440,33 @@ mod tests {
     #[test]
     fn pruned_bootstrap_is_redialed_only_after_a_loss_or_with_few_peers() {
         let pruned = || {
-            let (mut address_book, hub) =
-                (AddressBook::new(&["a:1".into()], &[]), PeerId::random());
+            let (mut address_book, hub) = (book(&["a:1"], false), new_peer());
             address_book.on_bootstrap_connected(0, hub);
             address_book.on_pruned(at(0), &hub);
             address_book
         };
-        let many: BTreeSet<_> = (0..CONNECTED_TARGET).map(|_| PeerId::random()).collect();
+        let many: BTreeSet<_> = (0..CONNECTED_TARGET).map(|_| new_peer()).collect();
         let mut address_book = pruned();
         assert!((0..3_600_000).step_by(250).all(|ms| address_book.due(at(ms), &many).is_empty()));
         assert_eq!(address_book.unreachable_bootstrap(at(3_600_000), &many, 1), (vec![], false));
-        address_book.on_disconnected(at(3_600_000), &PeerId::random());
+        address_book.on_disconnected(at(3_600_000), &new_peer());
         assert_eq!(address_book.due(at(3_630_000), &many).len(), 1);
 
-        let (mut address_book, few) = (pruned(), BTreeSet::from([PeerId::random()]));
+        let (mut address_book, few) = (pruned(), BTreeSet::from([new_peer()]));
         assert!(address_book.due(at(14_999), &few).is_empty());
         assert_eq!(address_book.due(at(15_000), &few).len(), 1);
     }
 
     #[test]
     fn dns_name_is_resolved_again_while_connected() {
-        let mut address_book = AddressBook::new(&[], &["localhost".into()]);
-        let peer = PeerId::random();
+        let mut address_book = book(&["localhost"], true);
+        let peer = new_peer();
         let connected = BTreeSet::from([peer]);
         address_book.on_bootstrap_connected(0, peer);
         let mut lookups = 0;
         for ms in (0..300_000).step_by(250) {
             for _ in address_book.due(at(ms), &connected) {
-                address_book.on_resolved(at(0), 0, &Ok(Vec::new()));
+                address_book.on_resolved(at(0), 0);
                 lookups += 1;
             }
         }
@@ -481,8 +475,8 @@ mod tests {
 
     #[test]
     fn dead_peer_backs_off_until_relearned() {
-        let mut address_book = AddressBook::default();
-        let (gone, other) = (PeerId::random(), PeerId::random());
+        let mut address_book = book(&[], false);
+        let (gone, other) = (new_peer(), new_peer());
         address_book.learn(at(0), gone, address(), 0);
         let connected = BTreeSet::from([other]);
         let dials = (0..3_600_000).step_by(250);
@@ -501,12 +495,12 @@ mod tests {
 
     #[test]
     fn full_address_book_evicts_most_failed_peer() {
-        let mut address_book = AddressBook::default();
-        let first = PeerId::random();
+        let mut address_book = book(&[], false);
+        let first = new_peer();
         address_book.learn(at(0), first, address(), 0);
         address_book.due(at(0), &BTreeSet::new());
         for _ in 0..200 {
-            address_book.learn(at(1), PeerId::random(), address(), 0);
+            address_book.learn(at(1), new_peer(), address(), 0);
         }
         assert_eq!(address_book.learned.len(), LEARNED_MAX);
         assert!(!address_book.learned.contains_key(&first));

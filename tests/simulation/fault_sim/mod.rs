@@ -1,0 +1,169 @@
+//! Networks of 9 to 30 nodes under random faults, while clients check the guarantees.
+
+mod bank;
+mod clients;
+mod creates;
+mod injector;
+#[path = "../../support/linearizability.rs"]
+mod linearizability;
+mod registers;
+mod setup;
+mod watchers;
+
+use std::{collections::BTreeMap, num::NonZero, panic, thread, time::Duration};
+
+use parking_lot::Mutex;
+use rand::{TryRngCore as _, rngs::OsRng};
+
+use self::{
+    bank::Bank, clients::Clients, creates::Creates, injector::Injector, registers::Registers,
+    watchers::Watchers,
+};
+use crate::{World, network::Conditions, until};
+use nomad_ports::{
+    Holders as _,
+    planted::{self, PlantedBug},
+};
+
+/// As in the binary.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// Time for which faults are injected.
+const FAULTS_DURATION: Duration = Duration::from_secs(25);
+/// Time that a network without faults has to settle.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// A node that may be partitioned waits five minutes before it evicts a peer.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(420);
+
+/// What a run has done.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Summary {
+    digest: u64,
+    /// The number of faults and of responses, by kind.
+    counts: BTreeMap<&'static str, u64>,
+}
+
+fn run_seed(seed: u64) -> Result<Summary, String> {
+    let side_ms = [0.0, 4.0, 20.0, 80.0][seed as usize % 4];
+    let conditions = Conditions { base_ms: 1.0, side_ms, jitter: 0.5, loss: 0.0 };
+    let result = panic::catch_unwind(|| crate::run(seed, conditions, scenario));
+    result.unwrap_or_else(|_| Err("it has panicked".to_owned()))
+}
+
+async fn scenario(world: World) -> Result<Summary, String> {
+    let config = setup::start_network(&world).await?;
+    let clients = Clients::new(&world);
+    let (registers, bank) = (Registers::start(&clients), Bank::start(&clients).await?);
+    let (creates, watchers) = (Creates::start(&clients).await?, Watchers::start(&clients));
+    Injector::new(&clients, &creates, config).run(FAULTS_DURATION).await?;
+    clients.stop().await;
+    clients.result()?;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await?;
+    registers.check().await?;
+    bank.check().await?;
+    creates.check().await?;
+    watchers.check().await?;
+    until(EVICTION_TIMEOUT, || check_evicted(&world)).await?;
+    clients.result()?;
+    Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
+}
+
+/// Checks that no routing table has a dead node.
+fn check_evicted(world: &World) -> Result<(), String> {
+    for dead in world.machines().iter().filter(|machine| !machine.is_running()) {
+        let knows = |node: &nomad_node::Node| {
+            node.overlay().known_peers().borrow().contains(dead.id().unwrap())
+        };
+        if let Some(machine) = world.running().iter().find(|it| it.read(knows) == Some(true)) {
+            return Err(format!("{} has not evicted the dead {}", machine.host, dead.host));
+        }
+    }
+    Ok(())
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// Runs seeds on all cores, and returns the sums of their counts.
+fn check_seeds(seeds: Vec<u64>) -> BTreeMap<&'static str, u64> {
+    let (seeds, results) = (Mutex::new(seeds.into_iter()), Mutex::new(Vec::new()));
+    let next = || seeds.lock().next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    let result =
+                        run_seed(seed).inspect_err(|error| println!("NOMAD_SEED={seed}: {error}"));
+                    results.lock().push(result.map_err(|_| seed));
+                }
+            });
+        }
+    });
+    let (results, mut counts) = (results.into_inner(), BTreeMap::new());
+    for (kind, count) in results.iter().flatten().flat_map(|summary| &summary.counts) {
+        *counts.entry(*kind).or_default() += count;
+    }
+    println!("{} seeds: {counts:?}", results.len());
+    let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    assert!(failed.is_empty(), "these values of NOMAD_SEED fail: {failed:?}");
+    counts
+}
+
+#[test]
+fn guarantees_hold_under_random_faults() {
+    let is_long = number("NOMAD_LONG").is_some();
+    let counts = check_seeds(match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
+        (Some(seed), _) => vec![seed],
+        (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
+        _ => (0..if is_long { 16 } else { 4 }).collect(),
+    });
+    assert!(counts["succeeded"] > counts["unavailable"], "the checks had too little to check");
+    if is_long {
+        let missing: Vec<_> =
+            injector::KINDS.iter().filter(|kind| !counts.contains_key(*kind)).collect();
+        assert!(missing.is_empty(), "no seed has injected {missing:?}");
+    }
+}
+
+#[test]
+fn seed_gives_the_same_run_twice() {
+    let first = run_seed(1).unwrap();
+    // Another thread has other hash keys and thread-local caches.
+    assert_eq!(thread::spawn(|| run_seed(1)).join().unwrap().unwrap(), first);
+}
+
+/// Checks that one of twelve seeds finds a bug, with a message that contains one of `symptoms`. Any change
+/// of the nodes changes all runs, so `first_seed` only saves time.
+fn check_is_caught(bug: PlantedBug, first_seed: u64, symptoms: &[&str]) {
+    if !planted::IS_AVAILABLE {
+        return println!("SKIPPED: a release build has no planted bugs");
+    }
+    planted::plant(Some(bug));
+    let failure = (first_seed..first_seed + 12)
+        .find_map(|seed| run_seed(seed).err().map(|error| (seed, error)));
+    planted::plant(None);
+    let (seed, error) = failure.expect("a seed finds the bug");
+    println!("seed {seed}: {error}");
+    assert!(symptoms.iter().any(|symptom| error.contains(symptom)), "{error}");
+}
+
+#[test]
+fn dropped_waiter_reported_as_unavailable_is_caught() {
+    check_is_caught(
+        PlantedBug::DroppedWaiterIsUnavailable,
+        2,
+        &["was refused, but", "not linearizable"],
+    );
+}
+
+#[test]
+fn restarted_node_that_forgets_groups_is_caught() {
+    check_is_caught(PlantedBug::RestartForgetsGroups, 1, &["is called complete, but"]);
+}
+
+#[test]
+fn dead_peer_that_is_never_evicted_is_caught() {
+    check_is_caught(PlantedBug::DeadPeersStay, 4, &["has not evicted"]);
+}
