@@ -306,9 +306,10 @@ impl Worker for MembershipActor {
             MembershipMsg::Link(LinkEvent::Down { node, .. }) => MembershipEvent::LinkDown(node),
             // The step publishes the new clock status in the view.
             MembershipMsg::Link(LinkEvent::Clock) => MembershipEvent::Tick,
-            MembershipMsg::LogChanged(log) => {
-                self.log = log.clone();
-                MembershipEvent::LogChanged(log)
+            // The message's state is only for the trace: `sync_log_state` may have read a later one.
+            MembershipMsg::LogChanged(_) => {
+                self.log = self.args.log.borrow().clone();
+                MembershipEvent::LogChanged(self.log.clone())
             }
             MembershipMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
