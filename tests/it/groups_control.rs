@@ -17,7 +17,7 @@ use nomad_proto::{
         PositionUpdateRequest, VirtualPosition,
     },
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt as _;
 
@@ -412,8 +412,15 @@ async fn migrate_to_full_group_is_refused() {
         assert!(output.contains("no free slot") && output.contains(&there.id), "{output}");
     }
     let after = cluster.wait_for_group([0, 2], CONVERGE_TIMEOUT).await;
-    assert_eq!((&after.group, after.epoch), (&before.group, before.epoch));
-    assert_eq!(cluster.wait_for_group([1], CONVERGE_TIMEOUT).await.epoch, there.epoch);
+    assert_eq!(after.group, before.group);
+    assert_eq!(cluster.wait_for_group([1], CONVERGE_TIMEOUT).await.group, there.group);
+    // The epochs themselves may still rise, while the two groups form a network.
+    for (number, view) in [(0, &before), (1, &there), (2, &before)] {
+        let lines = cluster.node(number).output().json_lines();
+        let is_change =
+            |line: &&Value| line["joint"] == true && line["epoch"].as_u64() > Some(view.epoch);
+        assert_eq!(lines.iter().find(is_change), None, "a membership change at node {number}");
+    }
 }
 
 /// Any member forwards `migrate`, for itself or another member, to its super-peer.
