@@ -203,16 +203,7 @@ impl Node {
     /// # Errors
     /// The error names what is unusable and how to fix it. Nothing is left running.
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
-        let dir = options.config.node.data_dir.clone();
-        let retry_options = options.rejoin_as_new.then(|| options.clone());
-        match (Self::open_boxed(options).await, retry_options) {
-            (Err(error), Some(options)) if error.is_unusable_state() => {
-                let aside = DataDir::lock(dir.as_deref())?.set_aside()?;
-                warn!(reason = %error, aside = %aside.display(), "{SET_ASIDE}");
-                Self::open_boxed(options).await
-            }
-            (begun, _) => begun,
-        }
+        Self::open_boxed(options).await
     }
 
     /// Boxed, so that startup is compiled once in this crate and not in every program that embeds a
@@ -223,6 +214,23 @@ impl Node {
 
     async fn open(options: StartOptions) -> Result<Self, StartError> {
         let data_dir = DataDir::lock(options.config.node.data_dir.as_deref())?;
+        let retry_options = options.rejoin_as_new.then(|| options.clone());
+        let mut node = match (Self::open_in(&data_dir, options).await, retry_options) {
+            (Err(error), Some(options)) if error.is_unusable_state() => {
+                let aside = data_dir.set_aside()?;
+                warn!(reason = %error, aside = %aside.display(), "{SET_ASIDE}");
+                Self::open_in(&data_dir, options).await?
+            }
+            (opened, _) => opened?,
+        };
+        if let Err(error) = node.data_dir.insert(data_dir).publish(&node.addresses) {
+            node.stop().await;
+            return Err(error.into());
+        }
+        Ok(node)
+    }
+
+    async fn open_in(data_dir: &DataDir, options: StartOptions) -> Result<Self, StartError> {
         let ports = NodePorts::of_system(data_dir.path());
         if options.rejoin_as_new
             && let Some(reason) = boot::refusal(&ports)?
@@ -230,12 +238,7 @@ impl Node {
             let aside = data_dir.set_aside()?;
             warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
         }
-        let mut node = Self::start_with(options, ports).await?;
-        if let Err(error) = node.data_dir.insert(data_dir).publish(&node.addresses) {
-            node.stop().await;
-            return Err(error.into());
-        }
-        Ok(node)
+        Self::start_with(options, ports).await
     }
 
     /// Starts a node on the given ports.
