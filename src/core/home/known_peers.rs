@@ -6,11 +6,13 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::holder_message::HOLDERS;
+use super::{holder_message::HOLDERS, overlay_read::WAVE_NODES};
 use crate::model::{node_id::NodeId, object::ObjectId};
 
 /// Kademlia bucket size. A bucket that is not full contains all nodes at its distance.
 pub const BUCKET: usize = 20;
+/// Result size of a lookup of holders. libp2p dials nearly three times as many nodes as it is to find.
+pub const LOOKUP_NODES: usize = WAVE_NODES;
 
 /// So many nodes, or this fraction of a larger network, may leave at once without a partition being
 /// suspected.
@@ -85,8 +87,8 @@ impl KnownPeers {
     }
 }
 
-/// The result of a Kademlia lookup. It contains all nodes of a subtree of the key space, so it
-/// serves every id in that subtree.
+/// The result of a Kademlia lookup. It contains all nodes of a subtree of the key space. If those
+/// are more than an object has holders, it serves every id in that subtree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Neighborhood {
     key: Hash,
@@ -96,14 +98,22 @@ pub struct Neighborhood {
 }
 
 impl Neighborhood {
-    /// Takes the result of a lookup of the [`BUCKET`] nodes closest to `id`; `None` if it is empty.
+    /// Takes the result of a lookup of the [`LOOKUP_NODES`] closest to `id`; `None` if it is empty.
     pub fn new(id: &ObjectId, found: impl IntoIterator<Item = NodeId>) -> Option<Self> {
         let key = sha256(id.as_str().as_bytes());
         let nodes: Vec<_> =
             found.into_iter().map(|node| (node, sha256(&node.peer_id_bytes()))).collect();
-        let farthest = nodes.iter().map(|(_, hash)| common_prefix_bits(&key, hash)).min()?;
-        // A full result may omit nodes that share as many bits as its farthest one.
-        Some(Self { key, prefix_bits: farthest + u32::from(nodes.len() >= BUCKET), nodes })
+        let shared_bits = || nodes.iter().map(|(_, hash)| common_prefix_bits(&key, hash));
+        let farthest = shared_bits().min()?;
+        let prefix_bits = if nodes.len() < LOOKUP_NODES {
+            farthest
+        } else if shared_bits().filter(|bits| *bits > farthest).count() > HOLDERS {
+            // A full result may omit nodes that share as many bits as its farthest one.
+            farthest + 1
+        } else {
+            common_prefix_bits(&key, &key)
+        };
+        Some(Self { key, prefix_bits, nodes })
     }
 
     /// Returns the first of `lookups` that serves an id.
@@ -228,13 +238,13 @@ mod tests {
         let (mut lookups, mut right) = (Vec::<Neighborhood>::new(), 0);
         for id in ids() {
             if Neighborhood::covering(&id, &lookups).is_none() {
-                let found = network.by_distance(&id, None).into_iter().take(BUCKET);
+                let found = network.by_distance(&id, None).into_iter().take(LOOKUP_NODES);
                 lookups.extend(Neighborhood::new(&id, found));
             }
             let guess = stranded.by_distance(&id, Neighborhood::covering(&id, &lookups));
             right += usize::from(guess[..HOLDERS] == network.holders(&id));
         }
-        assert!(lookups.len() <= 32 && right >= 195, "{} lookups, {right} right", lookups.len());
+        assert!(lookups.len() <= 100 && right == 200, "{} lookups, {right} right", lookups.len());
     }
 
     #[test]

@@ -19,9 +19,12 @@ pub(super) const PARTITION_GRACE_US: u64 = 300_000_000;
 const PROBE_TIMEOUT_US: u64 = 3_000_000;
 /// Interval for redialing absent peers and probing connected ones.
 const PROBE_INTERVAL_US: u64 = 2_000_000;
-/// With many connections, the interval of probes is this much per peer. Overload makes peers absent,
-/// so the probes must not add to it.
+/// With many connections, the interval of probes is this much per probed peer. Overload makes peers
+/// absent, so the probes must not add to it.
 const PROBE_GAP_US: u64 = 250_000;
+/// Size of the sample of connected peers that is probed. In a large network some peer is nearly
+/// always absent.
+const PROBED_MAX: usize = 16;
 
 struct AbsentPeer {
     since: MonotonicUs,
@@ -59,15 +62,19 @@ impl OverlayPolicy {
         if self.absence.peers.is_empty() {
             return;
         }
-        let interval_us = PROBE_INTERVAL_US.max(self.peers.len() as u64 * PROBE_GAP_US);
-        // Partition detection needs to know whether the connected peers respond.
+        // Partition detection needs to know whether the connected peers respond. Ids are random, so
+        // those that follow this node's are a fair sample, and a different one for each node.
+        let following = self.connected.range(self.node..).chain(self.connected.range(..self.node));
+        let sample: Vec<_> = following.take(PROBED_MAX).copied().collect();
+        let interval_us = PROBE_INTERVAL_US.max(sample.len() as u64 * PROBE_GAP_US);
         if now >= self.absence.probe_at {
             self.absence.probe_at = now.plus_us(interval_us);
-            self.effects.extend(self.connected.iter().copied().map(OverlayEffect::Probe));
+            self.effects.extend(sample.iter().copied().map(OverlayEffect::Probe));
         }
-        let connected = self.connected.iter().filter_map(|node| self.peers.get(node));
+        let probed = sample.iter().filter_map(|node| self.peers.get(node));
         let window_us = interval_us + PROBE_TIMEOUT_US;
-        let reachable = connected.filter(|peer| now.since(peer.responded_at) < window_us).count();
+        let responded = probed.filter(|peer| now.since(peer.responded_at) < window_us).count();
+        let reachable = (responded * self.connected.len()).checked_div(sample.len()).unwrap_or(0);
         let unreachable = self.connected.len() - reachable + self.absence.peers.len();
         let grace_us = if is_partitioned(reachable, unreachable) {
             PARTITION_GRACE_US

@@ -178,7 +178,7 @@ pub enum OverlayEffect {
     Swarm(SwarmCommand),
     /// Look up the `count` nodes closest to a key, only to refresh the routing table.
     Refresh {
-        key: u64,
+        key: Vec<u8>,
         count: usize,
     },
     /// Send a holder request that does nothing.

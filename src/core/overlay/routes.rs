@@ -14,8 +14,8 @@ const COVERED_PEERS: usize = BUCKET - 4;
 /// Warm-up after the first contact, unless the Kademlia bootstrap ends earlier. Until then the node
 /// names no holders, because it may know the wrong ones.
 const WARMUP_US: u64 = 5_000_000;
-/// Result size of a refresh by a node with more than [`BUCKET`] connections. libp2p asks some 55 nodes
-/// to find 20, and in a large network it must dial nearly all of them.
+/// A node with more than [`BUCKET`] connections refreshes only this many of its nearest neighbours.
+/// In a large network a lookup of a random key dials dozens of nodes, to fill buckets that are full.
 const REFRESHED_PEERS: usize = 3;
 
 /// Returns whether a bootstrap can skip a bucket, given the number of peers in it, and in it and all
@@ -54,7 +54,7 @@ impl Routes {
 }
 
 impl OverlayPolicy {
-    /// Looks up one random key, whose cost is bounded. Every bucket is refreshed only after a peer
+    /// Makes one lookup, whose cost is bounded. Every bucket is refreshed only after a peer
     /// was lost.
     pub(super) fn refresh_routes(&mut self, now: Now) {
         let routes = &mut self.routes;
@@ -62,10 +62,13 @@ impl OverlayPolicy {
             return;
         }
         routes.refresh_at = now.monotonic.plus_us(routes.refresh_interval_us);
-        let count = if self.connected.len() > BUCKET { REFRESHED_PEERS } else { BUCKET };
+        let (key, count) = match self.connected.len() > BUCKET {
+            true => (self.node.peer_id_bytes(), REFRESHED_PEERS),
+            false => (now.entropy.to_be_bytes().to_vec(), BUCKET),
+        };
         self.effects.push(match std::mem::take(&mut routes.has_lost_peer) {
             true => OverlayEffect::Swarm(SwarmCommand::Bootstrap),
-            false => OverlayEffect::Refresh { key: now.entropy, count },
+            false => OverlayEffect::Refresh { key, count },
         });
     }
 

@@ -6,13 +6,15 @@
 use super::{OverlayEffect, OverlayPolicy, SyncProgress, SyncStep};
 use crate::{
     group::{advert::ADVERTS_MAX, advert_cache::SUPER_PEERS_MAX},
+    home::known_peers::BUCKET,
     model::{node_id::NodeId, time::MonotonicUs},
     state_machine::Now,
 };
 
 /// Interval between comparisons with a random peer.
 const INTERVAL_US: u64 = 15_000_000;
-/// Minimum interval between comparisons with new peers.
+/// Minimum interval between comparisons with new peers. A node with more than [`BUCKET`] connections
+/// keeps to [`INTERVAL_US`]: every lookup brings it new ones.
 const GAP_US: u64 = 1_000_000;
 /// Delay after a failed exchange.
 const RETRY_US: u64 = 3_000_000;
@@ -59,7 +61,8 @@ impl OverlayPolicy {
     fn next_sync_peer(&mut self, now: Now) -> Option<NodeId> {
         let (sync, at) = (&mut self.sync, now.monotonic);
         let is_early = sync.started_at.is_some_and(|started| at.since(started) < GAP_US);
-        if is_early || (sync.new_peer.is_none() && at < sync.next_at) {
+        let is_prompt = sync.new_peer.is_some() && self.connected.len() <= BUCKET;
+        if is_early || (!is_prompt && at < sync.next_at) {
             return None;
         }
         let new_peer = sync.new_peer.take().filter(|node| self.connected.contains(node));

@@ -155,3 +155,29 @@ fn search_asks_twenty_peers_once_and_three_for_relayed_adverts() {
     assert_eq!((asked.len(), BTreeMap::from_iter(asked.clone()).len()), (20, 20));
     assert_eq!(asked.iter().filter(|(_, wants_relayed)| *wants_relayed).count(), 3);
 }
+
+#[test]
+fn absence_is_judged_by_a_sample_of_the_connections() {
+    let mut fixture = Fixture::with_peers(45);
+    fixture.run(60);
+    fixture.step(OverlayEvent::Closed { node: fixture.peers[0] });
+    let probed = fixture.run(9).into_iter().filter_map(|effect| match effect {
+        OverlayEffect::Probe(node) => Some(node),
+        _ => None,
+    });
+    assert_eq!(probed.collect::<BTreeSet<_>>().len(), 16);
+}
+
+#[test]
+fn only_a_node_with_few_connections_compares_adverts_with_each_new_peer() {
+    for (peers, is_compared) in [(5, true), (30, false)] {
+        let mut fixture = Fixture::with_peers(peers);
+        fixture.step(OverlayEvent::Synced(SyncProgress::Done));
+        fixture.now = fixture.now.plus_us(2_000_000);
+        let node = new_peer();
+        fixture.step(OverlayEvent::Connected { node, bootstrap: None });
+        let effects = fixture.step(OverlayEvent::Identified { node, addresses: Vec::new() });
+        let is_sync = |effect: &OverlayEffect| matches!(effect, OverlayEffect::Sync { .. });
+        assert_eq!(effects.iter().any(is_sync), is_compared, "with {peers} peers");
+    }
+}

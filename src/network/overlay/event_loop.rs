@@ -212,11 +212,7 @@ impl SwarmLoop {
                 if PlantedBug::DeadPeersStay.is_planted() => {}
             OverlayEffect::Swarm(command) => self.swarm.execute(command),
             OverlayEffect::Refresh { key, count } => {
-                self.swarm.find_closest(
-                    self.last_ticket.issue(),
-                    key.to_be_bytes().to_vec(),
-                    count,
-                );
+                self.swarm.find_closest(self.last_ticket.issue(), key, count);
             }
             OverlayEffect::Probe(node) => self.probe(node),
             OverlayEffect::RequestClose(node) => {

@@ -15,7 +15,7 @@ use super::{
 use nomad_core::{
     home::{
         holder_message::HolderRequest,
-        known_peers::{BUCKET, KnownPeers, Neighborhood},
+        known_peers::{KnownPeers, LOOKUP_NODES, Neighborhood},
     },
     model::{node_id::NodeId, object::ObjectId},
     overlay::OverlayEvent,
@@ -46,7 +46,7 @@ impl SwarmLoop {
             match self.shared.holders.next_call() {
                 Some(HolderCall::Find(id, reply)) => {
                     let ticket = self.last_ticket.issue();
-                    self.swarm.find_closest(ticket, id.as_str().as_bytes().to_vec(), BUCKET);
+                    self.swarm.find_closest(ticket, id.as_str().as_bytes().to_vec(), LOOKUP_NODES);
                     self.holder_state.lookups.insert(ticket, (id, reply));
                 }
                 Some(HolderCall::Ask(node, packet, reply)) => {

@@ -22,6 +22,10 @@ use nomad_runtime::RequestContext;
 /// The minimum time that a read waits for the home before it also asks for copies. They may be
 /// stale, and finding them takes several requests.
 const HOME_HEDGE_MIN: Duration = Duration::from_millis(50);
+/// Between distant nodes it waits this many round trips, up to a limit. A first read takes about a
+/// dozen, to open links to the directory and to the home. A search for copies takes more.
+const HOME_HEDGE_ROUND_TRIPS: u32 = 16;
+const HOME_HEDGE_MAX: Duration = Duration::from_secs(2);
 /// The time that a read waits for one replica in the cached home before it asks for a quorum.
 const REPLICA_TIMEOUT: Duration = Duration::from_millis(500);
 /// The further time that a read waits for the home before it uses a last resort.
@@ -40,7 +44,8 @@ impl ReadPath {
         id: &ObjectId,
         mode: RetrievalMode,
     ) -> Result<RemoteRead, ServiceError> {
-        let hedge = self.home_hedge.delay().max(HOME_HEDGE_MIN);
+        let round_trips = HOME_HEDGE_ROUND_TRIPS * self.median_round_trip();
+        let hedge = self.home_hedge.delay().max(round_trips).clamp(HOME_HEDGE_MIN, HOME_HEDGE_MAX);
         // A node that is no replica cannot tell whether its own group has the object.
         if !self.homes.is_known_remote(id) && !self.is_replica(id, &self.view.load()) {
             let in_group = self.read_in_group(cx, id, mode, AbsenceQuorum::One);
@@ -64,6 +69,14 @@ impl ReadPath {
         let read = hedged(at_home, hedge, fallback).await?;
         self.session.record_remote_read(id, &read.0, wall);
         Ok(read)
+    }
+
+    /// Returns the median round trip of the links' heartbeats, which includes no processing time.
+    fn median_round_trip(&self) -> Duration {
+        let links = self.transport.link_stats().into_iter();
+        let mut times_us: Vec<_> = links.filter_map(|it| Some(it.clock?.round_trip_us)).collect();
+        times_us.sort_unstable();
+        Duration::from_micros(times_us.get(times_us.len() / 2).copied().unwrap_or_default())
     }
 
     /// Serves another group's fast read from one replica, if that has the object.
