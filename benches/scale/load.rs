@@ -3,11 +3,23 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::fleet::Fleet;
-use nomad_core::model::{change::Condition, time::Expiry};
+use nomad_core::{
+    home::{
+        holder_message::{HolderRequest, HolderResponse},
+        overlay_read::WAVE_NODES,
+    },
+    model::{change::Condition, object::ObjectId, time::Expiry},
+};
+use nomad_node::Node;
+use nomad_ports::Holders as _;
 use nomad_service::{ReadOptions, WriteOptions};
 
 const OBJECT_BYTES: usize = 1_024;
@@ -20,6 +32,11 @@ const READ_INTERVAL: Duration = Duration::from_secs(20);
 const LOCAL_SHARE: f64 = 0.8;
 /// An object is checked, and then left alone, this long before it expires.
 const AUDIT_LEAD: Duration = Duration::from_secs(40);
+/// The published copies of every so many objects are searched for, this long after the create.
+const COPY_CHECK_EVERY: usize = 20;
+const COPY_CHECK_DELAY: Duration = Duration::from_secs(30);
+/// The time that the search has.
+const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// As the client libraries do, a client repeats a safe request at another node.
 const ATTEMPTS: u32 = 4;
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
@@ -40,6 +57,8 @@ pub struct Results {
     pub audits: Outcomes,
     pub lost: usize,
     pub lost_with_group: usize,
+    /// Searches for an object's published copies, such as an adoption makes.
+    pub copy_checks: Outcomes,
 }
 
 pub struct Load {
@@ -77,7 +96,7 @@ impl Load {
         let (mut objects, mut next) = (JoinSet::new(), world.elapsed());
         while next < load.end {
             sleep(next.saturating_sub(world.elapsed())).await;
-            objects.spawn(Arc::clone(&load).live(format!("object:{}", objects.len())));
+            objects.spawn(Arc::clone(&load).live(objects.len()));
             next += world.random.exponential(CREATE_INTERVAL / fleet.size() as u32);
         }
         objects.join_all().await;
@@ -85,7 +104,8 @@ impl Load {
     }
 
     /// Creates an object, reads and updates it, and checks it before it expires.
-    async fn live(self: Arc<Self>, id: String) {
+    async fn live(self: Arc<Self>, number: usize) {
+        let id = format!("object:{number}");
         let (world, (origin, creator)) = (&self.fleet.world, self.fleet.pick(None));
         let home = creator.group().map(|group| group.name.clone()).unwrap_or_default();
         let expires_at = Expiry::after(world.wall(), OBJECT_LIFETIME.as_secs());
@@ -95,6 +115,11 @@ impl Load {
         self.results.lock().creates.record(latency);
         if latency.is_none() {
             return;
+        }
+        if number.is_multiple_of(COPY_CHECK_EVERY)
+            && world.elapsed() + COPY_CHECK_DELAY + COPY_CHECK_TIMEOUT < self.end
+        {
+            tokio::spawn(Arc::clone(&self).check_copies(ObjectId::parse(&object.id).unwrap()));
         }
         let rate = |interval: Duration| 1.0 / interval.as_secs_f64();
         let both = rate(READ_INTERVAL) + rate(UPDATE_INTERVAL);
@@ -157,6 +182,16 @@ impl Load {
         self.results.lock().reads.record(is_found.then(|| self.fleet.world.elapsed() - began));
     }
 
+    async fn check_copies(self: Arc<Self>, id: ObjectId) {
+        sleep(COPY_CHECK_DELAY).await;
+        let (began, (_, machine)) = (self.fleet.world.elapsed(), self.fleet.pick(None));
+        let search = machine.call(|node| timeout(COPY_CHECK_TIMEOUT, has_copy(node, id)));
+        if let Some(found) = search.await {
+            let latency = (found == Ok(true)).then(|| self.fleet.world.elapsed() - began);
+            self.results.lock().copy_checks.record(latency);
+        }
+    }
+
     async fn audit(&self, object: &Object, home: &str) {
         let began = self.fleet.world.elapsed();
         for attempt in 0..ATTEMPTS {
@@ -179,4 +214,19 @@ impl Load {
         }
         self.results.lock().audits.record(None);
     }
+}
+
+/// Returns whether one of the nodes closest to an object has a copy of it.
+async fn has_copy(node: Arc<Node>, id: ObjectId) -> bool {
+    let mut closest = node.overlay().closest(&id).await;
+    while closest.is_guess {
+        sleep(Duration::from_secs(2)).await;
+        closest = node.overlay().closest(&id).await;
+    }
+    let asks = closest.nodes.into_iter().take(WAVE_NODES).map(|holder| {
+        let request = HolderRequest::Lookup { id: id.clone(), with_value: false };
+        node.overlay().ask(holder, request, Duration::from_secs(2))
+    });
+    let responses = join_all(asks).await;
+    responses.iter().any(|it| matches!(it, Ok(HolderResponse::Known { record: Some(_), .. })))
 }

@@ -50,7 +50,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(GROUP_SIZE as i64..=100_000))]
     nodes: Vec<u32>,
     /// Virtual time of the load
-    #[arg(long, default_value_t = 300)]
+    #[arg(long, default_value_t = 120)]
     seconds: u64,
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -140,12 +140,14 @@ async fn measure_load(world: World, nodes: usize, duration: Duration) {
     println!(
         "load, {nodes} nodes for {duration:?}: {deaths} nodes and {lost_groups} groups have died\n  \
          fast reads: {}\n  safe writes: {}\n    creates: {}\n    updates: {}\n  audits: {}\n  \
+         searches for published copies: {}\n  \
          acknowledged writes lost: {}, and {} in groups that died\n  traffic: {}",
         describe(&mut results.reads),
         describe(&mut writes),
         describe(&mut results.creates),
         describe(&mut results.updates),
         describe(&mut results.audits),
+        describe(&mut results.copy_checks),
         results.lost,
         results.lost_with_group,
         rates.describe(),
@@ -189,7 +191,7 @@ fn main() {
     idle_sizes.sort_unstable();
     // Each run has one thread. The load gets a core of its own.
     let rates: Vec<_> = std::thread::scope(|scope| {
-        scope.spawn(|| sizes(Part::Load, &[100]).into_iter().for_each(load));
+        scope.spawn(|| sizes(Part::Load, &[1_000]).into_iter().for_each(load));
         for nodes in sizes(Part::Calibration, &[10, 30, 60]).into_iter().map(|groups| 5 * groups) {
             let rates = nomad_simulation::run(seed, Conditions::LOOPBACK, async |world| {
                 Fleet::start_small_groups(&world, nodes).await.unwrap();

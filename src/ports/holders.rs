@@ -20,12 +20,21 @@ use nomad_core::{
     model::{node_id::NodeId, object::ObjectId},
 };
 
+/// The nodes near an object in the key space.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClosestNodes {
+    /// The reachable nodes, including this one, closest first. The object's holders are the first
+    /// [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) of them outside its home. Empty if
+    /// this node has not met any other yet.
+    pub nodes: Vec<NodeId>,
+    /// Whether a lookup has not ended in time, so that closer nodes may be missing. It continues,
+    /// and a later call gets its result.
+    pub is_guess: bool,
+}
+
 /// Client for the holders of all objects.
 pub trait Holders: Send + Sync + 'static {
-    /// Returns the reachable nodes, including this one, closest to an object first. Its holders are
-    /// the first [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) of them outside its home.
-    /// Empty if this node has not met any other yet.
-    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
+    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, ClosestNodes>;
 
     /// Sends a request to a holder, which may be this node. The holder persists any change before
     /// it responds. A long request or response travels in chunks, and `limit` applies to each.

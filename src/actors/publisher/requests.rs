@@ -17,7 +17,7 @@ use nomad_core::{
     },
     model::node_id::NodeId,
 };
-use nomad_ports::Clock;
+use nomad_ports::{Clock, holders::ClosestNodes};
 
 /// Timeout of a request to a holder.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,9 +46,9 @@ impl PublisherArgs {
         let (mut results, mut tallies) = (Results::new(), BTreeMap::new());
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
         for Publication { record, up_to_date, other_home } in publications {
-            let closest = self.holders.closest(&record.id).await.into_iter();
+            let ClosestNodes { nodes, is_guess } = self.holders.closest(&record.id).await;
             let mut holders: Vec<_> =
-                closest.filter(|node| !is_member(&view, node)).take(HOLDERS).collect();
+                nodes.into_iter().filter(|node| !is_member(&view, node)).take(HOLDERS).collect();
             if holders.is_empty() {
                 results.push((record.id, PublishResult::Failed));
                 continue;
@@ -56,7 +56,7 @@ impl PublisherArgs {
             holders.retain(|node| !up_to_date.contains(node));
             let mut tally = PublishOutcome::new(record.claim.clone(), holders.len());
             other_home.iter().for_each(|claim| tally.add_rival(claim));
-            tallies.insert(record.id.clone(), tally);
+            tallies.insert(record.id.clone(), (tally, is_guess));
             holders
                 .into_iter()
                 .for_each(|node| by_holder.entry(node).or_default().push(record.clone()));
@@ -68,11 +68,13 @@ impl PublisherArgs {
         for (records, (outcomes, sent_bytes)) in by_holder.values().zip(responses) {
             bytes += sent_bytes as u64;
             for (record, outcome) in records.iter().zip(outcomes) {
-                tallies.get_mut(&record.id).into_iter().for_each(|tally| tally.add(&outcome));
+                tallies.get_mut(&record.id).into_iter().for_each(|(tally, _)| tally.add(&outcome));
             }
         }
-        for (id, tally) in tallies {
-            let result = if tally.is_done() { PublishResult::Done } else { PublishResult::Failed };
+        for (id, (tally, is_guess)) in tallies {
+            // In a large network, no reader would find the copies at nodes that were only guessed.
+            let is_done = tally.is_done() && !is_guess;
+            let result = if is_done { PublishResult::Done } else { PublishResult::Failed };
             if let Some(rival) = tally.rival {
                 self.registers.check_fork(id.clone(), rival);
             }

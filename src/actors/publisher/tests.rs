@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
     time::Duration,
 };
 
@@ -36,7 +37,7 @@ use nomad_core::{
 };
 use nomad_ports::{
     Clock, ObjectStore as _,
-    holders::{HolderJob, HolderTraffic},
+    holders::{ClosestNodes, HolderJob, HolderTraffic},
     object_store::RegisterJob,
 };
 use nomad_storage::MemoryStore;
@@ -95,6 +96,8 @@ struct FakeHolders {
     full: Mutex<BTreeSet<NodeId>>,
     /// The recipient of each batch.
     batches: Mutex<Vec<NodeId>>,
+    /// The number of further lookups that do not end in time.
+    guesses: AtomicUsize,
     known_peers: watch::Sender<Arc<KnownPeers>>,
     clock: Arc<dyn Clock>,
 }
@@ -125,8 +128,10 @@ impl FakeHolders {
 }
 
 impl Holders for FakeHolders {
-    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
-        std::future::ready(self.known_peers.borrow().by_distance(id, None)).boxed()
+    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, ClosestNodes> {
+        let nodes = self.known_peers.borrow().by_distance(id, None);
+        let is_guess = self.guesses.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1)).is_ok();
+        std::future::ready(ClosestNodes { nodes, is_guess }).boxed()
     }
 
     fn ask(
@@ -225,6 +230,7 @@ impl Harness {
             known_peers: watch::Sender::new(Arc::new(KnownPeers::new(node(1), (1..=8).map(node)))),
             full: Mutex::default(),
             batches: Mutex::default(),
+            guesses: AtomicUsize::new(0),
             records: Mutex::default(),
             silent: Mutex::default(),
             clock: Arc::clone(&system.clock),
@@ -284,6 +290,18 @@ impl Harness {
 
 async fn pass(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn publication_to_guessed_holders_is_repeated() {
+    let harness = Harness::start(true).await;
+    harness.network.guesses.store(2, SeqCst);
+    harness.handle.changed(&harness.from, &id("o"), None);
+    pass(20).await;
+    assert_eq!(harness.network.batches.lock().len(), 3 * HOLDERS);
+    let stats = harness.status_cell.stats.read();
+    assert_eq!((stats.failed, stats.published, stats.waiting), (2, 1, 0));
+    harness.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,14 +21,15 @@ const PATIENT_TIMEOUT: Duration = Duration::from_secs(2);
 const FAST_TIMEOUT: Duration = Duration::from_millis(500);
 const FAST_GRACE: Duration = Duration::from_millis(20);
 
-/// Returns the newest verified copy of each home that has published the object. `None` if there is
-/// none, and one may be on a node that did not respond.
+/// Returns the newest verified copy of each home that has published the object. `None` if its
+/// holders are not known yet, or if there is none and one may be on a node that did not respond.
 pub(crate) async fn read_copies(
     holders: &dyn Holders,
     id: &ObjectId,
     now: UnixMs,
 ) -> Option<Vec<PublishedObject>> {
-    search(holders, id, now, PATIENT_TIMEOUT, PATIENT_TIMEOUT).await.into_copies()
+    let closest = Some(holders.closest(id).await).filter(|closest| !closest.is_guess)?;
+    search(holders, (id, closest.nodes), now, PATIENT_TIMEOUT, PATIENT_TIMEOUT).await.into_copies()
 }
 
 /// Returns the copy that a fast read may use, without waiting long for unreachable nodes.
@@ -37,17 +38,18 @@ pub async fn read_newest(
     id: &ObjectId,
     now: UnixMs,
 ) -> Option<PublishedCopy> {
-    search(holders, id, now, FAST_TIMEOUT, FAST_GRACE).await.into_newest()
+    let nodes = holders.closest(id).await.nodes;
+    search(holders, (id, nodes), now, FAST_TIMEOUT, FAST_GRACE).await.into_newest()
 }
 
 async fn search(
     holders: &dyn Holders,
-    id: &ObjectId,
+    (id, nodes): (&ObjectId, Vec<NodeId>),
     now: UnixMs,
     limit: Duration,
     grace: Duration,
 ) -> OverlayRead {
-    let mut read = OverlayRead::new(id.clone(), holders.closest(id).await);
+    let mut read = OverlayRead::new(id.clone(), nodes);
     let ask = async |node: NodeId, with_value: bool, limit: Duration| {
         let request = HolderRequest::Lookup { id: id.clone(), with_value };
         (node, holders.ask(node, request, limit).await.ok())

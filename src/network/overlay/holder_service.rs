@@ -24,7 +24,7 @@ use nomad_core::{
     },
     model::{log_limiter::LogLimiter, node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
-use nomad_ports::holders::{HolderTraffic, Holders, LocationStore};
+use nomad_ports::holders::{ClosestNodes, HolderTraffic, Holders, LocationStore};
 
 /// Maximum number of calls queued for the swarm.
 const WAITING_MAX: usize = 4_096;
@@ -161,7 +161,7 @@ impl HolderService {
 }
 
 impl Holders for SwarmOverlay {
-    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
+    fn closest(&self, id: &ObjectId) -> BoxFuture<'static, ClosestNodes> {
         let (shared, id) = (Arc::clone(&self.shared), id.clone());
         Box::pin(async move {
             let service = &shared.holders;
@@ -171,21 +171,21 @@ impl Holders for SwarmOverlay {
                 .wait_for(|is_bootstrapped| *is_bootstrapped)
                 .map(|bootstrapped| bootstrapped.is_ok());
             if tokio::time::timeout(BOOTSTRAP_TIMEOUT, bootstrapped).await != Ok(true) {
-                return Vec::new();
+                return ClosestNodes::default();
             }
             let mut nodes = service.known_closest(shared.clock.monotonic(), &id);
             if nodes.is_none() {
                 let (reply, found) = oneshot::channel();
                 service.call(HolderCall::Find(id.clone(), reply));
-                // Without a result, the known peers are the best guess.
                 let _ = tokio::time::timeout(LOOKUP_TIMEOUT, found).await;
                 nodes = service.known_closest(shared.clock.monotonic(), &id);
             }
+            let is_guess = nodes.is_none();
             let mut nodes =
                 nodes.unwrap_or_else(|| service.known_peers.borrow().by_distance(&id, None));
             let absent = service.absent.lock();
             nodes.retain(|node| !absent.contains(node));
-            nodes
+            ClosestNodes { nodes, is_guess }
         })
     }
 

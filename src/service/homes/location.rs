@@ -242,7 +242,7 @@ async fn remote_ownership(
 
 /// Queries the nodes closest to an object. Returns its holders, and other nodes that have a copy.
 async fn holders(remote: &RemoteGroups, id: &ObjectId, now: UnixMs) -> Vec<HolderStatus> {
-    let nodes = remote.holders.closest(id).await;
+    let nodes = remote.holders.closest(id).await.nodes;
     let asked = nodes.into_iter().take(WAVE_NODES).map(async |node| {
         let request = HolderRequest::Lookup { id: id.clone(), with_value: true };
         let response = remote.holders.ask(node, request, HOLDER_TIMEOUT).await;

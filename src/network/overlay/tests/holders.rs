@@ -117,16 +117,16 @@ fn batch(clock: &OffsetClock, id: &ObjectId, value_bytes: usize) -> Box<SignedBa
 async fn nodes_agree_on_closest_and_skip_dead_one() {
     let mut network = Network::start(8).await;
     let id = ObjectId::parse("item:1").unwrap();
-    let closest = network.nodes[0].overlay.closest(&id).await;
+    let closest = network.nodes[0].overlay.closest(&id).await.nodes;
     assert_eq!(closest.len(), 8);
     for node in &network.nodes {
-        assert_eq!(node.overlay.closest(&id).await, closest);
+        assert_eq!(node.overlay.closest(&id).await.nodes, closest);
     }
     network.nodes.retain(|node| node.node() != closest[0]);
     // Each remaining node sees the disconnect and starts the grace period.
     for node in &network.nodes {
         node.until("lost", |overlay| !overlay.state().connected.contains(&closest[0])).await;
-        assert_eq!(node.overlay.closest(&id).await, closest[1..]);
+        assert_eq!(node.overlay.closest(&id).await.nodes, closest[1..]);
     }
     network.clock.ahead_us.fetch_add(15_000_000, SeqCst);
     network.until_known(7).await;
@@ -230,6 +230,6 @@ async fn holder_lookup_waits_for_bootstrap() {
     assert!((&mut holders).now_or_never().is_none(), "it would name itself alone");
     let peers = vec![first.address()];
     let second = Running::start(OverlayOptions { peers, ..options("n") }).await;
-    let holders: BTreeSet<_> = holders.await.into_iter().collect();
+    let holders: BTreeSet<_> = holders.await.nodes.into_iter().collect();
     assert_eq!(holders, BTreeSet::from([first.node(), second.node()]));
 }
