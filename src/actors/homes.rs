@@ -448,10 +448,12 @@ impl HomesActor {
 
     fn execute(&mut self, cx: &HomesCx<'_>, effect: HomeEffect) {
         match effect {
-            HomeEffect::ReadCopies { ticket, id } => {
+            HomeEffect::ReadCopies { ticket, id, required } => {
                 self.stats.holder_requests += 1;
                 let (holders, now) = (Arc::clone(&self.args.holders), cx.system.clock.wall());
-                let read = async move { read_copies(&*holders, &id, now).await.ok_or(NoResponse) };
+                let read = async move {
+                    read_copies(&*holders, &id, required, now).await.ok_or(NoResponse)
+                };
                 let event =
                     move |read: Result<_, _>| HomeEvent::CopiesRead { ticket, copies: read.ok() };
                 self.driver.spawn(cx, read, event);

@@ -23,6 +23,7 @@ pub fn group_info(x: f64) -> GroupInfo {
     GroupInfo {
         site: Position { x, y: 0.0 },
         world: World::plane(10.0, 10.0),
+        members: vec![contact.node],
         contacts: vec![contact],
         member_count: 3,
         replication_factor: 3,

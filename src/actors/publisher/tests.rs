@@ -349,7 +349,9 @@ async fn large_value_is_published_whole_and_full_holder_gets_a_pointer() {
         PublishedValue::Pointer { len_bytes: 12 }
     );
     assert_eq!(harness.status_cell.stats.read().waiting, 0);
-    let copies = read_copies(&*harness.network, &long, harness.network.clock.wall()).await.unwrap();
+    let copies = read_copies(&*harness.network, &long, Vec::new(), harness.network.clock.wall())
+        .await
+        .unwrap();
     assert!(copies.iter().map(|record| &record.copy).eq([&PublishedValue::Whole(object(&long))]));
     harness.root.stop().await;
 }

@@ -22,14 +22,16 @@ const FAST_TIMEOUT: Duration = Duration::from_millis(500);
 const FAST_GRACE: Duration = Duration::from_millis(20);
 
 /// Returns the newest verified copy of each home that has published the object. `None` if its
-/// holders are not known yet, or if there is none and one may be on a node that did not respond.
+/// holders are not known yet, or too few nodes have responded: see [`OverlayRead::into_copies`].
 pub(crate) async fn read_copies(
     holders: &dyn Holders,
     id: &ObjectId,
+    required: Vec<NodeId>,
     now: UnixMs,
 ) -> Option<Vec<PublishedObject>> {
     let closest = Some(holders.closest(id).await).filter(|closest| !closest.is_guess)?;
-    search(holders, (id, closest.nodes), now, PATIENT_TIMEOUT, PATIENT_TIMEOUT).await.into_copies()
+    let read = OverlayRead::new(id.clone(), closest.nodes, required);
+    search(holders, (id, read), now, PATIENT_TIMEOUT, PATIENT_TIMEOUT).await.into_copies()
 }
 
 /// Returns the copy that a fast read may use, without waiting long for unreachable nodes.
@@ -38,18 +40,17 @@ pub async fn read_newest(
     id: &ObjectId,
     now: UnixMs,
 ) -> Option<PublishedCopy> {
-    let nodes = holders.closest(id).await.nodes;
-    search(holders, (id, nodes), now, FAST_TIMEOUT, FAST_GRACE).await.into_newest()
+    let read = OverlayRead::new(id.clone(), holders.closest(id).await.nodes, Vec::new());
+    search(holders, (id, read), now, FAST_TIMEOUT, FAST_GRACE).await.into_newest()
 }
 
 async fn search(
     holders: &dyn Holders,
-    (id, nodes): (&ObjectId, Vec<NodeId>),
+    (id, mut read): (&ObjectId, OverlayRead),
     now: UnixMs,
     limit: Duration,
     grace: Duration,
 ) -> OverlayRead {
-    let mut read = OverlayRead::new(id.clone(), nodes);
     let ask = async |node: NodeId, with_value: bool, limit: Duration| {
         let request = HolderRequest::Lookup { id: id.clone(), with_value };
         (node, holders.ask(node, request, limit).await.ok())

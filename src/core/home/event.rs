@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     model::{
+        node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::IdempotencyKey,
@@ -77,7 +78,7 @@ pub enum HomeEvent {
     /// Completion of [`HomeEffect::ReadCopies`].
     CopiesRead {
         ticket: Ticket,
-        /// `None` if no node that may have a copy has responded.
+        /// `None` if too few of the nodes that may have a copy have responded.
         copies: Option<Vec<PublishedObject>>,
     },
     /// Completion of [`HomeEffect::AskGroup`].
@@ -130,8 +131,9 @@ pub enum GroupRpcError {
 /// one completion, if only on timeout.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEffect {
-    /// Read an object's published copies. Completes with [`HomeEvent::CopiesRead`].
-    ReadCopies { ticket: Ticket, id: ObjectId },
+    /// Read an object's published copies. Completes with [`HomeEvent::CopiesRead`], which fails
+    /// if more than one of the `required` nodes does not respond.
+    ReadCopies { ticket: Ticket, id: ObjectId, required: Vec<NodeId> },
     /// A group does not respond, or has another network table than this node.
     CheckGroup(GroupName),
     /// Send a request to any member of another group, trying the next member if it is not

@@ -155,8 +155,11 @@ pub enum HomeError {
          groups` if this lasts"
     )]
     NotJoined,
-    /// The object's home is lost, and no node that may have a copy responds.
-    #[error("the object's group is lost, and no node with a copy answers; try again in a moment")]
+    /// The object's home is lost, and too few of the nodes that may have a copy respond.
+    #[error(
+        "the object's group is lost, and nodes that may have its newest copy do not respond; if \
+         this lasts, start the stopped nodes of all groups, or remove them from their groups"
+    )]
     CopiesUnreachable,
     /// The deadline passed, for example because the object was in transfer.
     #[error("the object's home was not found in time; try again in a moment")]

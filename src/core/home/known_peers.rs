@@ -4,6 +4,8 @@
 //! metric (Maymounkov and Mazières, 2002): the XOR of two SHA-256 hashes. Nodes need not agree on
 //! them: a wrong guess costs a copy or a request, never safety.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest as _, Sha256};
 
 use super::{holder_message::HOLDERS, overlay_read::WAVE_NODES};
@@ -134,6 +136,16 @@ pub fn is_partitioned(reachable: usize, gone: usize) -> bool {
     // At most one side of a partition has a majority.
     let is_majority = 2 * (reachable + 1) > all;
     !is_majority || gone > GONE_MAX.max(all / GONE_DIVISOR)
+}
+
+/// Returns the `count` closest to an object among any nodes, closest first.
+pub fn closest_among(
+    id: &ObjectId,
+    nodes: impl Iterator<Item = NodeId>,
+    count: usize,
+) -> Vec<NodeId> {
+    let nodes: BTreeSet<_> = nodes.map(|node| (node, sha256(&node.peer_id_bytes()))).collect();
+    closest(id, &nodes, count)
 }
 
 /// Returns the `count` nodes closest to an object, closest first.

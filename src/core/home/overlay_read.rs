@@ -2,7 +2,8 @@
 //!
 //! The holders are the closest nodes outside the home, and a reader knows neither the home nor its
 //! members. So it asks the closest nodes in waves, until the responders include [`HOLDERS`] nodes
-//! outside every group, or two of them have a copy of the same home.
+//! outside every group, or two of them have a copy of the same home. An adoption also needs the
+//! responses of the nodes that the network table shows to be closest (home rule 13).
 //!
 //! Invariants: a copy without a valid group signature is never returned, and the lack of a copy
 //! never proves that the object is absent.
@@ -23,6 +24,9 @@ use crate::model::{
 
 /// Nodes asked at once: the holders, and the members of a group of the default size.
 pub const WAVE_NODES: usize = HOLDERS + 5;
+/// Number of closest members on which an adoption depends: the holders, and two that may have joined
+/// since. A publication has reached two holders, so one of these nodes may fail to respond.
+pub const REQUIRED_NODES: usize = HOLDERS + 2;
 /// Number of holders that corroborate a home.
 const VOTES_MIN: usize = 2;
 
@@ -33,6 +37,8 @@ pub struct OverlayRead {
     /// The nodes not asked yet, closest first.
     waiting: VecDeque<NodeId>,
     asked: usize,
+    /// The nodes of which all but one must respond.
+    required: Vec<NodeId>,
     /// The nodes that sent a valid response, with their groups.
     responders: BTreeMap<NodeId, Option<GroupName>>,
     /// The nodes that reported a copy, by the group that published it.
@@ -41,6 +47,8 @@ pub struct OverlayRead {
     copies: BTreeMap<HomeClaim, PublishedObject>,
     /// Large copies that have not been downloaded.
     withheld: BTreeSet<(HomeClaim, Version, NodeId)>,
+    /// The nodes whose download has begun, but not succeeded.
+    undelivered: BTreeSet<NodeId>,
 }
 
 /// The copy that a fast read may return.
@@ -54,22 +62,25 @@ pub struct PublishedCopy {
 
 impl OverlayRead {
     /// Starts a search among `nodes`, which are sorted by their distance to the id.
-    pub fn new(id: ObjectId, nodes: Vec<NodeId>) -> Self {
+    /// All but one of the `required` nodes must respond for [`into_copies`](Self::into_copies).
+    pub fn new(id: ObjectId, nodes: Vec<NodeId>, required: Vec<NodeId>) -> Self {
         Self {
             id,
             waiting: nodes.into(),
             asked: 0,
+            required,
             responders: BTreeMap::new(),
             votes: BTreeMap::new(),
             copies: BTreeMap::new(),
             withheld: BTreeSet::new(),
+            undelivered: BTreeSet::new(),
         }
     }
 
     /// Returns the nodes to ask once the previous wave is over; none if the search is finished.
     pub fn next_wave(&mut self) -> Vec<NodeId> {
         if self.is_corroborated() || self.covers_holders() {
-            return Vec::new();
+            self.waiting.retain(|node| self.required.contains(node));
         }
         let count = self.waiting.len().min(WAVE_NODES);
         self.asked += count;
@@ -82,7 +93,10 @@ impl OverlayRead {
             let held = self.copies.get(claim);
             held.is_none_or(|held| (held.version, is_complete(held)) < (*version, true))
         };
-        std::iter::from_fn(|| self.withheld.pop_last()).find(is_needed).map(|(_, _, node)| node)
+        let (_, _, node) = std::iter::from_fn(|| self.withheld.pop_last()).find(is_needed)?;
+        // Until it has delivered its copy, it counts as a node that has not responded.
+        self.undelivered.insert(node);
+        Some(node)
     }
 
     /// Verifies and adds a node's response to a lookup.
@@ -110,6 +124,7 @@ impl OverlayRead {
     }
 
     fn add_copy(&mut self, node: NodeId, record: PublishedObject) {
+        self.undelivered.remove(&node);
         self.votes.entry(record.claim.group.clone()).or_default().insert(node);
         let rank = |record: &PublishedObject| (record.version, is_complete(record), record.at);
         if self.copies.get(&record.claim).is_none_or(|held| rank(held) < rank(&record)) {
@@ -133,13 +148,17 @@ impl OverlayRead {
         self.responders.len() - members.into_values().max().unwrap_or(0) >= HOLDERS
     }
 
-    /// Returns the newest copy of each home, for an adoption. `None` if there is none, and one may
-    /// be on a node that did not respond.
+    /// Returns the newest copy of each home, for an adoption. `None` if a newer one may be on required
+    /// nodes that did not respond, or if there is none and one may be on any such node.
     pub fn into_copies(self) -> Option<Vec<PublishedObject>> {
+        let is_missing =
+            |node: &&NodeId| !self.responders.contains_key(node) || self.undelivered.contains(node);
+        let may_miss_newest = self.required.iter().filter(is_missing).count() > 1;
         let has_failed_download = self.copies.is_empty() && !self.votes.is_empty();
         let have_all_responded = self.asked > 0 && self.responders.len() == self.asked;
         let is_conclusive = !self.copies.is_empty() || have_all_responded || self.covers_holders();
-        (is_conclusive && !has_failed_download).then(|| self.copies.into_values().collect())
+        (is_conclusive && !has_failed_download && !may_miss_newest)
+            .then(|| self.copies.into_values().collect())
     }
 
     /// Returns the copy of the latest home that two holders report or, if there is none, of the
@@ -179,7 +198,7 @@ mod tests {
     }
 
     fn begin(nodes: usize) -> OverlayRead {
-        OverlayRead::new(ObjectId::parse("a").unwrap(), (0..nodes).map(node).collect())
+        OverlayRead::new(ObjectId::parse("a").unwrap(), (0..nodes).map(node).collect(), Vec::new())
     }
 
     fn tombstone(home: &GroupCredentials, epoch: u64, time: u64) -> PublishedObject {
@@ -254,6 +273,38 @@ mod tests {
         assert_eq!(read(["x", "x", "y", "y"].map(nothing)).into_copies(), None);
         assert_eq!(read(["x"; 5].map(nothing)).into_copies(), Some(Vec::new()));
         assert_eq!(read(["x"; 5].map(nothing)).into_newest(), None);
+    }
+
+    #[test]
+    fn old_copy_is_not_adopted_while_two_required_nodes_are_silent() {
+        let home = test_credentials(3);
+        let old = || has(&home, &tombstone(&home, 7, 7));
+        let withheld = || {
+            let new = tombstone(&home, 7, 8);
+            HolderResponse::Known {
+                record: None,
+                withheld: Some((new.claim, new.version)),
+                group: None,
+            }
+        };
+        let is_adopted = |responses: Vec<HolderResponse>| {
+            let mut read = OverlayRead { required: (0..5).map(node).collect(), ..read(responses) };
+            while read.next_download().is_some() {}
+            read.into_copies().is_some()
+        };
+        assert!(is_adopted(vec![old(), old(), nothing("x"), nothing("y")]));
+        assert!(!is_adopted(vec![old(), old(), nothing("x")]));
+        assert!(!is_adopted(vec![old(), old(), nothing("x"), withheld(), withheld()]));
+    }
+
+    #[test]
+    fn required_nodes_are_asked_after_two_holders_agree() {
+        let (home, mut read) = (test_credentials(3), begin(20));
+        read.required = vec![node(0), node(12), node(30)];
+        for node in read.next_wave() {
+            read.on_response(NOW, node, has(&home, &tombstone(&home, 7, 7))).unwrap();
+        }
+        assert_eq!([read.next_wave(), read.next_wave()], [vec![node(12)], Vec::new()]);
     }
 
     #[test]

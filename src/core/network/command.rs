@@ -380,9 +380,13 @@ impl<'a> TableDraft<'a> {
     }
 }
 
+/// Twice the limit of `node.maxPeers`, for a joint configuration.
+const MEMBERS_MAX: usize = 2_048;
+
 fn is_valid_info(info: &GroupInfo) -> bool {
     let mut addresses = info.contacts.iter().flat_map(|it| [&it.peer, &it.rest, &it.storage]);
     info.contacts.len() <= CONTACTS_MAX
+        && info.members.len() <= MEMBERS_MAX
         && addresses.all(|address| address.len() <= ADDRESS_BYTES_MAX)
         && [info.site.x, info.site.y].into_iter().all(f64::is_finite)
         && info.world.is_valid()

@@ -114,9 +114,8 @@ pub enum NetworkEffect {
 /// This node's group, as far as the network protocol depends on it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupFacts {
+    /// Its description, with all members.
     pub info: GroupInfo,
-    /// All participants of the configuration, including this node.
-    pub members: Vec<NodeId>,
     pub leader: Option<NodeId>,
     pub has_majority: bool,
     pub epoch: u64,

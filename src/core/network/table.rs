@@ -24,6 +24,8 @@ pub const GROUPS_MAX: usize = 4_096;
 pub const ENTRIES_MAX: usize = 65_536;
 /// Maximum number of members that an entry names.
 pub const CONTACTS_MAX: usize = 3;
+/// A group of this size is large: its entry does not follow every change of its members.
+const LARGE_GROUP: u32 = 8;
 
 /// The state that all groups of a network agree on. Only the root group changes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -93,6 +95,8 @@ pub struct GroupInfo {
     pub world: World,
     /// Some members, at most [`CONTACTS_MAX`].
     pub contacts: Vec<MemberAddresses>,
+    /// All participants of its configuration. A large group lists them only during an adoption.
+    pub members: Vec<NodeId>,
     pub member_count: u32,
     pub replication_factor: u32,
     /// Whether one of its members was started as a super-peer.
@@ -168,12 +172,19 @@ impl GroupInfo {
         self.member_count >= self.replication_factor
     }
 
+    /// Returns what the table is to say about the group (home rule 13).
+    pub fn to_listed(&self, is_adopting: bool) -> Self {
+        let lists_members = is_adopting || self.member_count < LARGE_GROUP;
+        let members = if lists_members { self.members.clone() } else { Vec::new() };
+        Self { members, ..self.clone() }
+    }
+
     /// Returns whether this description can stand for `new`, whose group has `members`. That of a large
     /// group does while its size is near and its contacts are valid. Otherwise every join and death
     /// anywhere would be a new table for every node.
     pub fn is_close_to(&self, new: &Self, members: &[NodeId]) -> bool {
         let (tolerance, member_count) =
-            (self.member_count.min(new.member_count) / 8, self.member_count);
+            (self.member_count.min(new.member_count) / LARGE_GROUP, self.member_count);
         let is_valid = |listed: &MemberAddresses| {
             members.contains(&listed.node)
                 && new.contacts.iter().all(|it| it.node != listed.node || it == listed)
@@ -344,6 +355,12 @@ impl NetworkTable {
     /// Returns whether some objects of lost groups may be in no group yet (network rule 13).
     pub fn is_adopting(&self) -> bool {
         self.index().is_adopting
+    }
+
+    /// Returns the members of all live groups; `None` while a large group has not listed its own.
+    pub fn members(&self) -> Option<impl Iterator<Item = NodeId>> {
+        let lists = || self.live_groups().filter_map(|(_, it)| Some(&it.info.as_ref()?.members));
+        lists().all(|members| !members.is_empty()).then(|| lists().flatten().copied())
     }
 
     pub fn lost_count(&self) -> u32 {

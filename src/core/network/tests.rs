@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     home::{GroupName, holder_message::Signed},
-    model::{object::ObjectId, time::UnixMs},
+    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
     world::{Position, World},
 };
 
@@ -25,6 +25,7 @@ fn info(member_count: u32) -> GroupInfo {
         site: Position::default(),
         world: World::plane(10.0, 10.0),
         contacts: Vec::new(),
+        members: (0..member_count).map(|n| NodeId::from_key([n as u8; 32])).collect(),
         member_count,
         replication_factor: 3,
         is_permanent: false,
@@ -189,12 +190,25 @@ fn adoption_ends_when_every_group_has_confirmed_the_latest_loss() {
 }
 
 #[test]
+fn large_group_lists_its_members_only_during_an_adoption() {
+    let members = |count, is_adopting| {
+        let mut table = network(1);
+        apply(&mut table, 0, &describe(info(count).to_listed(is_adopting)));
+        table.members().map(Iterator::count)
+    };
+    assert_eq!([members(7, false), members(8, false), members(8, true)], [Some(7), None, Some(8)]);
+    let is_skipped = |listed: GroupInfo| listed.is_close_to(&info(25).to_listed(true), &[]);
+    assert!(!is_skipped(info(25).to_listed(false)) && !is_skipped(info(26).to_listed(true)));
+}
+
+#[test]
 fn only_large_group_skips_small_changes_of_its_description() {
+    let info = |count| info(count).to_listed(false);
     let is_skipped = |listed, new| info(listed).is_close_to(&info(new), &[]);
     assert!(is_skipped(25, 27) && is_skipped(25, 23));
     assert!(!is_skipped(25, 29) && !is_skipped(7, 6));
     assert!(!info(25).is_close_to(&GroupInfo { is_draining: true, ..info(25) }, &[]));
-    let node = crate::model::node_id::NodeId::from_key([1; 32]);
+    let node = NodeId::from_key([1; 32]);
     let [peer, rest, storage] = [(); 3].map(|()| "host:1".to_owned());
     let contacts = vec![super::table::MemberAddresses { node, peer, rest, storage }];
     let listed = GroupInfo { contacts, ..info(25) };

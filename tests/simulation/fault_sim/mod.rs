@@ -1,5 +1,6 @@
 //! Networks of 9 to 30 nodes under random faults, while clients check the guarantees.
 
+mod adoption;
 mod bank;
 mod clients;
 mod creates;

@@ -50,7 +50,7 @@ async fn start_at_once(world: &World, config: &Config, count: usize) {
 }
 
 /// Starts a permanent super-peer for each group, and then the members at its site.
-async fn start_in_order(
+pub async fn start_in_order(
     world: &World,
     config: &Config,
     groups: usize,

@@ -14,6 +14,9 @@ const HANDSHAKE_BYTES: usize = 600;
 const STREAMS_BYTES: usize = 1_200;
 const IDENTITY_BYTES: usize = 500;
 pub const PING_BYTES: usize = 32;
+/// Yamux measures the round trip when an idle connection is used again: two frames and an
+/// acknowledgement, each in a packet of its own.
+const YAMUX_PROBE_BYTES: usize = 2 * 30 + 3 * 52;
 const PING_INTERVAL_MS: u64 = 30_000;
 
 pub struct Connection {
@@ -145,7 +148,7 @@ impl ModelSwarm {
 
     pub(super) fn ping(&self, end: Endpoint) {
         if self.connections.contains_key(&end) {
-            self.send(end, Packet::Ping, Category::OverlayPing, PING_BYTES);
+            self.send(end, Packet::Ping, Category::OverlayPing, PING_BYTES + YAMUX_PROBE_BYTES);
             self.after(PING_INTERVAL_MS, Timer::Ping(end));
         }
     }

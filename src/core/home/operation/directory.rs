@@ -246,7 +246,7 @@ impl HomeOp {
         let groups: Vec<_> = groups.take(SEARCHED_GROUPS_MAX + 1).collect();
         let search = Search { waiting: BTreeMap::new(), failure };
         if groups.len() > SEARCHED_GROUPS_MAX {
-            return self.read_copies(cx, HomeOpState::Search(search));
+            return self.read_copies(cx, HomeOpState::Search(search), Vec::new());
         }
         self.ask_candidates(cx, search, groups)
     }

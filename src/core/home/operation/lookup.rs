@@ -16,6 +16,8 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder::RECORD_TTL_MS,
         holder_message::{HomeClaim, PublishedObject},
+        known_peers::closest_among,
+        overlay_read::REQUIRED_NODES,
     },
     model::hlc,
     network::directory::{EntryOp, Homes},
@@ -363,6 +365,17 @@ impl HomeOp {
         if is_sure || cx.faults().no_second_lookup { self.on_no_home(cx) } else { self.lookup(cx) }
     }
 
+    /// Reads the copies that the lost home has published (home rule 13).
+    fn read_copies_to_adopt(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        // Afterwards no member has a copy of an object that is not adopted (network rule 13).
+        let required = match cx.table().filter(|it| it.is_adopting()).map(|it| it.members()) {
+            Some(Some(members)) => closest_among(&self.id, members, REQUIRED_NODES),
+            Some(None) => return self.fail(cx, HomeError::CopiesUnreachable),
+            None => Vec::new(),
+        };
+        self.read_copies(cx, HomeOpState::ReadCopies, required)
+    }
+
     pub(super) fn on_copies(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -379,7 +392,7 @@ impl HomeOp {
     /// Continues once the directory and the groups that it names show that the object has no home.
     pub(super) fn on_no_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         if self.lookup_state.lost.is_some() && !self.lookup_state.has_copies {
-            return self.read_copies(cx, HomeOpState::ReadCopies);
+            return self.read_copies_to_adopt(cx);
         }
         let HomeOpKind::Object(operation) = &self.kind else { return self.claim(cx) };
         if self.lookup_state.lost.is_some() {

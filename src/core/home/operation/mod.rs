@@ -33,6 +33,7 @@ use crate::{
     model::{
         backoff,
         hlc::HybridClock,
+        node_id::NodeId,
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::IdempotencyKey,
@@ -503,10 +504,11 @@ impl HomeOp {
         &mut self,
         cx: &mut HomeOpContext<'_>,
         state: HomeOpState,
+        required: Vec<NodeId>,
     ) -> Option<HomeOpResult> {
         self.transition_remote(state);
         let (ticket, id) = (self.ticket(cx), self.id.clone());
-        cx.out.push(HomeEffect::ReadCopies { ticket, id });
+        cx.out.push(HomeEffect::ReadCopies { ticket, id, required });
         None
     }
 }

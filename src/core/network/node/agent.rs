@@ -95,7 +95,7 @@ impl Step<'_> {
         let end = (facts.is_drained && entry.is_none_or(is_free)).then_some(NetworkCommand::End);
         let command = (self.renewal(agent, table))
             .or(end)
-            .or_else(|| self.description(agent, entry).filter(|_| is_prepared))
+            .or_else(|| self.description(agent, table, entry).filter(|_| is_prepared))
             .or(handover)
             .or(report);
         let command = command.map(|it| (table.root().clone(), it));
@@ -190,16 +190,22 @@ impl Step<'_> {
     }
 
     /// Returns the command that lists the group or updates its entry, if one is due.
-    fn description(&mut self, agent: &Agent, entry: Option<&GroupEntry>) -> Option<NetworkCommand> {
+    fn description(
+        &mut self,
+        agent: &Agent,
+        table: &NetworkTable,
+        entry: Option<&GroupEntry>,
+    ) -> Option<NetworkCommand> {
         let (facts, listed) = (self.facts(), entry.and_then(|entry| entry.info.as_ref()));
+        let info = facts.info.to_listed(table.is_adopting());
         let essentials = |info: &GroupInfo| (info.is_draining, info.forced, info.is_full_sized());
         let is_urgent = listed.is_none_or(|listed| essentials(listed) != essentials(&facts.info));
         let is_newest = entry.is_none_or(|entry| entry.epoch <= facts.epoch);
         let is_due = is_newest
-            && !listed.is_some_and(|listed| listed.is_close_to(&facts.info, &facts.members))
+            && !listed.is_some_and(|listed| listed.is_close_to(&info, &facts.info.members))
             && (is_urgent || self.is_due(agent.describe_at));
         is_due.then(|| NetworkCommand::Describe {
-            info: facts.info.clone(),
+            info,
             epoch: facts.epoch,
             former: if listed.is_none() { self.former_groups(agent) } else { Vec::new() },
         })

@@ -135,7 +135,7 @@ impl Step<'_> {
     }
 
     fn sync_members(&mut self) {
-        self.facts().members.iter().for_each(|member| self.sync(Peer::Member(*member)));
+        self.facts().info.members.iter().for_each(|member| self.sync(Peer::Member(*member)));
     }
 
     fn poll(&mut self) {

@@ -179,7 +179,7 @@ impl Step<'_> {
                     let (kind, after) = (kind.clone(), job.after.clone());
                     let request =
                         NetworkRequest::Scan(ScanRequest { epoch: facts.epoch, kind, after });
-                    for member in &facts.members {
+                    for member in &facts.info.members {
                         let purpose = Purpose::Scan(ScanStep { lane, task: None });
                         self.ask(
                             Peer::Member(*member),

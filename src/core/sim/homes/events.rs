@@ -211,7 +211,7 @@ impl World {
 
     fn execute(&mut self, of: Sender, effect: HomeEffect) {
         match effect {
-            HomeEffect::ReadCopies { ticket, id } => {
+            HomeEffect::ReadCopies { ticket, id, .. } => {
                 let has_failed = self.rng.random_bool(self.loss());
                 let copies = self.copies(&id).map(|(copy, _)| copy.clone());
                 let event = HomeEvent::CopiesRead {

@@ -68,6 +68,7 @@ impl World {
             site: Position { x: n as f64, y: 0.0 },
             world: Size::plane(10.0, 10.0),
             contacts: Vec::new(),
+            members: (0..MEMBERS).map(|member| node_id(n, member)).collect(),
             member_count: group.member_count,
             replication_factor: REPLICATION_FACTOR,
             is_permanent: group.is_permanent,
@@ -76,7 +77,6 @@ impl World {
         };
         let facts = GroupFacts {
             info,
-            members: (0..MEMBERS).map(|member| node_id(n, member)).collect(),
             leader: Some(node_id(n, group.leader)),
             has_majority: true,
             epoch: group.epoch,
