@@ -169,8 +169,9 @@ impl Worker for PublisherActor {
         // Without a checkpoint, everything is published again.
         let checkpoint = args.store.publish_checkpoint().unwrap_or_default();
         let tag = args.own.view.load().this.node.tag();
-        let mut driver =
-            Driver::new(cx, Publisher::new(args.mode, args.bandwidth, tag, checkpoint));
+        let last_stored = args.store.latest_version();
+        let publisher = Publisher::new(args.mode, args.bandwidth, tag, checkpoint, last_stored);
+        let mut driver = Driver::new(cx, publisher);
         driver.watch_view(cx, args.own.view.watch());
         let mut nodes = args.holders.known_peers();
         nodes.mark_unchanged();

@@ -7,6 +7,7 @@ use crate::shared::primary_replica::{filtered_page, is_primary, primary_page};
 use nomad_core::{
     home::{HomeEpoch, overlay_read::WAVE_NODES, publisher::Backlog},
     model::{hlc, object::ObjectId, time::UnixMs},
+    register::ReplicaSet,
 };
 use nomad_ports::{
     holders::{CleanupJob, LocationCleanup},
@@ -46,9 +47,12 @@ impl PublisherArgs {
                 // An object keeps its version when it arrives here. An unfinished transfer is recent.
                 let arrived = forgotten_from.unwrap_or(HomeEpoch::LAST).0;
                 let changed_at = hlc::to_wall(version.max(arrived));
-                backlog.contains(id, changed_at, [version.node, accepted.node], || {
-                    is_primary(&view, id)
-                })
+                let is_replica = |tag| {
+                    let set = view.group().map(|table| ReplicaSet::of(id, table.configuration()));
+                    set.is_some_and(|set| set.nodes().any(|(_, node)| node.tag() == tag))
+                };
+                let authors = [version.node, accepted.node];
+                backlog.contains(id, changed_at, authors, || is_primary(&view, id), is_replica)
             };
         let (heads, next) = filtered_page(&*self.store, after, is_in_backlog)?;
         Ok((heads.into_iter().map(|head| head.id).collect(), next))

@@ -1,4 +1,4 @@
-//! A group is declared lost while many other nodes are down.
+//! A group is restarted, and later declared lost while many other nodes are down.
 
 use std::time::Duration;
 
@@ -34,7 +34,10 @@ async fn scenario(world: World) -> Result<usize, String> {
             .request_at(&lost[0], id, |node| async move { node.put(id, "1", options).await });
         assert!(matches!(put.await, Response::Done(_)));
     }
-    sleep(Duration::from_secs(20)).await;
+    // The last writes are not published yet, and their author stores only some of them.
+    lost.iter().for_each(|machine| machine.power_off());
+    join_all(lost.iter().map(|machine| machine.start())).await;
+    sleep(Duration::from_secs(30)).await;
     lost.iter().for_each(|machine| machine.destroy());
     let stopped: Vec<_> = groups.values().flat_map(|members| &members[3..]).collect();
     stopped.iter().for_each(|machine| machine.kill());

@@ -38,6 +38,9 @@ pub enum Backlog {
     },
     /// This node's changes after its last watermark.
     Restarted { since: UnixMs, tag: u64 },
+    /// Changes by non-replicas shortly before this node stopped. Their authors may have stopped too,
+    /// and cannot find them.
+    Unobserved { stopped_at: UnixMs },
     /// Objects that have new holders, given the nodes outside the group before and now.
     Handoff { before: Arc<KnownPeers>, now: Arc<KnownPeers> },
 }
@@ -45,19 +48,24 @@ pub enum Backlog {
 impl Backlog {
     /// Returns whether this node is to publish an object. `authors` are the tags of its version and
     /// of its last ballot: neither alone identifies the writer, since a read may have written the
-    /// value back.
+    /// value back. `is_replica` takes a tag.
     pub fn contains(
         &self,
         id: &ObjectId,
         changed_at: UnixMs,
         authors: [u64; 2],
         is_primary: impl FnOnce() -> bool,
+        is_replica: impl Fn(u64) -> bool,
     ) -> bool {
         match self {
             Self::Departed { since, survivors } => {
                 changed_at >= *since && !authors.iter().all(|tag| survivors.contains(tag))
             }
             Self::Restarted { since, tag } => changed_at >= *since && authors.contains(tag),
+            Self::Unobserved { stopped_at } => {
+                stopped_at.0.saturating_sub(changed_at.0) <= LOOKBACK_MS
+                    && !authors.into_iter().all(is_replica)
+            }
             Self::Handoff { before, now } => {
                 let had_copy = before.holders(id);
                 now.holders(id).iter().any(|node| !had_copy.contains(node)) && is_primary()
@@ -69,7 +77,7 @@ impl Backlog {
     /// them.
     fn cause(&self) -> (PublishCause, Option<UnixMs>) {
         match self {
-            Self::Departed { .. } => (PublishCause::Unknown, None),
+            Self::Departed { .. } | Self::Unobserved { .. } => (PublishCause::Unknown, None),
             Self::Restarted { since, .. } => (PublishCause::Unknown, Some(*since)),
             Self::Handoff { before, .. } => (PublishCause::Handoff(Arc::clone(before)), None),
         }

@@ -80,6 +80,8 @@ pub struct Publisher {
     group: Option<FederatedGroup>,
     /// The checkpoint from before the restart, until the group is known.
     restored: Option<PublishCheckpoint>,
+    /// The time of the last change that this node had stored before the restart, likewise.
+    last_stored_at: Option<UnixMs>,
     queue: PublishQueue,
     searches: BacklogSearches,
     sweep: Option<Sweep>,
@@ -149,17 +151,20 @@ impl StateMachine for Publisher {
 
 impl Publisher {
     /// Creates the publisher of the node with this `tag`, limited to `bandwidth` bytes per second.
+    /// `last_stored` is the latest version in its store.
     pub fn new(
         mode: OverlayMode,
         bandwidth: u64,
         tag: u64,
         checkpoint: Option<PublishCheckpoint>,
+        last_stored: Version,
     ) -> Self {
         Self {
             mode,
             tag,
             group: None,
             restored: checkpoint.filter(|checkpoint| checkpoint.mode == mode),
+            last_stored_at: (last_stored.time > 0).then(|| hlc::to_wall(last_stored)),
             queue: PublishQueue::default(),
             searches: BacklogSearches::default(),
             sweep: None,
@@ -293,6 +298,11 @@ impl Publisher {
             _ => (self.sweep, self.sweep_at) = (None, Some(at)),
         }
         self.queue.retry_all(at);
+        // Otherwise every object is swept or transferred anyway.
+        let is_resumed = !group.is_draining && (group.is_published || restored.is_some());
+        if let Some(stopped_at) = self.last_stored_at.take().filter(|_| is_resumed) {
+            self.searches.plan(at, Backlog::Unobserved { stopped_at });
+        }
         if let Some(checkpoint) = restored.filter(|_| !group.is_draining) {
             self.resume(now, &group, checkpoint);
         }

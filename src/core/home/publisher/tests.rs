@@ -14,6 +14,8 @@ const BANDWIDTH: u64 = 10_000;
 const BYTES: u64 = 1_000;
 const LARGE_BYTES: u64 = 100_000;
 
+const NON_REPLICA: u8 = 4;
+
 struct Harness {
     publisher: Publisher,
     now: MonotonicUs,
@@ -57,7 +59,7 @@ fn outsiders(nodes: impl IntoIterator<Item = u8>) -> Arc<KnownPeers> {
 impl Harness {
     fn new(mode: OverlayMode, count: usize) -> Self {
         Self {
-            publisher: Publisher::new(mode, BANDWIDTH, node(1).tag(), None),
+            publisher: Publisher::new(mode, BANDWIDTH, node(1).tag(), None, Version::default()),
             now: MonotonicUs(5 * SECOND),
             own: (0..count).map(id).collect(),
             replicas: (0..count).map(|n| (id(n), (UnixMs(0), [node(1).tag(); 2]))).collect(),
@@ -89,7 +91,9 @@ impl Harness {
     /// Replaces the publisher by one that has only the last checkpoint.
     fn restart(&mut self, mode: OverlayMode) {
         let checkpoint = self.checkpoints.last().cloned();
-        self.publisher = Publisher::new(mode, BANDWIDTH, node(1).tag(), checkpoint);
+        let last = self.replicas.values().map(|(at, _)| *at).max().unwrap_or_default();
+        let last = Version { time: hlc::from_wall(last), node: 0 };
+        self.publisher = Publisher::new(mode, BANDWIDTH, node(1).tag(), checkpoint, last);
         self.published.clear();
     }
 
@@ -116,7 +120,13 @@ impl Harness {
                 // One object per page.
                 let read = self.replicas.iter().find(|(id, _)| Some(*id) > after.as_ref());
                 let found = read.filter(|(id, (at, authors))| {
-                    backlog.contains(id, *at, *authors, || self.own.contains(id))
+                    backlog.contains(
+                        id,
+                        *at,
+                        *authors,
+                        || self.own.contains(id),
+                        |tag| tag != node(NON_REPLICA).tag(),
+                    )
                 });
                 let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
                 return Some(PublisherEvent::Searched { search, ids: Vec::from_iter(found), next });
@@ -216,7 +226,7 @@ fn changes_within_a_second_share_a_batch() {
 /// objects that exist nowhere else.
 #[test]
 fn sweep_ignores_work_begun_before_it() {
-    let mut publisher = Publisher::new(OverlayMode::Full, BANDWIDTH, 1, None);
+    let mut publisher = Publisher::new(OverlayMode::Full, BANDWIDTH, 1, None, Version::default());
     let now = MonotonicUs(5 * SECOND);
     let mut step = |event| publisher.step(Now::at(now), event, &());
     let listed = |sweep, n: Option<usize>| PublisherEvent::Listed {
@@ -359,6 +369,25 @@ fn restart_resumes_interrupted_sweep_unless_mode_has_changed() {
     harness.federate(1, true);
     harness.run(60 * SECOND);
     assert_eq!(harness.count(), 500);
+}
+
+#[test]
+fn restarted_node_publishes_the_last_changes_of_non_replicas() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.federate(1, true);
+    harness.change(0);
+    harness.run(10 * SECOND);
+    let changes = [(1, 0, 2), (2, 9_000, NON_REPLICA), (3, 600_000, NON_REPLICA)];
+    for (n, ago_ms, author) in changes {
+        harness
+            .replicas
+            .insert(id(n), (UnixMs(harness.wall().0 - ago_ms), [node(author).tag(); 2]));
+    }
+    harness.now = harness.now.plus_us(HOUR);
+    harness.restart(OverlayMode::Full);
+    harness.federate(1, true);
+    harness.run(10 * SECOND);
+    assert_eq!(harness.published, [(id(2), 1)].into());
 }
 
 #[test]
