@@ -148,6 +148,16 @@ pub enum DropRule {
     FloorAcc,      // floor := max(floor, accepted) - forgets the promise
     Majority,      // only a majority acked
 }
+/// Rule 25: a rescan copies a decided value of an earlier epoch under its own ballot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Copying {
+    Off,
+    Decided,
+    Undecided,     // planted bug: the value is sent before an old majority has reported its ballot
+    Overwrites,    // planted bug: the copy replaces a value with a higher ballot
+    LowersPromise, // planted bug: the copy resets the promise to its ballot
+    OldMajority,   // planted bug: the rescan of the key ends with an old majority
+}
 /// An acceptor's response when its value is corrupt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
@@ -176,6 +186,8 @@ pub struct Rules {
     pub piggy: bool,
     pub piggy_cross: bool,
     pub piggy_nopromise: bool, // mutation: acceptor does not promise n+1
+    pub piggy_unconfirmed: bool, // mutation: the own record is used although no quorum has acknowledged it
+    pub copying: Copying,
     pub confirm: bool, // refused op confirmed
     pub bulk: Bulk,
     pub drop: DropRule,
@@ -232,6 +244,8 @@ impl Rules {
             piggy: true,
             piggy_cross: false,
             piggy_nopromise: false,
+            piggy_unconfirmed: false,
+            copying: Copying::Decided,
             confirm: true,
             bulk: Bulk::Off,
             drop: DropRule::Safe,
@@ -396,6 +410,8 @@ pub enum Body {
     ReadQ { rid: Ballot },
     ReadR { rid: Ballot, acc: Ballot, val: Val },
     Drop { b: Ballot },
+    Offer { b: Ballot, v: Option<Val> },
+    Has { b: Ballot },
     ListQ,
     ListR { keys: u16 },
 }
@@ -421,6 +437,7 @@ pub enum Phase {
     P1(Vec<(Nid, Ballot, Val, Ballot, u32)>),
     P2 { v: Val, ret: Ret, effect: bool, acks: Set },
     Rd(Vec<(Nid, Ballot, Val)>),
+    Copy { v: Val, has: Set, is_sent: bool },
 }
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Round {
@@ -702,6 +719,21 @@ impl Node {
             self.set_round(k, r);
             return;
         }
+        let own = self.ent(k).copied().filter(|e| e.acc > ZERO && !matches!(e.val, Val::Damaged | Val::Lost));
+        let may_copy = op == Op::Scan && env.r.copying != Copying::Off && env.r.era && !env.r.is_forced(k, self.cfg(env));
+        if let Some(e) = own.filter(|_| may_copy) {
+            r.b = e.acc;
+            r.phase = Phase::Copy { v: e.val, has: 0, is_sent: false };
+            self.bcast(k, Body::Offer { b: e.acc, v: None }, env, out);
+            return self.set_round(k, r);
+        }
+        if let Some(e) = own.filter(|e| env.r.piggy_unconfirmed && (e.acc.era, e.acc.node) == (self.epoch, self.id)) {
+            let next = Ballot { ctr: e.acc.ctr + 1, ..e.acc };
+            // the ballot must be unused, or the bug would be that of rule 1
+            if e.promised == next && self.ctr < next.ctr && self.cache.iter().all(|c| c.0 != k) {
+                self.cache.push((k, self.epoch, next, e.val));
+            }
+        }
         if env.r.piggy && !matches!(op, Op::Scan | Op::Expire) && !(env.r.skew != 0 && matches!(op, Op::Lww(..)) && !self.agrees) {
             if let Some(i) = self.cache.iter().position(|c| c.0 == k) {
                 let (_, e, b, s) = self.cache.remove(i);
@@ -906,6 +938,26 @@ impl Node {
         }
     }
 
+    /// Counts a replica that has the ballot of a bulk copy. Without a quorum of those, the driver's
+    /// timeout starts an identity round.
+    fn on_has(&mut self, k: Key, from: Nid, b: Ballot, env: &Env, out: &mut Vec<Out>) {
+        let (cfg, epoch) = (self.cfg(env), self.epoch);
+        let (Cfg::Joint(old, _) | Cfg::Forced(old, ..)) = cfg else { return };
+        let Some((_, r)) = self.rounds.iter_mut().find(|x| x.0 == k && x.1.b == b) else { return };
+        let Phase::Copy { v, has, is_sent } = &mut r.phase else { return };
+        *has |= 1 << from;
+        let (v, has) = (*v, *has);
+        let is_decided = env.r.quorum(k, Cfg::Stable(old), has);
+        let sends = !*is_sent && b.era < epoch && (is_decided || env.r.copying == Copying::Undecided);
+        *is_sent |= sends;
+        if sends {
+            self.bcast(k, Body::Offer { b, v: Some(v) }, env, out);
+        }
+        if env.r.quorum(k, cfg, has) || (is_decided && env.r.copying == Copying::OldMajority) {
+            let r = self.take_round(k).unwrap();
+            self.done(k, r, Ret::Unknown, env, out);
+        }
+    }
     fn try_accept(&mut self, k: Key, b: Ballot, v: Val, bulk: bool, r: &Rules) -> bool {
         let p = self.promised(k);
         let ok = match (bulk, r.bulk) {
@@ -986,6 +1038,17 @@ impl Node {
                     }
                 }
             }
+            Body::Offer { b, v } => {
+                let acc = self.ent(k).map_or(ZERO, |e| e.acc);
+                if let Some(val) = v.filter(|_| acc < b || env.r.copying == Copying::Overwrites) {
+                    let promised = if env.r.copying == Copying::LowersPromise { b } else { self.promised(k).max(b) };
+                    self.put(k, Ent { promised, acc: b, val }, env.r);
+                }
+                if self.ent(k).is_some_and(|e| e.acc == b && e.val != Val::Damaged) {
+                    reply(self, Body::Has { b }, out);
+                }
+            }
+            Body::Has { b } => self.on_has(k, m.from, b, env, out),
             Body::ListQ => {
                 let keys = self.ents.iter().filter(|x| x.1.acc > ZERO).fold(0, |a, x| a | 1u16 << x.0);
                 reply(self, Body::ListR { keys }, out);

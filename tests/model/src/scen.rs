@@ -30,6 +30,12 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "piggy-cross" => { r.piggy_cross = true; r.era = false; r.rescan_promised = true; r.drop = DropRule::Off }
         "piggy-cross-era" => r.piggy_cross = true,
         "piggy-nopromise" => r.piggy_nopromise = true,
+        "piggy-unconfirmed" => r.piggy_unconfirmed = true,
+        "good-nocopy" => r.copying = Copying::Off,
+        "copy-undecided" => r.copying = Copying::Undecided,
+        "copy-overwrites" => r.copying = Copying::Overwrites,
+        "copy-lowers-promise" => r.copying = Copying::LowersPromise,
+        "copy-old-majority" => r.copying = Copying::OldMajority,
         "unconfirmed" => r.confirm = false,
         "read-any" => r.read_any = true,
         "reeval" => r.reeval = true,
@@ -76,6 +82,10 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "force-mark-at-once" => r.mark_at_once = true,
         "amnesia" | "perm-death" | "fast-nowm" => {}
         _ => panic!("unknown scenario {name}"),
+    }
+    // The other planted bugs are in rounds, so their rescans use only those.
+    if !name.starts_with("good") && !name.starts_with("copy-") {
+        r.copying = Copying::Off;
     }
     r
 }

@@ -59,7 +59,7 @@ impl M {
             i += 1;
             match o {
                 Out::Send(m) => {
-                    let reply = matches!(m.body, Body::Promise { .. } | Body::Accepted { .. } | Body::ReadR { .. } | Body::ListR { .. });
+                    let reply = matches!(m.body, Body::Promise { .. } | Body::Accepted { .. } | Body::ReadR { .. } | Body::ListR { .. } | Body::Has { .. });
                     if matches!(m.body, Body::Conflict { .. } | Body::Stale) { continue; }
                     if self.eager && (m.to == m.from || reply) {
                         if reply && m.to != m.from && lose { lose = false; continue; }
@@ -194,6 +194,7 @@ fn model(name: &str, rules: &str) -> M {
         "casdel" => m.ops = vec![(0, Create(1), None, 0), (1, Cas(1, 2), None, 0), (2, Delete(3), None, 0)],
         "crr" => m.ops = vec![(0, Create(1), None, 0), (1, Read, None, 0), (2, Read, Some(1), 0)],
         "piggy" => { m.ops = vec![(0, Create(1), None, 0), (0, Cas(1, 2), Some(0), 0), (1, Put(3), None, 0), (2, Read, None, 0)]; m.retries = vec![1, 1, 0] }
+        "record" => { m.ops = vec![(0, Create(1), None, 0), (2, Create(2), None, 0), (0, Create(3), Some(1), 0), (1, Read, Some(1), 0)]; m.crashes = 1; m.crash_nodes = 1; m.retries = vec![0, 1, 0] }
         "crash" => { m.ops = vec![(0, Create(1), None, 0), (1, Create(2), None, 0), (0, Read, None, 0)]; m.crashes = 1; m.crash_nodes = 0b011; m.retries = vec![1, 1, 0] }
         "ctr" => { m.ops = vec![(0, Put(1), None, 0), (1, Read, None, 0), (0, Put(3), None, 0), (2, Read, Some(1), 0)]; m.crashes = 1; m.crash_nodes = 1; m.retries = vec![0, 1, 1]; m.eager = false; m.gc = false; m.r.fast_read = true }
         // One reconfiguration.
