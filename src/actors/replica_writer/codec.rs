@@ -20,7 +20,7 @@ pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Decodes an untrusted message, and checks that its object belongs to the shard that it names.
+/// Decodes an untrusted message, and checks that its objects belong to the shard that it names.
 pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
     let (shard, rest) = match bytes {
         [WIRE_VERSION, shard, rest @ ..] if *shard < SHARDS => (*shard, rest),
@@ -31,8 +31,7 @@ pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
         [] => return Err("the message is empty".into()),
     };
     let message: RegisterMessage = postcard::from_bytes(rest).map_err(|error| error.to_string())?;
-    let id = message.body.object();
-    if shard_of(id) != shard {
+    if let Some(id) = message.body.objects().find(|id| shard_of(id) != shard) {
         return Err(format!("{id} does not belong to shard {shard}"));
     }
     Ok((shard, message))

@@ -94,7 +94,7 @@ impl Collector for StorageCollector {
             ("rounds_agreed", "Safe reads that needed no round", rounds.agreed),
             ("rounds_conflicts", "Rounds restarted after a ballot conflict", rounds.conflicts),
             ("rounds_resends", "Round messages retransmitted", rounds.resends),
-            ("rounds_rescans", "Rescan rounds for a membership change", rounds.rescans),
+            ("rounds_rescans", "Objects rescanned for a membership change", rounds.rescans),
             (
                 "rounds_forced",
                 "Objects copied by force after losing their replica majority in a membership change",

@@ -128,6 +128,9 @@ impl Registers {
                 self.serve_drop(step, &id, ballot);
                 None
             }
+            PaxosMessage::Bulk { id, number, entries } => {
+                self.serve_bulk(step, id, number, entries)
+            }
             _ => None,
         };
         let Some((body, ticket)) = response else { return };

@@ -153,7 +153,8 @@ impl Registers {
     /// Restarts every round and query that may have counted a response from an earlier boot of
     /// `node`.
     pub(super) fn on_responses_invalidated(&mut self, step: StepContext<'_>, node: NodeId) {
-        self.prepared.clear();
+        self.forget_piggybacked();
+        self.abandon_bulk_batch();
         let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
             let Some(queue) = self.queues.get_mut(&id) else { continue };

@@ -1,18 +1,18 @@
-//! Cache of prepared objects: their next round skips phase 1, because the last accept piggybacked a
-//! promise (rule 11). It is bounded and evicts the oldest entry.
+//! Cache of the values that this node last wrote without being a replica, so that promises need not
+//! carry them (rule 24). It is bounded and evicts the oldest entry.
 
 use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Ballot, History, RegisterOptions, Value};
+use super::{Ballot, History, RegisterOptions, Value, position_delta::Base};
 use crate::model::object::ObjectId;
 
 #[derive(Debug, Default)]
-pub(super) struct PreparedCache {
+pub(super) struct LastWritten {
     /// Keyed by a hash of the id, because comparing ids would dominate the cost. On a collision the
     /// later object wins.
-    entries: BTreeMap<u64, Box<PreparedEntry>>,
+    entries: BTreeMap<u64, Box<Entry>>,
     /// The hashes by age.
     ages: BTreeMap<u64, u64>,
     next_age: u64,
@@ -20,10 +20,9 @@ pub(super) struct PreparedCache {
 }
 
 #[derive(Debug)]
-struct PreparedEntry {
+struct Entry {
     id: ObjectId,
     age: u64,
-    /// The promised ballot.
     ballot: Ballot,
     /// The value that a quorum last accepted.
     value: Value,
@@ -34,7 +33,7 @@ fn id_hash(id: &ObjectId) -> u64 {
     xxh3_64(id.as_str().as_bytes())
 }
 
-impl PreparedCache {
+impl LastWritten {
     /// Records the ballot and value that an object's next round may build on.
     pub fn put(
         &mut self,
@@ -52,8 +51,7 @@ impl PreparedCache {
         self.bytes += len_bytes;
         self.next_age += 1;
         let (id, age) = (id.clone(), self.next_age);
-        let entry =
-            PreparedEntry { id, age, ballot, value: value.clone(), history: history.clone() };
+        let entry = Entry { id, age, ballot, value: value.clone(), history: history.clone() };
         self.ages.insert(age, hash);
         self.entries.insert(hash, Box::new(entry));
         while self.entries.len() > options.prepared_max || self.bytes > options.prepared_bytes_max {
@@ -63,12 +61,12 @@ impl PreparedCache {
     }
 
     /// Removes and returns an object's entry. It is valid for one round.
-    pub fn take(&mut self, id: &ObjectId) -> Option<(Ballot, Value, History)> {
+    pub fn take(&mut self, id: &ObjectId) -> Option<Base> {
         let entry = self.remove(id_hash(id)).filter(|entry| entry.id == *id)?;
-        Some((entry.ballot, entry.value, entry.history))
+        Some(Base { ballot: entry.ballot, value: entry.value, history: entry.history })
     }
 
-    fn remove(&mut self, hash: u64) -> Option<Box<PreparedEntry>> {
+    fn remove(&mut self, hash: u64) -> Option<Box<Entry>> {
         let entry = self.entries.remove(&hash)?;
         self.ages.remove(&entry.age);
         self.bytes -= entry.value.len_bytes() + entry.history.intent_bytes();

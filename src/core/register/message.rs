@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use super::{Ballot, History, PositionDelta, Value};
+use super::{Ballot, BulkEntry, BulkState, History, PositionDelta, Value};
 use crate::{
     home::Ownership,
     model::{object::ObjectId, time::UnixMs},
@@ -119,6 +119,16 @@ pub enum PaxosMessage {
         accepted: Ballot,
         locked: Box<LockedObject>,
     },
+    /// A batch of a rescan's bulk copy (rule 25).
+    Bulk {
+        /// The first of the objects, which all belong to one shard.
+        id: ObjectId,
+        /// Identifies the request.
+        number: u64,
+        entries: Vec<BulkEntry>,
+    },
+    /// The sender's state for each entry of a [`Bulk`](Self::Bulk), in order.
+    BulkResponse { id: ObjectId, number: u64, states: Vec<BulkState> },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -150,8 +160,24 @@ impl PaxosMessage {
             | Self::Locked { id, .. }
             | Self::Move { id, .. }
             | Self::MissingBase { id, .. }
+            | Self::Bulk { id, .. }
+            | Self::BulkResponse { id, .. }
             | Self::PromiseSameValue { id, .. } => id,
         }
+    }
+
+    /// Returns all objects that the message is about.
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectId> {
+        std::iter::once(self.object()).chain(self.bulk_entries().iter().map(|entry| &entry.id))
+    }
+
+    fn bulk_entries(&self) -> &[BulkEntry] {
+        if let Self::Bulk { entries, .. } = self { entries } else { &[] }
+    }
+
+    fn values(&self) -> impl Iterator<Item = &Value> {
+        let copied = self.bulk_entries().iter().filter_map(|entry| Some(&entry.value.as_ref()?.0));
+        self.value().into_iter().chain(copied)
     }
 
     fn value(&self) -> Option<&Value> {
@@ -164,14 +190,14 @@ impl PaxosMessage {
     }
 
     pub fn value_bytes(&self) -> usize {
-        self.value().map_or(0, Value::len_bytes)
+        self.values().map(Value::len_bytes).sum()
     }
 
     /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
             Self::Move { id, step, .. } => step.is_valid_for(id),
-            _ => !matches!(self.value(), Some(Value::Live(object)) if !object.is_intact()),
+            _ => self.values().all(|it| !matches!(it, Value::Live(object) if !object.is_intact())),
         }
     }
 
@@ -182,6 +208,7 @@ impl PaxosMessage {
                 Some(0)
             }
             Self::Accept { value, history, .. } => Some(value.len_bytes() + history.intent_bytes()),
+            Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,
         }
     }

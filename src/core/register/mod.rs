@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `acceptor` | serves the rounds of all members |
 //! | `proposer` | runs this node's rounds |
+//! | `own_record` | lets a replica skip phase 1 |
 //! | `change_function` | applies an operation to a value |
 //! | `transaction_step` | applies a step of a transaction |
 //! | `quorum_read` | linearizable reads |
@@ -19,6 +20,7 @@
 //! | `store_refusal` | handles full or failing stores |
 //! | `reconfiguration` | installs the group's configurations in order |
 //! | `rescan` | re-replicates objects for the next configuration |
+//! | `bulk_copy` | copies decided values during a rescan, without rounds |
 //! | `eligibility` | boot acknowledgements and the lease |
 //! | `ownership` | decides whether this group is the object's home |
 //! | `feed` | reports chosen values and unknown outcomes |
@@ -28,6 +30,7 @@
 
 mod acceptor;
 pub mod ballot;
+mod bulk_copy;
 mod change_function;
 mod counters;
 mod eligibility;
@@ -35,15 +38,16 @@ pub mod error;
 pub mod event;
 mod feed;
 pub mod history;
+mod last_written;
 mod merge;
 pub mod message;
 pub mod options;
+mod own_record;
 mod ownership;
 mod pending_ops;
 mod pending_writes;
 pub mod placement;
 mod position_delta;
-mod prepared_cache;
 mod promises;
 mod proposer;
 mod quorum_read;
@@ -61,6 +65,7 @@ mod transaction_step;
 pub mod version_vector;
 
 pub use ballot::Ballot;
+pub use bulk_copy::{BulkEntry, BulkState};
 pub use event::{OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome};
 pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
 pub use history::{History, IdempotencyRecord, RecordedEffect};
@@ -86,8 +91,9 @@ use crate::{
 };
 use counters::ReservedCounters;
 use eligibility::{BootAcks, Lease};
+use last_written::LastWritten;
+use own_record::UnconfirmedProposals;
 use pending_writes::PendingWrites;
-use prepared_cache::PreparedCache;
 use promises::Promises;
 use reconfiguration::Reconfiguration;
 use rescan::ShardRescan;
@@ -126,7 +132,8 @@ pub struct Registers {
     /// Local operations in flight.
     pending_ops: BTreeMap<OpId, PendingOp>,
     timers: BTreeSet<(MonotonicUs, Timer)>,
-    prepared: PreparedCache,
+    unconfirmed: UnconfirmedProposals,
+    last_written: LastWritten,
     /// Members whose stores recently refused a write, and when each entry expires.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
     thrifty_reads: thrifty::ThriftyQuorum,
@@ -152,6 +159,8 @@ enum Timer {
     Round(ObjectId),
     /// A query's resend or fallback.
     Query(ObjectId),
+    /// The resend of a bulk copy's requests.
+    BulkCopy,
 }
 
 /// The inputs shared by all parts of a step.

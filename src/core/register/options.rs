@@ -26,12 +26,16 @@ pub struct RegisterOptions {
     pub dirty_max: usize,
     /// The same limit in value bytes.
     pub dirty_bytes_max: usize,
-    /// Maximum number of prepared objects, whose next round skips phase 1 (rule 11).
+    /// Maximum number of objects with unconfirmed proposals (rule 11), and of values that a
+    /// non-replica remembers (rule 24).
     pub prepared_max: usize,
-    /// Maximum value bytes of prepared objects.
+    /// Maximum bytes of those values.
     pub prepared_bytes_max: usize,
-    /// Maximum number of objects rescanned concurrently.
+    /// Maximum number of concurrent rounds of a rescan.
     pub rescans_max: usize,
+    /// Maximum number of objects in a batch of the bulk copy (rule 25); 0 = a rescan uses only
+    /// rounds.
+    pub bulk_max: usize,
     /// Maximum number of messages buffered during a reconfiguration. More are dropped; their
     /// senders resend them.
     pub buffered_max: usize,
@@ -70,6 +74,7 @@ impl Default for RegisterOptions {
             prepared_max: 4_096,
             prepared_bytes_max: 16 * MIB,
             rescans_max: 64,
+            bulk_max: 128,
             buffered_max: 256,
             buffered_bytes_max: 8 * MIB,
             resend_us: 200_000,
@@ -154,6 +159,8 @@ pub struct RegisterFaults {
     pub piggyback_across_epochs: bool,
     /// Rule 11: acceptors omit the piggybacked promise that the proposer relies on.
     pub piggyback_without_promise: bool,
+    /// Rule 11: a replica relies on its own register although no quorum has acknowledged it.
+    pub piggyback_unconfirmed: bool,
     /// Rule 12: the tombstone of an expired object is newer than every write.
     pub expire_as_newest: bool,
     /// Rule 13: a replica with a corrupt copy reports that it has accepted nothing.
@@ -178,6 +185,10 @@ pub struct RegisterFaults {
     pub moves_any_base: bool,
     /// Rule 24: a replica reports the same value as the proposer's without comparing ballots.
     pub same_value_unchecked: bool,
+    /// Rule 25: a copied value replaces one with a higher ballot.
+    pub bulk_overwrites: bool,
+    /// Rule 25: an object counts as rescanned once a majority of its old replicas has it.
+    pub bulk_ends_early: bool,
     /// Home rule 4: a sealed object is still read and changed.
     pub sealed_serves: bool,
     /// Home rule 3: an object arrives or is created regardless of the register's earlier home
@@ -225,6 +236,7 @@ impl RegisterFaults {
         volatile_floor: false,
         piggyback_across_epochs: false,
         piggyback_without_promise: false,
+        piggyback_unconfirmed: false,
         expire_as_newest: false,
         damage_is_absence: false,
         damage_counts: false,
@@ -237,6 +249,8 @@ impl RegisterFaults {
         versions_of_any_time: false,
         moves_any_base: false,
         same_value_unchecked: false,
+        bulk_overwrites: false,
+        bulk_ends_early: false,
         sealed_serves: false,
         arrives_any_time: false,
         refusal_is_not_written: false,

@@ -44,15 +44,22 @@ pub fn is_rescanned(id: &ObjectId, configuration: &Configuration) -> bool {
     set.old.is_some_and(|old| old.surviving != set.new || old.surviving.count() < old.count)
 }
 
-/// Sorts the objects of a rescan by this node's rank in their replica sets. Members then start with
-/// different objects, and find the others already replicated when they reach them.
+/// Sorts the objects of a rescan by this node's rank among their old replicas. Members then start with
+/// different objects, and find the others already replicated when they reach them. Odd ranks go
+/// backwards, so that a fast member meets a slow one only once instead of sending the same values.
 pub fn rescan_order(
     node: NodeId,
-    mut ids: Vec<ObjectId>,
+    ids: Vec<ObjectId>,
     configuration: &Configuration,
 ) -> Vec<ObjectId> {
-    ids.sort_by_cached_key(|id| ReplicaSet::of(id, configuration).index_of(node));
-    ids
+    let Some(old) = &configuration.old else { return ids };
+    let mut ids: Vec<_> = ids.into_iter().enumerate().collect();
+    ids.sort_by_cached_key(|(at, id)| {
+        let replicas = replicas(id, &old.members, old.replication_factor);
+        let rank = replicas.iter().position(|replica| *replica == node).unwrap_or(0);
+        (rank, if rank % 2 == 0 { *at } else { usize::MAX - at })
+    });
+    ids.into_iter().map(|(_, id)| id).collect()
 }
 
 /// Returns whether an object has lost the majority of its old replicas (rule 14).
@@ -275,6 +282,16 @@ impl ReplicaSet {
     pub fn is_write_quorum(&self, those: ReplicaMask) -> bool {
         let is_enough = |old: OldReplicas| old.is_forced() || old.has_majority(those);
         those.is_majority_of(self.new) && self.old.is_none_or(is_enough)
+    }
+
+    /// Returns whether a node is a replica that is not in the old set.
+    pub(super) fn is_new_replica(&self, node: NodeId) -> bool {
+        self.index_of(node).zip(self.old).is_some_and(|(index, old)| !old.surviving.contains(index))
+    }
+
+    /// Returns whether `those` include a majority of the old set.
+    pub(super) fn has_old_majority(&self, those: ReplicaMask) -> bool {
+        self.old.is_some_and(|old| old.has_majority(those))
     }
 
     /// Returns whether responses from `those` reveal every decided value. A forced object (rule 14)

@@ -140,31 +140,27 @@ impl Registers {
 
     /// Starts a round. It skips phase 1 if the last accept piggybacked a promise (rule 11).
     fn begin(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
-        let prepared = match &round.task {
-            RoundTask::Rescan => None,
+        let (last_written, own) = match &round.task {
+            RoundTask::Rescan => (None, None),
             // Phase 1 can serve a query without a write.
-            RoundTask::ChangeOwnership(_, step) if step.is_query() => None,
-            _ => self.prepared.take(id),
+            RoundTask::ChangeOwnership(_, step) if step.is_query() => (None, None),
+            _ => (self.last_written.take(id), self.own_record(step, id, &round)),
         };
-        let Some((ballot, value, mut history)) = prepared else {
-            return self.prepare(step, id, round);
-        };
-        // The value was accepted under the ballot just below the promised one.
-        let base = Ballot { counter: ballot.counter.saturating_sub(1), ..ballot };
-        round.base = Some(Base { ballot: base, value: value.clone(), history: history.clone() });
-        let is_here = round.set.index_of(self.owner.node).is_some();
         // Do not propose if the promise is superseded or no quorum is reachable: without a
         // proposal, a failure has a known outcome. Only a replica sees other proposers' rounds.
-        let is_non_replica = !is_here && !self.options.faults().piggyback_across_epochs;
-        let is_overtaken = is_non_replica || (is_here && self.local_promise(step, id) > ballot);
-        if is_overtaken
-            || self.needs_quorum_clocks(step, &round.task, &value)
+        let is_prepared = own.is_some() || self.options.faults().piggyback_across_epochs;
+        round.base = own.or(last_written);
+        let Some(Base { ballot, value, mut history }) = round.base.clone().filter(|_| is_prepared)
+        else {
+            return self.prepare(step, id, round);
+        };
+        if self.needs_quorum_clocks(step, &round.task, &value)
             || !self.is_quorum_reachable(step, &round.set)
         {
             return self.prepare(step, id, round);
         }
         self.counts.piggybacks += 1;
-        round.ballot = ballot;
+        round.ballot = ballot.piggyback();
         round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
         if self.is_purge_skipped(&round.task, (&value, &history)) {
@@ -593,6 +589,9 @@ impl Registers {
         self.counts.accepts += 1;
         // The accept also promises the next counter, so reserve it.
         self.counters.observe_counter(round.ballot.counter + 1);
+        if round.set.index_of(self.owner.node).is_some() {
+            self.mark_unconfirmed(id);
+        }
         self.record_proposal(id, &round, (&value, &results), is_effect);
         if is_effect {
             self.mark_proposed(&round);
@@ -656,12 +655,16 @@ impl Registers {
 
     /// Ends phase 2.
     fn finish_accept(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
-        let RoundPhase::Accept { value, history, results, .. } =
+        let RoundPhase::Accept { value, history, results, accepted, .. } =
             std::mem::replace(&mut round.phase, RoundPhase::Parked)
         else {
             return self.put_round(id, round);
         };
         self.report_chosen(id, &round, (&value, &results));
+        let here = round.set.index_of(self.owner.node);
+        if let Some(index) = here {
+            self.confirm(id, round.ballot, accepted.contains(index));
+        }
         if matches!(round.task, RoundTask::PurgeTombstone(_)) {
             // Each replica raises its floor to a different height, so any of them may reject the
             // next create.
@@ -672,8 +675,8 @@ impl Registers {
             for op in std::mem::take(&mut round.ops) {
                 self.end_after(pending, op, RegisterOutcome::Done);
             }
-        } else {
-            self.prepared.put(&self.options, id, round.ballot.piggyback(), (&value, &history));
+        } else if here.is_none() || self.options.faults().piggyback_across_epochs {
+            self.last_written.put(&self.options, id, round.ballot, (&value, &history));
         }
         self.complete(step, id, round, (&value, &history), results);
     }

@@ -191,7 +191,7 @@ impl Registers {
         (self.is_state_dirty, self.is_state_refused) = (false, false);
         self.state = Some(state.clone());
         if !self.options.faults().piggyback_across_epochs {
-            self.prepared.clear();
+            self.forget_piggybacked();
         }
         self.rescan = None;
         self.out.push(RegisterEffect::InstallConfiguration { state });
@@ -232,6 +232,7 @@ impl Registers {
 
     /// Parks every round and query before a reconfiguration.
     fn park_all(&mut self) {
+        self.abandon_bulk_batch();
         let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
             let Some(mut queue) = self.queues.remove(&id) else { continue };

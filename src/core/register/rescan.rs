@@ -1,11 +1,12 @@
-//! The rescan of a joint epoch (rule 9): an identity round, at a quorum of both sets, for every
-//! locally accepted object whose replica set changes. Quorums of the old set remain necessary until
-//! the rescan is reported.
+//! The rescan of a joint epoch (rule 9): every locally accepted object whose replica set changes is
+//! brought to a quorum of both sets, by the bulk copy or else by an identity round. Quorums of the old
+//! set remain necessary until the rescan is reported.
 
 use std::collections::BTreeSet;
 
 use super::{
     RegisterEffect, Registers,
+    bulk_copy::BulkCopy,
     round::{QueuedTask, RoundTask},
 };
 use crate::model::object::ObjectId;
@@ -16,8 +17,11 @@ const JOINER_RESENDS_MAX: u32 = 2;
 #[derive(Debug)]
 pub(super) struct ShardRescan {
     epoch: u64,
-    /// Objects not started yet, in reverse order.
-    remaining: Vec<ObjectId>,
+    /// Objects that wait for the bulk copy, and for a round, in reverse order.
+    pub unstarted: Vec<ObjectId>,
+    pub for_rounds: Vec<ObjectId>,
+    pub bulk: BulkCopy,
+    /// Objects whose rounds have started.
     running: BTreeSet<ObjectId>,
     is_done: bool,
     /// Whether every replica that got a resend has eventually responded.
@@ -27,7 +31,12 @@ pub(super) struct ShardRescan {
 impl ShardRescan {
     /// Returns the number of unfinished objects.
     pub fn remaining(&self) -> usize {
-        self.remaining.len() + self.running.len()
+        self.unstarted.len() + self.bulk.running() + self.for_rounds.len() + self.running.len()
+    }
+
+    /// Returns whether the bulk copy can take more objects.
+    pub fn is_ready_for_batch(&self) -> bool {
+        !self.unstarted.is_empty() && self.bulk.running() == 0 && self.for_rounds.is_empty()
     }
 }
 
@@ -39,11 +48,16 @@ impl Registers {
         if faults.rescanned_at_once {
             self.out.push(RegisterEffect::Rescanned { epoch });
         }
-        let running = BTreeSet::new();
+        let (unstarted, for_rounds) = match self.options.bulk_max {
+            0 => (Vec::new(), remaining),
+            _ => (remaining, Vec::new()),
+        };
         self.rescan = Some(ShardRescan {
             epoch,
-            remaining,
-            running,
+            unstarted,
+            for_rounds,
+            bulk: BulkCopy::new(self.next_random()),
+            running: BTreeSet::new(),
             is_done: false,
             waits_for_joiners: true,
         });
@@ -54,7 +68,7 @@ impl Registers {
         let is_eligible = self.is_eligible_for_all();
         let Some(rescan) = &mut self.rescan else { return };
         while rescan.running.len() < self.options.rescans_max {
-            let Some(id) = rescan.remaining.pop() else { break };
+            let Some(id) = rescan.for_rounds.pop() else { break };
             if !rescan.running.insert(id.clone()) {
                 continue;
             }

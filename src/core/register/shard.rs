@@ -6,9 +6,10 @@ use super::{
     ShardStats, StepContext, Ticket, Timer, Value,
     counters::ReservedCounters,
     eligibility::{BootAcks, Lease},
+    last_written::LastWritten,
+    own_record::UnconfirmedProposals,
     pending_writes::{OnDurable, PendingWrites},
     placement::is_participant,
-    prepared_cache::PreparedCache,
     promises::Promises,
     reconfiguration::Reconfiguration,
     round::{PendingOp, QueuedTask, RoundTask},
@@ -115,6 +116,7 @@ impl Registers {
         );
         let promises = Promises::new(state.as_ref(), options.faults());
         Self {
+            unconfirmed: UnconfirmedProposals::up_to(counters.counter()),
             counters,
             promises,
             reconfiguration: Reconfiguration::new(state.as_ref()),
@@ -130,7 +132,7 @@ impl Registers {
             queues: BTreeMap::new(),
             pending_ops: BTreeMap::new(),
             timers: BTreeSet::new(),
-            prepared: PreparedCache::default(),
+            last_written: LastWritten::default(),
             unwritable: BTreeMap::new(),
             thrifty_reads: Default::default(),
             thrifty_prepares: Default::default(),
@@ -318,6 +320,9 @@ impl Registers {
             PaxosMessage::Declined { id, ballot, what, reason } => {
                 self.on_declined(step, from, &id, (ballot, what), reason);
             }
+            PaxosMessage::BulkResponse { number, states, .. } => {
+                self.on_bulk_response(step, from, number, &states);
+            }
             _ => {}
         }
     }
@@ -347,6 +352,7 @@ impl Registers {
                 Timer::Deadline(op) => self.on_deadline(op),
                 Timer::Round(id) => self.on_round_due(step, &id),
                 Timer::Query(id) => self.on_query_due(step, &id),
+                Timer::BulkCopy => self.on_bulk_due(step),
             }
         }
     }
@@ -358,7 +364,7 @@ impl Registers {
                 self.on_response(step, self.owner.node, body);
             } else if let Some(id) = self.runnable.pop_first() {
                 self.advance(step, &id);
-            } else {
+            } else if !self.begin_bulk_batch(step) {
                 return;
             }
         }

@@ -74,6 +74,10 @@ impl Registers {
         trace: TraceContext,
         reason: &str,
     ) {
+        if matches!(body, PaxosMessage::BulkResponse { .. }) {
+            // It reports many objects. Its request is sent again.
+            return;
+        }
         let is_local = to == self.owner.node;
         let later = self.pending_writes.next_write_ticket(body.object());
         if later.is_some() {

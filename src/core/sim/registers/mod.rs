@@ -2,7 +2,8 @@
 //! delayed and reordered. Nodes crash and lose non-durable state, lose their disks, and come back.
 //! Clocks jump, members join and leave, and the replication factor changes.
 
-pub mod clients;
+pub mod bulk_copy;
+mod clients;
 mod clocks;
 mod clone_schedules;
 pub mod clones;
@@ -175,6 +176,7 @@ impl Plan {
             ..RegisterOptions::default()
         };
         options.faults = bugs.core;
+        options.bulk_max = if options.rescans_max == 2 { 0 } else { options.batch_max };
         Self {
             machines: pick(&[3, 4, 5, 6, 6]) as usize,
             replication_factor: pick(&[2, 3, 3, 3, 3, 4, 5]),

@@ -161,6 +161,31 @@ fn only_replica_uses_piggybacked_promise() {
     assert!(!sent.is_empty() && sent.iter().all(asks), "{sent:?}");
 }
 
+/// No cache limits the objects whose updates skip phase 1. A restart and a failed proposal each cost
+/// one (rule 11).
+#[test]
+fn replica_continues_from_its_confirmed_record() {
+    let mut scenario = scenario();
+    let update_all = |scenario: &mut Scenario| {
+        let before = scenario.counts(0).prepares;
+        for n in 0..5_000 {
+            scenario.id = ObjectId::parse(&format!("o{n}")).unwrap();
+            scenario.client(0, put(1));
+            scenario.deliver_all();
+        }
+        scenario.counts(0).prepares - before
+    };
+    assert_eq!([update_all(&mut scenario), update_all(&mut scenario)], [5_000, 0]);
+    let op = scenario.client(0, put(2));
+    scenario.lose_all();
+    scenario.step(0, RegisterEvent::Abandon { op });
+    scenario.advance(0, S);
+    scenario.lose_all();
+    assert_eq!(update_all(&mut scenario), 1);
+    scenario.restart(0);
+    assert!(update_all(&mut scenario) >= 5_000);
+}
+
 /// All members repeatedly and simultaneously read an object whose replicas disagree, over a slow
 /// network. Returns the milliseconds until all of them had a result.
 fn contended_read_duration_ms(delay_ms: u64, seed: u64) -> Option<u64> {

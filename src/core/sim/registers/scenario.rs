@@ -43,6 +43,8 @@ pub enum Kind {
     Declined,
     Move,
     MissingBase,
+    Bulk,
+    BulkResponse,
 }
 
 fn message_kind(body: &PaxosMessage) -> Kind {
@@ -60,6 +62,8 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         PaxosMessage::Declined { .. } => Kind::Declined,
         PaxosMessage::Move { .. } => Kind::Move,
         PaxosMessage::MissingBase { .. } => Kind::MissingBase,
+        PaxosMessage::Bulk { .. } => Kind::Bulk,
+        PaxosMessage::BulkResponse { .. } => Kind::BulkResponse,
     }
 }
 

@@ -314,6 +314,24 @@ fn detects_drop_by_majority() {
     });
 }
 
+/// Only the proposer has accepted its create. Another create is decided under a ballot between that
+/// one and the next.
+#[test]
+fn detects_piggyback_on_unconfirmed_record() {
+    let bug = RegisterFaults { piggyback_unconfirmed: true, ..RegisterFaults::NONE };
+    assert_detected(bug, 3, &[0, 1, 2], |scenario| {
+        let op = scenario.create(0, 1);
+        scenario.round_trip(0, 1, Prepare);
+        scenario.step(0, RegisterEvent::Abandon { op });
+        scenario.lose_all();
+        scenario.create(2, 2);
+        scenario.deliver_among(&[1, 2]);
+        scenario.create(0, 3);
+        scenario.lose_all();
+        scenario.read_with(1, 0);
+    });
+}
+
 /// A piggybacked promise is used epochs later, after the object was purged, at replicas that never
 /// knew it.
 #[test]

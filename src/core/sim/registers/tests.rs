@@ -319,7 +319,9 @@ bugs! {
     fn detects_read_of_highest_ballot: core(RegisterFaults { read_highest: true, ..F }), 500, NOT_LINEARIZABLE;
     fn detects_missing_rescan: core(RegisterFaults { no_rescan: true, ..F }), 100, NOT_LINEARIZABLE;
     fn detects_premature_rescan_report: core(RegisterFaults { rescanned_at_once: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_piggyback_without_promise: core(RegisterFaults { piggyback_without_promise: true, ..F }), 800, NOT_LINEARIZABLE;
+    fn detects_piggyback_without_promise: core(RegisterFaults { piggyback_without_promise: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_bulk_copy_over_newer_value: core(RegisterFaults { bulk_overwrites: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_bulk_copy_ending_early: core(RegisterFaults { bulk_ends_early: true, ..F }), 500, NOT_LINEARIZABLE;
     fn detects_expiry_winning_over_newer_writes: core(RegisterFaults { expire_as_newest: true, ..F }), 4_000, "the newest fast write";
     fn detects_forced_change_with_only_majority: core(RegisterFaults { forced_needs_only_majority: true, ..F }), 5_000, "";
     fn detects_uncompared_boots: boot_bugs(BootBugs { boots_are_not_compared: true, ..S }), 100, NOT_LINEARIZABLE;

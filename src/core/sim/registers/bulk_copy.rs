@@ -1,0 +1,124 @@
+//! The bulk copy of a rescan (rule 25), with one schedule each.
+
+use bytes::Bytes;
+
+use super::scenario::{Scenario, object_on};
+use crate::{
+    model::object::ObjectId,
+    register::{Declined, PaxosMessage, RegisterFaults, Value},
+    sim::linearizability::{Action, Condition, Verdict},
+};
+
+const ALL: [usize; 4] = [0, 1, 2, 3];
+
+fn put(token: u64) -> Action {
+    Action::Write { token, condition: Condition::Any }
+}
+
+/// Returns three members with an object of which node 3 is about to become a replica.
+fn before_join() -> Scenario {
+    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::NONE);
+    scenario.id = object_on(&[0, 1, 3], &ALL);
+    scenario.client(0, put(1));
+    scenario.deliver_all();
+    scenario
+}
+
+fn join(scenario: &mut Scenario) {
+    scenario.enter_joint(&ALL);
+    ALL.into_iter().for_each(|n| scenario.configure(n));
+}
+
+fn prepares(scenario: &Scenario) -> u64 {
+    ALL.into_iter().map(|n| scenario.counts(n).prepares).sum()
+}
+
+#[test]
+fn joiner_gets_decided_values_without_rounds() {
+    let mut scenario = before_join();
+    for n in 0..1_000 {
+        scenario.id = ObjectId::parse(&format!("object-{n}")).unwrap();
+        scenario.client(0, put(1));
+        scenario.deliver_all();
+    }
+    let (before, sent) = (prepares(&scenario), scenario.sent);
+    join(&mut scenario);
+    scenario.deliver_all();
+    assert_eq!((scenario.rescanned.len(), prepares(&scenario)), (4, before));
+    assert!(scenario.sent - sent < 200, "{} messages", scenario.sent - sent);
+    let [first, .., joiner] = &scenario.actors[..] else { unreachable!() };
+    assert!(joiner.disk.len() > 700);
+    for (id, copy) in &joiner.disk {
+        let original = &first.disk[id];
+        assert_eq!((copy.accepted, &copy.value), (original.accepted, &original.value));
+    }
+}
+
+#[test]
+fn joiner_without_a_link_is_awaited() {
+    let mut scenario = before_join();
+    scenario.cut_off.insert(3);
+    join(&mut scenario);
+    scenario.deliver_among(&[0, 1, 2]);
+    scenario.lose_all();
+    scenario.cut_off.clear();
+    scenario.advance(0, 1_000_000);
+    scenario.deliver_all();
+    assert_eq!(scenario.held(3), scenario.held(0));
+}
+
+#[test]
+fn undecided_value_is_left_to_a_round() {
+    let mut scenario = before_join();
+    scenario.client(0, put(2));
+    scenario.lose_all();
+    scenario.restart(0);
+    let undecided = scenario.actors[0].disk[&scenario.id].accepted;
+    join(&mut scenario);
+    scenario.deliver_all();
+    for _ in 0..5 {
+        ALL.into_iter().for_each(|n| scenario.advance(n, 1_000_000));
+        scenario.deliver_all();
+    }
+    assert_eq!(scenario.rescanned.len(), 4);
+    assert!(scenario.actors[3].disk[&scenario.id].accepted.epoch > undecided.epoch);
+    scenario.client(3, Action::Read);
+    scenario.deliver_all();
+    assert_eq!(scenario.verdict(), Verdict::Linearizable);
+}
+
+/// The new set has its majority without the joiner.
+#[test]
+fn full_joiner_does_not_block_the_rescan() {
+    for is_known in [true, false] {
+        let mut scenario = before_join();
+        scenario.full.insert(3, (Declined::Objects, is_known));
+        join(&mut scenario);
+        for _ in 0..20 {
+            scenario.deliver_all();
+            ALL.into_iter().for_each(|n| scenario.advance(n, 1_000_000));
+        }
+        assert_eq!(scenario.rescanned.len(), 4);
+        assert!(!matches!(scenario.held(3), Some(Value::Live(_))));
+    }
+}
+
+#[test]
+fn corrupt_value_in_a_batch_is_not_stored() {
+    let mut scenario = before_join();
+    join(&mut scenario);
+    let mut corrupted = 0;
+    while let Some((from, to, mut message)) = scenario.net.pop_front() {
+        if let PaxosMessage::Bulk { entries, .. } = &mut message.body
+            && let Some((Value::Live(object), _)) = &mut entries[0].value
+        {
+            object.value = Bytes::from_static(b"changed!");
+            corrupted += 1;
+        }
+        scenario.receive(from, to, message);
+    }
+    assert!(corrupted > 0 && scenario.held(3).is_none());
+    scenario.advance(0, 1_000_000);
+    scenario.deliver_all();
+    assert_eq!(scenario.held(3), scenario.held(0));
+}

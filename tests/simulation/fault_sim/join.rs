@@ -1,0 +1,54 @@
+//! The traffic that a fourth member causes in a group with objects.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{SETTLE_TIMEOUT, setup::start_in_order};
+use crate::{World, base_config, network::Conditions, until};
+use nomad_core::{model::object::ObjectId, register::is_replica};
+use nomad_service::WriteOptions;
+
+const OBJECTS: usize = 1_000;
+const VALUE: [u8; 1_024] = [7; 1_024];
+
+/// Returns all bytes sent during the join, and the value bytes that the joiner keeps.
+async fn scenario(world: World) -> Result<(i64, i64), String> {
+    let config = base_config();
+    start_in_order(&world, &config, 1, 3).await?;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await?;
+    let (members, ids) = (world.machines(), (0..OBJECTS).map(|n| format!("object:{n}")));
+    let ids: Vec<_> = ids.collect();
+    let put = async |id: &String| {
+        let put = members[0]
+            .call(|node| async move { node.put(id, &VALUE[..], WriteOptions::safe()).await });
+        put.await.unwrap().unwrap();
+    };
+    for some in ids.chunks(50) {
+        join_all(some.iter().map(put)).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+
+    let before = world.network.traffic();
+    let joiner = world.add(&config, members[0].config.node.position, false, &members);
+    joiner.start().await;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await?;
+    let sent = world.network.traffic().since(&before);
+
+    let (node, table) = (joiner.id().unwrap(), joiner.group().unwrap());
+    let is_kept =
+        |id: &&String| is_replica(node, &ObjectId::parse(id).unwrap(), table.configuration());
+    let kept = ids.iter().filter(is_kept).count();
+    let stored = joiner.read(|node| (node.backend().store_stats)().1.register_writes);
+    assert_eq!(stored, Some(kept as u64), "each is written once");
+    Ok((sent.total_bytes(), (kept * VALUE.len()) as i64))
+}
+
+#[test]
+fn join_sends_little_more_than_the_joiner_keeps() {
+    let conditions = Conditions { base_ms: 1.0, side_ms: 0.0, jitter: 0.5, loss: 0.0 };
+    let (sent, kept) = crate::run(1, conditions, scenario).unwrap();
+    println!("{sent} bytes sent, {kept} kept");
+    assert!(kept > 0 && sent <= 2 * kept, "{sent} bytes sent, {kept} kept");
+}
