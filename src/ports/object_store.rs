@@ -389,6 +389,9 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// rewritten since.
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError>;
 
+    /// Returns when a transferred object last left the spatial index; zero if none has since the start.
+    fn last_departure(&self) -> UnixMs;
+
     /// Returns the objects that a transaction has locked, with their lock numbers, sorted by id. Reads
     /// only memory.
     ///

@@ -98,6 +98,8 @@ pub(super) struct StoreShared {
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
     pub intents: IntentIndex,
+    /// See [`ObjectStore::last_departure`].
+    pub departed_at_ms: AtomicU64,
     pub queue_depth: QueueDepth,
     /// Source of boot records to persist; set when the registry is attached.
     pub boots: OnceLock<Arc<dyn BootChangeSource>>,
@@ -135,6 +137,7 @@ impl FjallStore {
             corruption: CorruptionTracker::default(),
             spatial_index: SpatialIndex::default(),
             intents: found.intents,
+            departed_at_ms: AtomicU64::new(0),
             queue_depth: QueueDepth::default(),
             boots: OnceLock::new(),
         });
@@ -278,6 +281,10 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| {
             reader::registers(&RecordSnapshot::of(engine), shard, after, limit, is_loose)
         })
+    }
+
+    fn last_departure(&self) -> UnixMs {
+        UnixMs(self.shared.departed_at_ms.load(Relaxed))
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {

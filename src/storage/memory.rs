@@ -65,6 +65,7 @@ struct State {
     metadata: StoreMetadata,
     spatial_index: Arc<SpatialIndex>,
     intents: IntentIndex,
+    departed_at: UnixMs,
     sweep_from: Vec<u8>,
     counts: StoreStats,
     health: StoreHealth,
@@ -104,6 +105,7 @@ impl MemoryStore {
             metadata: found.metadata,
             spatial_index: Arc::clone(&spatial_index),
             intents: found.intents,
+            departed_at: UnixMs(0),
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
             health: StoreHealth::Up,
@@ -202,6 +204,7 @@ impl State {
             );
         }
         self.metadata = staged.metadata;
+        self.departed_at = self.departed_at.max(staged.departed_at);
         self.spatial_index.apply(mem::take(&mut staged.position_changes));
         self.intents.apply(mem::take(&mut staged.intent_changes));
         self.counts.writes += staged.writes;
@@ -291,6 +294,10 @@ impl ObjectStore for MemoryStore {
     ) -> Result<Vec<RegisterHead>, StoreError> {
         let state = self.state();
         reader::registers(&state.records, shard, after, limit, state.metadata.is_loose)
+    }
+
+    fn last_departure(&self) -> UnixMs {
+        self.state().departed_at
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {

@@ -293,6 +293,8 @@ impl Writer {
         counts.fsyncs += u64::from(wrote && sync);
         drop(counts);
         let mut staged = staged;
+        // Before the spatial index, so that a query finds the object or learns of its departure.
+        self.shared.departed_at_ms.fetch_max(staged.departed_at.0, Relaxed);
         // Before responding, so that a client's next query sees its move.
         self.shared.spatial_index.apply(std::mem::take(&mut staged.position_changes));
         // After the spatial index, so that a query finds an object's intent or its new position.

@@ -24,8 +24,8 @@ use nomad_core::{
         object::{ObjectId, Tier},
         time::UnixMs,
     },
-    read::listing::{ListingEntry, ListingPage, ListingQuery, QueuedWrites},
-    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
+    read::listing::{ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites},
+    spatial::{Density, Positions, SpatialQuery},
     world::World,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -66,8 +66,7 @@ pub enum ReplicaReaderMsg {
     Spatial {
         query: SpatialQuery,
         positions: Positions,
-        /// With the locked objects that may match.
-        reply: Reply<Result<(SpatialResponse, Vec<ObjectId>), StoreError>>,
+        reply: Reply<Result<MemberSpatialPage, StoreError>>,
     },
     /// Ask: counts the local replicas by area.
     Density { world: World, reply: Reply<Result<Density, StoreError>> },

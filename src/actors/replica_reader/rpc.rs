@@ -97,9 +97,7 @@ impl PeerHandler for ListingRpcHandler {
                     let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
                     let make = |reply| ReplicaReaderMsg::Spatial { query, positions, reply };
                     let found = actor.ask(&name, cx, make).await;
-                    found.map(|found| {
-                        found.map(|(page, locked)| ListingResponse::Spatial(page, locked))
-                    })
+                    found.map(|found| found.map(ListingResponse::Spatial))
                 }
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };

@@ -11,9 +11,11 @@ use nomad_core::{
         position::ObjectPosition,
         time::UnixMs,
     },
-    read::listing::{LISTED_MAX, ListingEntry, ListingPage, ListingQuery, QueuedWrites},
+    read::listing::{
+        LISTED_MAX, ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites,
+    },
     register::{Tombstone, Value},
-    spatial::{PlacedObject, Positions, SpatialQuery, SpatialResponse},
+    spatial::{PlacedObject, Positions, SpatialQuery},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
@@ -176,7 +178,7 @@ pub fn query(
     query: &SpatialQuery,
     now: UnixMs,
     positions: Positions,
-) -> (SpatialResponse, Vec<ObjectId>) {
+) -> MemberSpatialPage {
     let limit = if positions == Positions::Persisted { INTENTS_MAX } else { 0 };
     let intents = store.intents(&ListingQuery { prefix: query.prefix.clone(), after: None, limit });
     let is_complete = intents.len() < INTENTS_MAX;
@@ -192,10 +194,12 @@ pub fn query(
         })
     };
     let locked: Vec<_> = intents.into_iter().filter(matters).map(|(id, _)| id).collect();
-    match is_complete && locked.len() <= LISTED_MAX {
+    let (page, locked) = match is_complete && locked.len() <= LISTED_MAX {
         true => (store.spatial_query(query, now, positions), locked),
         false => (None, Vec::new()),
-    }
+    };
+    let departure_age_ms = now.0.saturating_sub(store.last_departure().0);
+    MemberSpatialPage { page, locked, departure_age_ms }
 }
 
 /// Returns the fast writes in the outbox that fall within a listing page.
@@ -267,7 +271,7 @@ mod tests {
                 prefix: prefix.into(),
                 ..SpatialQuery::near(Position::default(), 9)
             };
-            query(&store, &nearby, now, positions).1
+            query(&store, &nearby, now, positions).locked
         };
         assert_eq!(locked("", Positions::Persisted), [a, b.clone()]);
         assert_eq!(locked("b", Positions::Persisted), [b]);

@@ -138,9 +138,17 @@ pub enum ListingResponse {
     Entries(Vec<ListingEntry>),
     /// Object counts per grid square.
     Density(Density),
-    /// The result of the spatial query and, for persisted positions, the member's locked objects that
-    /// may match it.
-    Spatial(SpatialResponse, Vec<ObjectId>),
+    Spatial(MemberSpatialPage),
+}
+
+/// One member's result of a spatial query.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MemberSpatialPage {
+    pub page: SpatialResponse,
+    /// For persisted positions, the member's locked objects that may match.
+    pub locked: Vec<ObjectId>,
+    /// The time since a transferred object last left the member's index.
+    pub departure_age_ms: u64,
 }
 
 impl ListingQuery {

@@ -2,7 +2,7 @@
 //! into one.
 //!
 //! Groups are not trusted: a page that does not match the query counts as no response. An object in
-//! transfer between two groups appears once.
+//! transfer between two groups appears once: see also [`SpatialFanOut::groups_to_repeat`].
 
 use std::{cmp::Reverse, collections::VecDeque, sync::Arc};
 
@@ -54,6 +54,8 @@ pub struct SpatialFanOut {
     /// Sorted by rank, without duplicates; at most two pages, however many groups respond.
     found: Vec<(GroupName, PlacedObject)>,
     groups: Vec<(GroupName, GroupState)>,
+    /// The [`departure_age_ms`](PartialSpatialPage::departure_age_ms) of each response.
+    departures: Vec<(GroupName, u64)>,
 }
 
 /// The merged result of a fan-out.
@@ -92,9 +94,9 @@ impl SpatialFanOut {
             }
         };
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-        let (found, groups) = Default::default();
+        let (found, groups, departures) = Default::default();
         let waiting = waiting.into();
-        Self { query, waiting, batch: 0, until: None, found, groups }
+        Self { query, waiting, batch: 0, until: None, found, groups, departures }
     }
 
     /// Returns the next batch of groups to query concurrently: first those needed in any case, then
@@ -130,10 +132,10 @@ impl SpatialFanOut {
         group: GroupName,
         response: Result<PartialSpatialPage, GroupState>,
     ) {
-        let PartialSpatialPage { page, is_complete } = match response {
+        let PartialSpatialPage { page, is_complete, departure_age_ms } = match response {
             Ok(partial) if self.is_valid(&partial) => partial,
-            Ok(_) => return self.groups.push((group, GroupState::Unreachable)),
-            Err(state) => return self.groups.push((group, state)),
+            Ok(_) => return self.record(group, GroupState::Unreachable),
+            Err(state) => return self.record(group, state),
         };
         let Self { query, found, groups, .. } = self;
         let may_have_twice = !groups.is_empty() && !page.items.is_empty();
@@ -151,7 +153,26 @@ impl SpatialFanOut {
         });
         self.until = [self.until.take(), page.next, cut.flatten()].into_iter().flatten().min();
         let state = if is_complete { GroupState::Responded } else { GroupState::Partial };
-        self.groups.push((group, state));
+        self.departures.push((Arc::clone(&group), departure_age_ms));
+        self.record(group, state);
+    }
+
+    fn record(&mut self, group: GroupName, state: GroupState) {
+        match self.groups.iter_mut().find(|(known, _)| *known == group) {
+            Some((_, known)) => *known = state,
+            None => self.groups.push((group, state)),
+        }
+    }
+
+    /// Returns the groups to query once more, after all have responded within `elapsed_ms`. An object
+    /// that has left one group in that time may have reached another one after that had responded. It
+    /// is there now, because a transfer installs an object before it removes it (home rule 4).
+    pub fn groups_to_repeat(&self, elapsed_ms: u64) -> Vec<GroupName> {
+        let sources = || self.departures.iter().filter(|(_, age_ms)| *age_ms <= elapsed_ms);
+        let is_target = |(group, state): &&(GroupName, GroupState)| {
+            *state == GroupState::Responded && sources().any(|(source, _)| source != group)
+        };
+        self.groups.iter().filter(is_target).map(|(group, _)| Arc::clone(group)).collect()
     }
 
     /// Checks the limit and the cursor. Without this check, a client could page forever.
@@ -274,7 +295,7 @@ mod tests {
                 // As if no object of another group could rank in between.
                 page.next = None;
             }
-            PartialSpatialPage { page, is_complete: true }
+            PartialSpatialPage { page, is_complete: true, departure_age_ms: u64::MAX }
         }
     }
 
@@ -378,7 +399,10 @@ mod tests {
         for (n, name) in search.next_groups().into_iter().enumerate().rev() {
             let items = vec![test_item(n, Position { x: n as f64 / 100.0, y: 0.0 })];
             let page = SpatialPage { items, next: None };
-            search.on_response(name, Ok(PartialSpatialPage { page, is_complete: true }));
+            search.on_response(
+                name,
+                Ok(PartialSpatialPage { page, is_complete: true, departure_age_ms: u64::MAX }),
+            );
         }
         assert!(search.next_groups().is_empty());
         let found = search.finish();
@@ -403,7 +427,11 @@ mod tests {
         assert_eq!(search.next_groups(), names);
         let page = |count| {
             let items = (0..count).map(|n| test_item(n, Position::default())).collect();
-            PartialSpatialPage { page: SpatialPage { items, next: None }, is_complete: true }
+            PartialSpatialPage {
+                page: SpatialPage { items, next: None },
+                is_complete: true,
+                departure_age_ms: u64::MAX,
+            }
         };
         let [a, b, c] = names;
         search.on_response(a, Ok(page(1)));
@@ -418,5 +446,25 @@ mod tests {
         let states: Vec<_> = found.groups.iter().map(|(_, state)| state.as_str()).collect();
         assert_eq!((states, found.items.len()), (vec!["answered", "timeout", "unreachable"], 1));
         assert!(!found.is_complete);
+    }
+
+    #[test]
+    fn object_that_is_transferred_during_the_query_is_found_once() {
+        let [target, source] = ["a", "b"].map(GroupName::from);
+        let query = SpatialQuery::near(Position::default(), 10);
+        let mut search =
+            SpatialFanOut::new(query, WORLD, [(source.clone(), Extent::default())], true);
+        search.next_groups();
+        let page = |count, departure_age_ms| {
+            let items = (0..count).map(|n| test_item(n, Position::default())).collect();
+            let page = SpatialPage { items, next: None };
+            Ok(PartialSpatialPage { page, is_complete: true, departure_age_ms })
+        };
+        search.on_response(target.clone(), page(1, u64::MAX));
+        search.on_response(source, page(0, 30));
+        assert_eq!([29, 30].map(|ms| search.groups_to_repeat(ms)), [vec![], vec![target.clone()]]);
+        search.on_response(target, page(2, u64::MAX));
+        let found = search.finish();
+        assert_eq!((found.items.len(), found.groups.len(), found.is_complete), (2, 2, true));
     }
 }

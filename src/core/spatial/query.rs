@@ -233,4 +233,6 @@ pub struct PartialSpatialPage {
     pub page: SpatialPage,
     /// Whether enough of the group's members responded.
     pub is_complete: bool,
+    /// The time since an object last left for another group.
+    pub departure_age_ms: u64,
 }

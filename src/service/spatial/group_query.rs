@@ -13,11 +13,11 @@ use nomad_core::{
         object::{ObjectId, Tier},
         time::MonotonicUs,
     },
-    read::listing::{LISTED_MAX, ListingRequest, ListingResponse, covers},
+    read::listing::{LISTED_MAX, ListingRequest, ListingResponse, MemberSpatialPage, covers},
     register::error::ReplicationError,
     spatial::{
-        Density, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage,
-        SpatialQuery, covers_all_writes,
+        Density, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge,
+        SpatialPage, SpatialQuery, covers_all_writes,
     },
 };
 use nomad_runtime::RequestContext;
@@ -31,13 +31,23 @@ const PARTS_MAX: usize = 8;
 const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A page of a group's objects, which may be incomplete.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct GroupSpatialResult {
     /// The objects found.
     pub page: SpatialPage,
     /// The reason why the page may be incomplete; `None` if enough members responded for every
     /// object.
     pub missing: Option<ServiceError>,
+    /// As in [`PartialSpatialPage`].
+    pub departure_age_ms: u64,
+}
+
+impl GroupSpatialResult {
+    /// Returns the page for the merge of several groups, and the reason why it may be incomplete.
+    pub(super) fn into_partial(self) -> (PartialSpatialPage, Option<ServiceError>) {
+        let Self { page, missing, departure_age_ms } = self;
+        (PartialSpatialPage { page, is_complete: missing.is_none(), departure_age_ms }, missing)
+    }
 }
 
 impl ReadPath {
@@ -50,13 +60,18 @@ impl ReadPath {
         query: SpatialQuery,
         mode: RetrievalMode,
     ) -> Result<GroupSpatialResult, ServiceError> {
-        let mut whole = GroupSpatialResult::default();
+        let mut whole = GroupSpatialResult {
+            page: SpatialPage::default(),
+            missing: None,
+            departure_age_ms: u64::MAX,
+        };
         let mut part = query.clone();
         for _ in 0..query.limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
             part.limit = query.limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
             let found =
                 self.query_spatial_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
             whole.missing = whole.missing.or(found.missing);
+            whole.departure_age_ms = whole.departure_age_ms.min(found.departure_age_ms);
             Box::pin(self.add_live(from, cx, found.page.items, mode, &mut whole)).await;
             whole.page.next = found.page.next;
             if whole.page.next.is_none() || whole.page.items.len() >= query.limit {
@@ -110,7 +125,8 @@ impl ReadPath {
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let (now, this) = (self.system.clock.wall(), view.this.node);
         let positions = if is_safe { Positions::Persisted } else { Positions::Live };
-        let (own, locked) = self.query_local_index(cx, query, positions).await?;
+        let (own, locked, mut departure_age_ms) =
+            self.query_local_index(cx, query, positions).await?;
         let mut locked = BTreeSet::from_iter(locked);
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
@@ -119,7 +135,7 @@ impl ReadPath {
         let is_sufficient =
             is_single_member || (!needs_quorum && covers(configuration, &[this].into()));
         if is_sufficient && locked.is_empty() {
-            return Ok(GroupSpatialResult { page: own, missing: None });
+            return Ok(GroupSpatialResult { page: own, missing: None, departure_age_ms });
         }
         let mut merge = SpatialMerge::new(query.clone(), now).of_positions(positions);
         merge.add_page(this, own);
@@ -130,7 +146,12 @@ impl ReadPath {
             others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
         while let Some((node, response)) = asks.next().await {
             let is_taken = match response {
-                Some(ListingResponse::Spatial(Some(page), ids)) => {
+                Some(ListingResponse::Spatial(MemberSpatialPage {
+                    page: Some(page),
+                    locked: ids,
+                    departure_age_ms: age_ms,
+                })) => {
+                    departure_age_ms = departure_age_ms.min(age_ms);
                     locked.extend(ids.into_iter().take(LISTED_MAX));
                     merge.add_page(node, page)
                 }
@@ -169,7 +190,7 @@ impl ReadPath {
             missing = missing.or(error);
         }
         drop(reads);
-        Ok(GroupSpatialResult { page: merge.page(), missing })
+        Ok(GroupSpatialResult { page: merge.page(), missing, departure_age_ms })
     }
 
     /// Counts the group's objects by position. The counts are approximate while objects move. Fails
@@ -211,17 +232,18 @@ impl ReadPath {
     }
 
     /// Queries the local spatial index, waiting for it if the store has only just opened. Also returns
-    /// the locked objects that may match.
+    /// the other fields of a [`MemberSpatialPage`].
     async fn query_local_index(
         &self,
         cx: RequestContext,
         query: &SpatialQuery,
         positions: Positions,
-    ) -> Result<(SpatialPage, Vec<ObjectId>), ServiceError> {
+    ) -> Result<(SpatialPage, Vec<ObjectId>, u64), ServiceError> {
         loop {
             let wall = self.system.clock.wall();
-            if let (Some(page), locked) = local_read::query(&*self.store, query, wall, positions) {
-                return Ok((page, locked));
+            let found = local_read::query(&*self.store, query, wall, positions);
+            if let Some(page) = found.page {
+                return Ok((page, found.locked, found.departure_age_ms));
             }
             let now = self.system.clock.monotonic();
             let left = cx.deadline.map_or(0, |deadline| deadline.since(now));

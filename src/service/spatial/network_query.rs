@@ -14,8 +14,8 @@ use nomad_core::{
     network::status::NetworkError,
     register::error,
     spatial::{
-        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
-        PartialSpatialPage, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialQuery,
+        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState, PlacedObject,
+        Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialQuery,
     },
     world::Extent,
 };
@@ -87,9 +87,8 @@ impl GroupService for SpatialRpcHandler {
             let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
             let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
             let found = reads.query_spatial(&from, cx, query, mode).await;
-            let found = found.map_err(|error| error.to_string())?;
-            let is_complete = found.missing.is_none();
-            Ok(GroupSpatialResponse::Found(PartialSpatialPage { page: found.page, is_complete }))
+            let (page, _) = found.map_err(|error| error.to_string())?.into_partial();
+            Ok(GroupSpatialResponse::Found(page))
         }
         .boxed()
     }
@@ -141,16 +140,15 @@ impl ServiceCall {
         };
         let mut search = SpatialFanOut::new(query.clone(), world, extents, is_safe);
         let request = GroupSpatialRequest::Find { query: query.clone(), is_safe };
+        let query_own = || service.reads.query_spatial(self.from, self.cx, query.clone(), mode);
+        let start = service.system.clock.monotonic();
         let mut missing = {
             let mut responses = Box::pin(self.ask_groups(search.next_groups(), &request, is_safe));
-            let local = service.reads.query_spatial(self.from, self.cx, query, mode);
             // The own group's page must be merged first, so this many responses may wait for it.
             let early = responses.by_ref().take(GROUPS_IN_FLIGHT_MAX).collect::<Vec<_>>();
-            let (local, early) = futures::join!(local, early);
-            let local = local?;
-            let page =
-                PartialSpatialPage { page: local.page, is_complete: local.missing.is_none() };
-            search.on_response(home, Ok(page));
+            let (local, early) = futures::join!(query_own(), early);
+            let (page, missing) = local?.into_partial();
+            search.on_response(Arc::clone(&home), Ok(page));
             early.into_iter().for_each(|response| merge(&mut search, response));
             loop {
                 while let Some(response) = responses.next().await {
@@ -158,11 +156,22 @@ impl ServiceCall {
                 }
                 let next = search.next_groups();
                 if next.is_empty() {
-                    break local.missing;
+                    break missing;
                 }
                 responses = Box::pin(self.ask_groups(next, &request, is_safe));
             }
         };
+        let elapsed_ms = service.system.clock.monotonic().since(start).div_ceil(1_000);
+        let mut again = search.groups_to_repeat(elapsed_ms);
+        if again.extract_if(.., |group| *group == home).count() > 0 {
+            let page;
+            (page, missing) = Box::pin(query_own()).await?.into_partial();
+            search.on_response(home, Ok(page));
+        }
+        if !again.is_empty() {
+            let responses = Box::pin(self.ask_groups(again, &request, is_safe).collect::<Vec<_>>());
+            responses.await.into_iter().for_each(|response| merge(&mut search, response));
+        }
         let mut silent: Vec<_> = search.incomplete_groups().map(|group| &**group).collect();
         silent.sort_unstable();
         if !silent.is_empty() {

@@ -73,6 +73,8 @@ pub struct StagedBatch {
     pub position_changes: PositionChanges,
     /// The same for the index of the intents.
     pub intent_changes: IntentChanges,
+    /// The batch's time if it removes a positioned object that was transferred away, or else zero.
+    pub departed_at: UnixMs,
     /// The store's metadata after the commit.
     pub metadata: StoreMetadata,
 }

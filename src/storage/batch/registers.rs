@@ -12,6 +12,7 @@ use crate::{
     table::RecordTable,
 };
 use nomad_core::{
+    home::OwnershipPhase,
     model::{
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, UnixSecs},
@@ -258,6 +259,10 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         if record.position().is_some() || before.had_position() {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
+        }
+        let phase = register.history.ownership().map(|ownership| &ownership.phase);
+        if before.had_position() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
+            self.staged.departed_at = self.now;
         }
         self.index_intent(id, &before, register.history.intent().map(|intent| intent.lock));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
