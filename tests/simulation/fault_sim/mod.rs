@@ -5,6 +5,7 @@ mod bank;
 mod clients;
 mod creates;
 mod injector;
+mod join;
 #[path = "../../support/linearizability.rs"]
 mod linearizability;
 mod registers;
@@ -25,6 +26,7 @@ use nomad_ports::{
     Holders as _,
     planted::{self, PlantedBug},
 };
+use nomad_runtime::trace_recorder::{TraceFilter, TraceRecord};
 
 /// As in the binary.
 #[global_allocator]
@@ -48,7 +50,9 @@ struct Summary {
 fn run_seed(seed: u64) -> Result<Summary, String> {
     let side_ms = [0.0, 4.0, 20.0, 80.0][seed as usize % 4];
     let conditions = Conditions { base_ms: 1.0, side_ms, jitter: 0.5, loss: 0.0 };
-    let result = panic::catch_unwind(|| crate::run(seed, conditions, scenario));
+    let main =
+        async |world: World| scenario(world.clone()).await.inspect_err(|_| print_messages(&world));
+    let result = panic::catch_unwind(|| crate::run(seed, conditions, main));
     result.unwrap_or_else(|_| Err("it has panicked".to_owned()))
 }
 
@@ -68,6 +72,25 @@ async fn scenario(world: World) -> Result<Summary, String> {
     until(EVICTION_TIMEOUT, || check_evicted(&world)).await?;
     clients.result()?;
     Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
+}
+
+/// Prints the last messages about the object that `NOMAD_OBJECT` names, at each node.
+fn print_messages(world: &World) {
+    let Ok(object) = std::env::var("NOMAD_OBJECT") else { return };
+    let filter = TraceFilter { object: Some(object), ..TraceFilter::default() };
+    for machine in world.running() {
+        let find =
+            |node: &nomad_node::Node| node.backend().service.system.recorder.find(&filter, 100);
+        for TraceRecord { at, to, kind, outcome, detail, .. } in
+            machine.read(find).into_iter().flatten()
+        {
+            println!(
+                "{} {at:?} {to} {kind} {outcome:?} {}",
+                machine.host,
+                detail.unwrap_or_default()
+            );
+        }
+    }
 }
 
 /// Checks that no routing table has a dead node.
