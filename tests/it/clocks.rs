@@ -174,7 +174,8 @@ async fn member_with_clock_ahead_expires_nothing_early() {
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_clock_behind_acknowledges_no_expired_write() {
     let mut members = Members::start().await;
-    members.node(0).put("plain", "x", WriteOptions::safe()).await.unwrap();
+    // A fast write's version is above those that its node has stored. Another's write may miss it.
+    members.node(2).put("plain", "x", WriteOptions::safe()).await.unwrap();
     members.nodes[2].take().unwrap().stop().await;
     members.ahead_ms[2].store(-HOUR_MS, SeqCst);
     members.run(2).await;
