@@ -410,7 +410,7 @@ pub enum Body {
     ReadQ { rid: Ballot },
     ReadR { rid: Ballot, acc: Ballot, val: Val },
     Drop { b: Ballot },
-    Offer { b: Ballot, v: Option<Val> },
+    Bulk { b: Ballot, v: Option<Val> },
     Has { b: Ballot },
     ListQ,
     ListR { keys: u16 },
@@ -724,7 +724,7 @@ impl Node {
         if let Some(e) = own.filter(|_| may_copy) {
             r.b = e.acc;
             r.phase = Phase::Copy { v: e.val, has: 0, is_sent: false };
-            self.bcast(k, Body::Offer { b: e.acc, v: None }, env, out);
+            self.bcast(k, Body::Bulk { b: e.acc, v: None }, env, out);
             return self.set_round(k, r);
         }
         if let Some(e) = own.filter(|e| env.r.piggy_unconfirmed && (e.acc.era, e.acc.node) == (self.epoch, self.id)) {
@@ -951,7 +951,7 @@ impl Node {
         let sends = !*is_sent && b.era < epoch && (is_decided || env.r.copying == Copying::Undecided);
         *is_sent |= sends;
         if sends {
-            self.bcast(k, Body::Offer { b, v: Some(v) }, env, out);
+            self.bcast(k, Body::Bulk { b, v: Some(v) }, env, out);
         }
         if env.r.quorum(k, cfg, has) || (is_decided && env.r.copying == Copying::OldMajority) {
             let r = self.take_round(k).unwrap();
@@ -1038,7 +1038,7 @@ impl Node {
                     }
                 }
             }
-            Body::Offer { b, v } => {
+            Body::Bulk { b, v } => {
                 let acc = self.ent(k).map_or(ZERO, |e| e.acc);
                 if let Some(val) = v.filter(|_| acc < b || env.r.copying == Copying::Overwrites) {
                     let promised = if env.r.copying == Copying::LowersPromise { b } else { self.promised(k).max(b) };

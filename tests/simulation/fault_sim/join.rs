@@ -37,18 +37,18 @@ async fn scenario(world: World) -> Result<(i64, i64), String> {
     let sent = world.network.traffic().since(&before);
 
     let (node, table) = (joiner.id().unwrap(), joiner.group().unwrap());
-    let is_kept =
+    let is_replicated =
         |id: &&String| is_replica(node, &ObjectId::parse(id).unwrap(), table.configuration());
-    let kept = ids.iter().filter(is_kept).count();
+    let replicated = ids.iter().filter(is_replicated).count();
     let stored = joiner.read(|node| (node.backend().store_stats)().1.register_writes);
-    assert_eq!(stored, Some(kept as u64), "each is written once");
-    Ok((sent.total_bytes(), (kept * VALUE.len()) as i64))
+    assert_eq!(stored, Some(replicated as u64), "each is written once");
+    Ok((sent.total_bytes(), (replicated * VALUE.len()) as i64))
 }
 
 #[test]
 fn join_sends_little_more_than_the_joiner_keeps() {
     let conditions = Conditions { base_ms: 1.0, side_ms: 0.0, jitter: 0.5, loss: 0.0 };
-    let (sent, kept) = crate::run(1, conditions, scenario).unwrap();
-    println!("{sent} bytes sent, {kept} kept");
-    assert!(kept > 0 && sent <= 2 * kept, "{sent} bytes sent, {kept} kept");
+    let (sent, replicated) = crate::run(1, conditions, scenario).unwrap();
+    println!("{sent} bytes sent, {replicated} stored");
+    assert!(replicated > 0 && sent <= 2 * replicated, "{sent} bytes sent, {replicated} stored");
 }
