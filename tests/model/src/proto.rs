@@ -158,6 +158,17 @@ pub enum Copying {
     LowersPromise, // planted bug: the copy resets the promise to its ballot
     OldMajority,   // planted bug: the rescan of the key ends with an old majority
 }
+/// Rule 26: a replica sends its promise with its proposal, and each receiver completes phase 1.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Combine {
+    Off,
+    Safe,
+    AcceptsFirst, // planted bug: the proposer accepts before another replica has completed phase 1
+    NoPromise,    // planted bug: the proposer does not promise its own ballot
+    AnyBase,      // planted bug: a replica accepts although it has a newer value than the base
+    AnySize,      // planted bug: it is used where two replicas are no quorum
+    IgnoresPurge, // planted bug: a retry ignores floors and epochs although a purge is possible
+}
 /// An acceptor's response when its value is corrupt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
@@ -188,6 +199,7 @@ pub struct Rules {
     pub piggy_nopromise: bool, // mutation: acceptor does not promise n+1
     pub piggy_unconfirmed: bool, // mutation: the own record is used although no quorum has acknowledged it
     pub copying: Copying,
+    pub combine: Combine,
     pub confirm: bool, // refused op confirmed
     pub bulk: Bulk,
     pub drop: DropRule,
@@ -246,6 +258,7 @@ impl Rules {
             piggy_nopromise: false,
             piggy_unconfirmed: false,
             copying: Copying::Decided,
+            combine: Combine::Safe,
             confirm: true,
             bulk: Bulk::Off,
             drop: DropRule::Safe,
@@ -405,6 +418,7 @@ pub enum Body {
     Promise { b: Ballot, acc: Ballot, val: Val, floor: Ballot, now: u32 },
     Accept { b: Ballot, v: Val, bulk: bool },
     Accepted { b: Ballot },
+    PrepareAccept { b: Ballot, base: Ballot, v: Val },
     Conflict { b: Ballot, promised: Ballot },
     Stale,
     ReadQ { rid: Ballot },
@@ -447,6 +461,8 @@ pub struct Round {
     pub tried: Vec<(Ballot, u16, Ret)>, // every ballot under which my value may have been accepted: ballot, epoch, result
     pub ep: u16,                                // epoch of the running phase 2
     pub phase: Phase,
+    pub unprepared: bool, // rule 26: no replica has yet confirmed phase 1 of the running phase 2
+    pub unpurged: bool,   // rule 26: no tombstone can have been purged since the first proposal
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -582,6 +598,11 @@ impl Node {
         }
         while self.epoch < e {
             self.epoch = if env.r.in_order { self.epoch + 1 } else { e };
+            let cfg = self.cfg(env);
+            for (k, r) in &mut self.rounds {
+                let is_replica = env.r.targets(*k, cfg) >> self.id & 1 == 1 && !env.r.is_forced(*k, cfg);
+                r.unpurged &= is_replica || env.r.combine == Combine::IgnoresPurge;
+            }
             if let Cfg::Stable(m) = self.cfg(env) {
                 if env.r.purge {
                     let id = self.id;
@@ -642,6 +663,7 @@ impl Node {
             }
         }
         r.phase = Phase::Parked;
+        r.unprepared = false;
     }
     /// Starts rescan rounds for idle keys, and acknowledges the rescan when none is left.
     pub fn kick(&mut self, env: &Env, out: &mut Vec<Out>) {
@@ -711,7 +733,7 @@ impl Node {
     /// Starts a round. The caller guarantees that none runs for this key at this node.
     pub fn start(&mut self, opid: u32, k: Key, op: Op, env: &Env, out: &mut Vec<Out>) {
         debug_assert!(self.round(k).is_none());
-        let mut r = Round { opid, op, b: ZERO, tried: vec![], ep: 0, phase: Phase::Parked };
+        let mut r = Round { opid, op, b: ZERO, tried: vec![], ep: 0, phase: Phase::Parked, unprepared: false, unpurged: false };
         if op == Op::Read && env.r.fast_read {
             r.b = self.new_ballot(k, env); // used as a unique read id only
             r.phase = Phase::Rd(vec![]);
@@ -771,8 +793,44 @@ impl Node {
                 }
             }
         }
+        let is_combined = self.combine(k, &mut r, env, out);
         self.set_round(k, r);
-        self.retry(k, env, out);
+        if !is_combined {
+            self.retry(k, env, out);
+        }
+    }
+    /// Starts both phases at once, if rule 26 allows it.
+    fn combine(&mut self, k: Key, r: &mut Round, env: &Env, out: &mut Vec<Out>) -> bool {
+        let (how, t) = (env.r.combine, env.r.targets(k, self.cfg(env)));
+        let (base, val) = self.ent(k).map_or((ZERO, Val::Absent), |e| (e.acc, e.val));
+        let is_small = matches!(self.cfg(env), Cfg::Stable(_)) && t.count_ones() <= 3 || how == Combine::AnySize;
+        let needs_clocks = env.due(val) != 0 && self.clock >= env.due(val) || env.r.skew != 0 && matches!(r.op, Op::Lww(..)) && !self.agrees;
+        if how == Combine::Off || !is_small || t >> self.id & 1 == 0 || t.count_ones() < 2 || needs_clocks || matches!(val, Val::Damaged | Val::Lost) {
+            return false;
+        }
+        let (Some(v), ret) = apply(r.op, val) else { return false };
+        let b = self.new_ballot(k, env);
+        if b <= self.promised(k) {
+            return false;
+        }
+        match how {
+            Combine::NoPromise => {}
+            Combine::AcceptsFirst => drop(self.try_accept(k, b, v, false, env.r)),
+            _ => self.put(k, Ent { promised: b, acc: base, val }, env.r),
+        }
+        (r.b, r.ep, r.unprepared, r.unpurged) = (b, self.epoch, true, true);
+        r.phase = Phase::P2 { v, ret, effect: true, acks: 0 };
+        for to in (0..16).filter(|n| t >> n & 1 == 1 && *n != self.id) {
+            out.push(Out::Send(Msg { from: self.id, to, epoch: self.epoch, key: k, body: Body::PrepareAccept { b, base, v } }));
+        }
+        true
+    }
+    /// Continues a combined round as an ordinary phase 2, once a replica has completed its phase 1.
+    fn on_prepared(&mut self, k: Key, b: Ballot, env: &Env, out: &mut Vec<Out>) {
+        let Some((_, r)) = self.rounds.iter_mut().find(|x| x.0 == k && x.1.b == b && x.1.unprepared) else { return };
+        let Phase::P2 { v, .. } = r.phase else { return };
+        r.unprepared = false;
+        self.bcast(k, Body::Accept { b, v, bulk: false }, env, out);
     }
     /// Restarts the round with a new ballot, after a timeout or conflict.
     pub fn retry(&mut self, k: Key, env: &Env, out: &mut Vec<Out>) {
@@ -838,7 +896,7 @@ impl Node {
             if let Some((_, _, ret)) = r.tried.iter().find(|t| t.0 == mb).copied() {
                 // my own earlier attempt is the highest: finish it under the new ballot
                 return self.phase2(k, r, mv, ret, true, false, env, out);
-            } else if r.tried.iter().all(|t| (t.1 == me || env.r.dead_any_epoch) && mb.max(floor) < t.0) {
+            } else if r.tried.iter().all(|t| (t.1 == me || env.r.dead_any_epoch) && mb.max(floor) < t.0 || r.unpurged && (mb < t.0)) {
                 // not chosen so far; others may still pick it up until a higher ballot is chosen,
                 // so `tried` is retained and a refusal below must write back
                 if env.r.dead_clears {
@@ -969,6 +1027,9 @@ impl Node {
         if ok {
             let promised = if r.piggy && !bulk && !r.piggy_nopromise { Ballot { ctr: b.ctr + 1, ..b } } else { b };
             self.put(k, Ent { promised, acc: b, val: v }, r);
+            if b.node != self.id && v.cur().is_none() && r.combine != Combine::IgnoresPurge {
+                self.rounds.iter_mut().filter(|x| x.0 == k).for_each(|x| x.1.unpurged = false);
+            }
         }
         ok
     }
@@ -978,14 +1039,14 @@ impl Node {
             out.push(Out::Send(Msg { from: me.id, to: m.from, epoch: me.epoch, key: k, body }))
         };
         if m.epoch < self.epoch && env.r.epoch_check {
-            let req = matches!(m.body, Body::Prepare { .. } | Body::Accept { .. } | Body::ReadQ { .. });
+            let req = matches!(m.body, Body::Prepare { .. } | Body::Accept { .. } | Body::PrepareAccept { .. } | Body::ReadQ { .. });
             if req && !env.r.silent {
                 reply(self, Body::Stale, out);
             }
             return;
         }
         self.install_config(m.epoch, env, out);
-        if let Body::Accept { v, .. } = m.body {
+        if let Body::Accept { v, .. } | Body::PrepareAccept { v, .. } = m.body {
             // measure the skew from the stored version if that is ahead of the clock
             let here = self.ent(k).map_or(0, |e| e.val.ver() >> 4);
             // a reconfiguration transfers any value, whatever its version
@@ -1017,6 +1078,18 @@ impl Node {
                 let already = self.ent(k).map(|e| e.acc == b && e.val == v).unwrap_or(false);
                 if already || self.try_accept(k, b, v, bulk, env.r) {
                     reply(self, Body::Accepted { b }, out);
+                } else if !env.r.silent {
+                    reply(self, Body::Conflict { b, promised: self.promised(k) }, out);
+                }
+            }
+            Body::PrepareAccept { b, base, v } => {
+                let (acc, val) = self.ent(k).map_or((ZERO, Val::Absent), |e| (e.acc, e.val));
+                let acc = if env.r.combine == Combine::AnyBase { base } else { acc };
+                if b > self.promised(k) && acc <= base && val != Val::Damaged {
+                    self.try_accept(k, b, v, false, env.r);
+                    if acc == base {
+                        reply(self, Body::Accepted { b }, out);
+                    }
                 } else if !env.r.silent {
                     reply(self, Body::Conflict { b, promised: self.promised(k) }, out);
                 }
@@ -1089,6 +1162,7 @@ impl Node {
                 }
             }
             Body::Accepted { b } => {
+                self.on_prepared(k, b, env, out);
                 if let Some(i) = self.rounds.iter().position(|x| x.0 == k && x.1.b == b) {
                     if let Phase::P2 { acks, .. } = &mut self.rounds[i].1.phase {
                         *acks |= 1 << m.from;

@@ -36,6 +36,12 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "copy-overwrites" => r.copying = Copying::Overwrites,
         "copy-lowers-promise" => r.copying = Copying::LowersPromise,
         "copy-old-majority" => r.copying = Copying::OldMajority,
+        "good-nocombine" => r.combine = Combine::Off,
+        "combine-accepts-first" => r.combine = Combine::AcceptsFirst,
+        "combine-nopromise" => r.combine = Combine::NoPromise,
+        "combine-any-base" => r.combine = Combine::AnyBase,
+        "combine-any-size" => r.combine = Combine::AnySize,
+        "combine-ignores-purge" => r.combine = Combine::IgnoresPurge,
         "unconfirmed" => r.confirm = false,
         "read-any" => r.read_any = true,
         "reeval" => r.reeval = true,
@@ -86,6 +92,9 @@ pub fn rules(name: &str, rf: usize) -> Rules {
     // The other planted bugs are in rounds, so their rescans use only those.
     if !name.starts_with("good") && !name.starts_with("copy-") {
         r.copying = Copying::Off;
+    }
+    if !r.era || !name.starts_with("good") && !name.starts_with("combine-") {
+        r.combine = Combine::Off;
     }
     r
 }

@@ -100,7 +100,7 @@ impl M {
             let fr = &nodes[m.from as usize];
             if m.epoch < to.epoch { return false; }
             match m.body {
-                Body::Prepare { b } => b > to.promised(m.key),
+                Body::Prepare { b } | Body::PrepareAccept { b, .. } => b > to.promised(m.key),
                 Body::Accept { b, .. } => b >= to.promised(m.key),
                 Body::ReadQ { rid } => fr.round(m.key).map(|r| r.b == rid && matches!(r.phase, Phase::Rd(_))).unwrap_or(false),
                 Body::Promise { b, .. } => to.round(m.key).map(|r| r.b == b && matches!(&r.phase, Phase::P1(p) if p.iter().all(|x| x.0 != m.from))).unwrap_or(false),
@@ -211,6 +211,7 @@ fn model(name: &str, rules: &str) -> M {
         "back" => { m.r = base(2); m.hist = vec![Cfg::Stable(0b011), Cfg::Joint(0b011, 0b110), Cfg::Stable(0b110), Cfg::Joint(0b110, 0b011), Cfg::Stable(0b011)]; m.ops = vec![(1, Create(1), None, 0), (1, Delete(2), Some(0), 3), (2, Read, Some(1), 5)]; m.retries = vec![0; 3]; m.scrubs = 1; m.scrub_nodes = 0b110; }
         // A tombstone purge within one epoch.
         "drop" => { m.ops = vec![(0, Create(1), None, 0), (0, Delete(2), Some(0), 0), (1, Create(3), None, 0), (2, Read, None, 0)]; m.retries = vec![0, 1, 1]; m.scrubs = 1; m.scrub_nodes = 1 }
+        "retry-drop" => { m.ops = vec![(0, Create(1), None, 0), (1, Delete(2), None, 0), (2, Read, Some(1), 0)]; m.retries = vec![1, 0, 0]; m.scrubs = 1; m.scrub_nodes = 2 }
         "drop2" => { m.ops = vec![(0, Create(1), None, 0), (0, Delete(2), Some(0), 0), (1, Create(3), Some(1), 0), (2, Create(4), Some(1), 0)]; m.retries = vec![0, 1, 1]; m.scrubs = 1; m.scrub_nodes = 1; m.r.piggy = false }
         // Bulk: the key exists from an earlier epoch and primary 0 missed it (a change that does
         // not touch R(K)).

@@ -402,7 +402,7 @@ impl<'a> Sim<'a> {
             if self.boot[t].out || self.partitioned(src.min(self.slots() - 1), t) { return; }
             if m.from == m.to { if stamp.name != self.boot[t].persisted.name && self.r.boot.boot_ids { return; } }
             else if !self.check_peer(t, m.from, &stamp, false) || self.boot[t].out { return; }
-            let is_request = matches!(m.body, Body::Prepare { .. } | Body::Accept { .. } | Body::ReadQ { .. } | Body::Drop { .. } | Body::Bulk { .. });
+            let is_request = matches!(m.body, Body::Prepare { .. } | Body::Accept { .. } | Body::PrepareAccept { .. } | Body::ReadQ { .. } | Body::Drop { .. } | Body::Bulk { .. });
             if is_request && !self.admitted(t, m.key) { self.st.unadm += 1; return; }
         }
         self.act(t, |nd, e, o| nd.on_msg(&m, e, o));
