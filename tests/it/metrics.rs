@@ -249,6 +249,13 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ),
         ("rounds_prepares", AtLeast(created)),
         ("rounds_accepts", AtLeast(safe + fast)),
+        (
+            "rounds_combined",
+            TestedBy(
+                "src/core/sim/registers/combined_rounds.rs",
+                "create_and_update_through_any_replica_take_one_round_trip",
+            ),
+        ),
         ("rounds_piggybacks", TestedBy(SHARD, "consecutive_safe_write_skips_prepare")),
         ("rounds_baseless", TestedBy(SHARD, "move_sends_no_value")),
         ("rounds_batched", TestedBy(SHARD, "hot_object_requests_share_rounds")),

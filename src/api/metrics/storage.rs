@@ -85,6 +85,7 @@ impl Collector for StorageCollector {
             ("rounds_prepares", "Prepare phases started", rounds.prepares),
             ("rounds_accepts", "Accept phases started", rounds.accepts),
             ("rounds_piggybacks", "Accept phases that skipped prepare", rounds.piggybacks),
+            ("rounds_combined", "Rounds that sent prepare and accept at once", rounds.combined),
             (
                 "rounds_baseless",
                 "Replicas that lacked the base of a move and were sent the whole object",

@@ -123,6 +123,7 @@ impl Registers {
             PaxosMessage::Move { id, ballot, base, step: moved } => {
                 self.serve_move(step, (id, ballot), (base, moved))
             }
+            PaxosMessage::PrepareAccept { .. } => self.serve_combined(step, (from, trace), body),
             PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
             PaxosMessage::Drop { id, ballot } => {
                 self.serve_drop(step, &id, ballot);
@@ -218,6 +219,7 @@ impl Registers {
             return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
         self.promises.forget(&id);
+        self.observe_accept(&id, (&value, &history));
         let register = self.accepted_register(ballot, value, history);
         let ticket = self.write(&id, Some(register));
         Some((accepted, Some(ticket)))
@@ -312,6 +314,7 @@ impl Registers {
         let id = match body {
             PaxosMessage::Prepare { id, .. }
             | PaxosMessage::Accept { id, .. }
+            | PaxosMessage::PrepareAccept { id, .. }
             | PaxosMessage::Move { id, .. }
             | PaxosMessage::Query { id, .. }
             | PaxosMessage::Drop { id, .. } => id,
@@ -322,12 +325,14 @@ impl Registers {
         }
         let ballot = match body {
             PaxosMessage::Prepare { ballot, .. } | PaxosMessage::Drop { ballot, .. } => *ballot,
+            PaxosMessage::PrepareAccept { ballot, base, .. } if base >= ballot => return false,
             PaxosMessage::Accept { id, ballot, value, history }
+            | PaxosMessage::PrepareAccept { id, ballot, value, history, .. }
                 if value.is_valid_for(id) && !value.is_damaged() && history.is_valid(epoch) =>
             {
                 *ballot
             }
-            PaxosMessage::Accept { .. } => return false,
+            PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
             PaxosMessage::Move { id, ballot, step, .. } if step.is_valid_for(id) => *ballot,
             PaxosMessage::Move { .. } => return false,
             _ => return true,

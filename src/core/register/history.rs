@@ -139,6 +139,12 @@ impl History {
         self.since < ballot
     }
 
+    /// Returns whether every proposer's last effect since the absent value is recorded.
+    pub(super) fn is_complete(&self) -> bool {
+        // The history of an unreadable register begins at the promise ceiling, which is no node's.
+        self.last.len() < LAST_MAX && self.since.node != u64::MAX
+    }
+
     /// Records a proposer's effect. It replaces that proposer's earlier one, whose round has ended.
     pub(super) fn add(&mut self, ballot: Ballot) {
         self.last.retain(|last| last.node != ballot.node);

@@ -99,7 +99,7 @@ pub enum PaxosMessage {
         base: Ballot,
         step: PositionDelta,
     },
-    /// The sender has not accepted a move's base, and needs the full value.
+    /// The sender's value is not the base of a move or a combined round. It needs a plain accept.
     MissingBase { id: ObjectId, ballot: Ballot },
     /// A promise without the value, from a replica that has accepted the same one as the proposer
     /// (rule 24).
@@ -129,6 +129,17 @@ pub enum PaxosMessage {
     },
     /// The sender's state for each entry of a [`Bulk`](Self::Bulk), in order.
     BulkResponse { id: ObjectId, number: u64, states: Vec<BulkState> },
+    /// Phases 1a and 2a at once, from a replica that has promised the ballot itself (rule 26).
+    PrepareAccept {
+        id: ObjectId,
+        ballot: Ballot,
+        /// The sender's accepted ballot. The proposal derives from its value.
+        base: Ballot,
+        value: Value,
+        history: History,
+        /// Asks for a promise ahead of the acceptance, so that the sender can write meanwhile.
+        wants_promise: bool,
+    },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -150,6 +161,7 @@ impl PaxosMessage {
             Self::Prepare { id, .. }
             | Self::Promise { id, .. }
             | Self::Accept { id, .. }
+            | Self::PrepareAccept { id, .. }
             | Self::Accepted { id, .. }
             | Self::Conflict { id, .. }
             | Self::Query { id, .. }
@@ -183,7 +195,7 @@ impl PaxosMessage {
     fn value(&self) -> Option<&Value> {
         match self {
             Self::Promise { value, .. } | Self::Accept { value, .. } => Some(value),
-            Self::Reading { value, .. } => Some(value),
+            Self::Reading { value, .. } | Self::PrepareAccept { value, .. } => Some(value),
             Self::Locked { locked, .. } => Some(&locked.value),
             _ => None,
         }
@@ -207,7 +219,9 @@ impl PaxosMessage {
             Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } | Self::Move { .. } => {
                 Some(0)
             }
-            Self::Accept { value, history, .. } => Some(value.len_bytes() + history.intent_bytes()),
+            Self::Accept { value, history, .. } | Self::PrepareAccept { value, history, .. } => {
+                Some(value.len_bytes() + history.intent_bytes())
+            }
             Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,
         }

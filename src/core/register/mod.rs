@@ -9,6 +9,7 @@
 //! | `acceptor` | serves the rounds of all members |
 //! | `proposer` | runs this node's rounds |
 //! | `own_record` | lets a replica skip phase 1 |
+//! | `combined_round` | runs both phases in one round trip |
 //! | `change_function` | applies an operation to a value |
 //! | `transaction_step` | applies a step of a transaction |
 //! | `quorum_read` | linearizable reads |
@@ -32,6 +33,7 @@ mod acceptor;
 pub mod ballot;
 mod bulk_copy;
 mod change_function;
+mod combined_round;
 mod counters;
 mod eligibility;
 pub mod error;
@@ -136,6 +138,8 @@ pub struct Registers {
     last_written: LastWritten,
     /// Members whose stores recently refused a write, and when each entry expires.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
+    /// Until when the last successful round allows combined ones (rule 26).
+    combine_until: MonotonicUs,
     thrifty_reads: thrifty::ThriftyQuorum,
     thrifty_prepares: thrifty::ThriftyQuorum,
     counts: ShardStats,

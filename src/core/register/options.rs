@@ -52,6 +52,8 @@ pub struct RegisterOptions {
     /// How long a round that targets all replicas, such as a repair, waits for stragglers once it
     /// has a quorum.
     pub straggler_timeout_us: u64,
+    /// How long after a successful round the next ones may be combined (rule 26); 0 = never.
+    pub combine_window_us: u64,
     /// Mean backoff after a round's first conflict.
     pub backoff_us: u64,
     /// Maximum backoff.
@@ -81,6 +83,7 @@ impl Default for RegisterOptions {
             resend_max_us: 1_000_000,
             hedge_delay_us: 10_000,
             straggler_timeout_us: 2_000_000,
+            combine_window_us: 1_000_000,
             backoff_us: 2_000,
             backoff_max_us: 1_000_000,
             #[cfg(test)]
@@ -189,6 +192,16 @@ pub struct RegisterFaults {
     pub bulk_overwrites: bool,
     /// Rule 25: an object counts as rescanned once a majority of its old replicas has it.
     pub bulk_ends_early: bool,
+    /// Rule 26: the proposer accepts before another replica has confirmed the base.
+    pub combined_accepts_first: bool,
+    /// Rule 26: the proposer does not promise its own ballot.
+    pub combines_without_promise: bool,
+    /// Rule 26: a replica accepts although it has a newer value than the base.
+    pub combines_any_base: bool,
+    /// Rule 26: rounds are combined where two replicas are no quorum.
+    pub combines_any_size: bool,
+    /// Rule 26: a retry assumes that no tombstone was purged.
+    pub combined_ignores_purge: bool,
     /// Home rule 4: a sealed object is still read and changed.
     pub sealed_serves: bool,
     /// Home rule 3: an object arrives or is created regardless of the register's earlier home
@@ -251,6 +264,11 @@ impl RegisterFaults {
         same_value_unchecked: false,
         bulk_overwrites: false,
         bulk_ends_early: false,
+        combined_accepts_first: false,
+        combines_without_promise: false,
+        combines_any_base: false,
+        combines_any_size: false,
+        combined_ignores_purge: false,
         sealed_serves: false,
         arrives_any_time: false,
         refusal_is_not_written: false,

@@ -112,6 +112,11 @@ impl Registers {
         let PaxosMessage::PromiseSameValue { id, ballot, floor, now } = body else { return };
         let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
         let round = round.filter(|round| round.ballot == ballot);
+        if round.is_some_and(|round| round.withheld().is_some()) {
+            let Some((mut round, _)) = self.take_matching_round(&id, from, ballot) else { return };
+            self.on_base_confirmed(step, &id, &mut round);
+            return self.put_round(&id, round);
+        }
         let Some(Base { ballot: accepted, value, history }) =
             round.and_then(|round| round.base.clone())
         else {
@@ -154,14 +159,21 @@ impl Registers {
     }
 
     /// Sends the full value to a replica that lacks the base, at most once per transmission.
-    pub(super) fn on_missing_base(&mut self, from: NodeId, id: &ObjectId, ballot: Ballot) {
+    pub(super) fn on_missing_base(
+        &mut self,
+        step: StepContext<'_>,
+        from: NodeId,
+        id: &ObjectId,
+        ballot: Ballot,
+    ) {
         let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
-        if let RoundPhase::Accept { value, history, .. } = &round.phase
-            && !round.sent_full_value.contains(index)
+        if round.withheld().is_some() {
+            return self.on_base_refused(step, id, (round, index));
+        }
+        if !round.sent_full_value.contains(index)
+            && let Some(body) = round.accept_request(id)
         {
-            let (value, history) = (value.clone(), history.clone());
-            let message =
-                self.message(PaxosMessage::Accept { id: id.clone(), ballot, value, history });
+            let message = self.message(body);
             let ticket = self.reserve();
             self.when_durable(ticket, OnDurable::Send { to: from, message, trace: round.trace });
             round.sent_full_value = round.sent_full_value.with(index);

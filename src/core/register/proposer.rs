@@ -152,10 +152,10 @@ impl Registers {
         round.base = own.or(last_written);
         let Some(Base { ballot, value, mut history }) = round.base.clone().filter(|_| is_prepared)
         else {
-            return self.prepare(step, id, round);
+            return self.combine_or_prepare(step, id, round);
         };
         if self.needs_quorum_clocks(step, &round.task, &value)
-            || !self.is_quorum_reachable(step, &round.set)
+            || !round.set.is_write_quorum(self.available_replicas(step, &round.set))
         {
             return self.prepare(step, id, round);
         }
@@ -185,7 +185,12 @@ impl Registers {
     /// - a fast write appears to be from the future (rule 23);
     /// - the local clock is unconfirmed and issues a version, or has issued the fast write's (rule
     ///   23).
-    fn needs_quorum_clocks(&self, step: StepContext<'_>, task: &RoundTask, value: &Value) -> bool {
+    pub(super) fn needs_quorum_clocks(
+        &self,
+        step: StepContext<'_>,
+        task: &RoundTask,
+        value: &Value,
+    ) -> bool {
         let faults = self.options.faults();
         let is_late = |(_, change): &(OpId, Change)| {
             change.expires_at().is_some_and(|at| at.is_over(step.now.wall))
@@ -210,15 +215,17 @@ impl Registers {
         )
     }
 
-    /// Returns whether a write quorum is reachable and writable.
-    fn is_quorum_reachable(&self, step: StepContext<'_>, set: &ReplicaSet) -> bool {
+    /// Returns the replicas that are reachable and writable.
+    pub(super) fn available_replicas(
+        &self,
+        step: StepContext<'_>,
+        set: &ReplicaSet,
+    ) -> ReplicaMask {
         let is_reachable = |node| {
             self.is_writable(step, node) && (node == self.owner.node || step.env.is_reachable(node))
         };
         let reachable = set.nodes().filter(|(_, node)| is_reachable(*node));
-        set.is_write_quorum(
-            reachable.fold(ReplicaMask::default(), |mask, (index, _)| mask.with(index)),
-        )
+        reachable.fold(ReplicaMask::default(), |mask, (index, _)| mask.with(index))
     }
 
     /// Starts phase 1 under a new ballot.
@@ -230,6 +237,7 @@ impl Registers {
         }
         self.counts.prepares += 1;
         round.tries += 1;
+        round.combined = None;
         round.started_at = step.now.monotonic;
         round.resends = 0;
         round.quorum_since = None;
@@ -291,7 +299,7 @@ impl Registers {
 
     /// Returns a ballot above `promised` and all ballots known to this node; `None` = there is no
     /// higher one.
-    fn ballot_above(&mut self, promised: Ballot) -> Option<Ballot> {
+    pub(super) fn ballot_above(&mut self, promised: Ballot) -> Option<Ballot> {
         let epoch = self.epoch()?;
         let faults = self.options.faults();
         let epoch = if faults.ballot_without_epoch { 0 } else { epoch };
@@ -460,8 +468,9 @@ impl Registers {
                 let results = proposal.results.clone();
                 return self.accept(step, id, round, (value, history), results, false);
             }
+            let is_complete = round.is_unpurged && self.sees_purges(id) && history.is_complete();
             let is_known = |proposal: &Proposal| {
-                history.knows(proposal.ballot) || faults.history_assumed_complete
+                is_complete || history.knows(proposal.ballot) || faults.history_assumed_complete
             };
             if !round.proposals.iter().all(is_known) {
                 return self.give_up(id, round);
@@ -574,7 +583,7 @@ impl Registers {
     }
 
     /// Starts phase 2.
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         step: StepContext<'_>,
         id: &ObjectId,
@@ -613,6 +622,7 @@ impl Registers {
         round.sent_full_value = ReplicaMask::default();
         round.due = self.resend_at(step, 0);
         match self.delta_accept(id, &round) {
+            None if round.combined.is_some() => self.send_combined(step, id, &round),
             None => {
                 self.send_to_replicas(step, &round.set, &body, ReplicaMask::default(), round.trace)
             }
@@ -638,6 +648,9 @@ impl Registers {
         ballot: Ballot,
     ) {
         let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        if from != self.owner.node {
+            self.on_base_confirmed(step, id, &mut round);
+        }
         if let RoundPhase::Accept { accepted, refused, .. } = &mut round.phase {
             *accepted = accepted.with(index);
             *refused = refused.without(*accepted);
@@ -647,7 +660,10 @@ impl Registers {
             if round.set.is_write_quorum(those)
                 && (is_by_majority || !self.waits_for_all(step, id, &mut round, those))
             {
-                return self.finish_accept(step, id, round);
+                if !round.waits_for_local() {
+                    return self.finish_accept(step, id, round);
+                }
+                round.due = round.due.min(step.now.monotonic.plus_us(self.options.hedge_delay_us));
             }
         }
         self.put_round(id, round);
@@ -661,6 +677,7 @@ impl Registers {
             return self.put_round(id, round);
         };
         self.report_chosen(id, &round, (&value, &results));
+        self.combine_until = step.now.monotonic.plus_us(self.options.combine_window_us);
         let here = round.set.index_of(self.owner.node);
         if let Some(index) = here {
             self.confirm(id, round.ballot, accepted.contains(index));
@@ -813,7 +830,14 @@ impl Registers {
             round.due = self.resend_at(step, 0);
             return self.put_round(id, round);
         }
+        if round.withheld().is_some() {
+            return self.on_unprepared_due(step, id, round);
+        }
         let (responded, refused) = round.responses();
+        if round.combined.is_some() && round.set.is_write_quorum(responded) {
+            // Stop waiting for the local replica.
+            return self.finish_accept(step, id, round);
+        }
         let rest = round.set.all().without(round.declined());
         let is_stuck = !refused.is_empty()
             || !round.set.is_write_quorum(rest)

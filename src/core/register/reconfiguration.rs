@@ -250,6 +250,7 @@ impl Registers {
                     }
                     _ => {
                         round.leave_epoch();
+                        round.is_unpurged &= self.sees_purges(&id);
                         queue.round = Some(round);
                     }
                 }

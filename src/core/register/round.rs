@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::{
     Ballot, History, OpId, PaxosMessage, RegisterOutcome, SalvagedValue, Value,
+    combined_round::CombinedAttempt,
     placement::{ReplicaMask, ReplicaSet},
     position_delta::Base,
 };
@@ -101,6 +102,11 @@ pub(super) struct Round {
     pub sent_full_value: ReplicaMask,
     /// Every ballot under which this round has proposed a change (rule 6).
     pub proposals: Vec<Proposal>,
+    /// Set if the current attempt has combined both phases (rule 26).
+    pub combined: Option<CombinedAttempt>,
+    /// Whether the local replica shows that no lineage with one of the proposals was purged (rule
+    /// 26).
+    pub is_unpurged: bool,
     /// Whether a quorum's clocks have shown that the value written back is not expired (rule 21).
     pub is_expiry_checked: bool,
     /// When a quorum was reached. A round that targets all replicas waits for the rest for a
@@ -312,6 +318,8 @@ impl Round {
             skipped: ReplicaMask::default(),
             sent_full_value: ReplicaMask::default(),
             proposals: Vec::new(),
+            combined: None,
+            is_unpurged: false,
             is_expiry_checked: false,
             quorum_since: None,
             tries: 0,
@@ -330,10 +338,18 @@ impl Round {
         PaxosMessage::Prepare { id: id.clone(), ballot: self.ballot, held }
     }
 
+    /// Returns the phase 2 request with the full value; `None` in another phase.
+    pub fn accept_request(&self, id: &ObjectId) -> Option<PaxosMessage> {
+        let RoundPhase::Accept { value, history, .. } = &self.phase else { return None };
+        let (value, history) = (value.clone(), history.clone());
+        Some(PaxosMessage::Accept { id: id.clone(), ballot: self.ballot, value, history })
+    }
+
     /// Parks the round until it restarts. It remembers its proposals.
     pub fn park(&mut self) {
         self.phase = RoundPhase::Parked;
         self.base = None;
+        self.combined = None;
     }
 
     /// Parks the round until the next epoch.

@@ -134,6 +134,7 @@ impl Registers {
             timers: BTreeSet::new(),
             last_written: LastWritten::default(),
             unwritable: BTreeMap::new(),
+            combine_until: MonotonicUs(0),
             thrifty_reads: Default::default(),
             thrifty_prepares: Default::default(),
             counts: ShardStats::default(),
@@ -313,7 +314,9 @@ impl Registers {
             PaxosMessage::Conflict { id, ballot, promised } => {
                 self.on_conflict(step, from, &id, (ballot, promised));
             }
-            PaxosMessage::MissingBase { id, ballot } => self.on_missing_base(from, &id, ballot),
+            PaxosMessage::MissingBase { id, ballot } => {
+                self.on_missing_base(step, from, &id, ballot)
+            }
             PaxosMessage::Reading { .. }
             | PaxosMessage::NotHome { .. }
             | PaxosMessage::Locked { .. } => self.on_reading(step, from, body),

@@ -27,6 +27,8 @@ pub struct ShardStats {
     pub accepts: u64,
     /// Rounds that skipped phase 1 (rule 11).
     pub piggybacks: u64,
+    /// Rounds that sent both phases at once (rule 26).
+    pub combined: u64,
     /// Changes decided in the same round as an earlier change of their object.
     pub batched: u64,
     /// Queries on which a quorum agreed.
@@ -72,6 +74,7 @@ impl ShardStats {
         self.prepares += other.prepares;
         self.accepts += other.accepts;
         self.piggybacks += other.piggybacks;
+        self.combined += other.combined;
         self.batched += other.batched;
         self.agreed += other.agreed;
         self.conflicts += other.conflicts;

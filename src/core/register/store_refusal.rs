@@ -148,10 +148,15 @@ impl Registers {
             PaxosMessage::Prepare { id, ballot, .. } => {
                 self.on_declined(step, to, &id, (ballot, Declined::Promise), reason.to_owned());
             }
-            PaxosMessage::Accept { id, ballot, .. } | PaxosMessage::Move { id, ballot, .. } => {
+            PaxosMessage::Accept { id, ballot, .. }
+            | PaxosMessage::PrepareAccept { id, ballot, .. }
+            | PaxosMessage::Move { id, ballot, .. } => {
                 let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
-                // After a resend, an earlier copy may have gone out.
-                if round.is_some_and(|round| round.resends == 0) {
+                // After a resend, or once a combined round is confirmed, an earlier copy may have gone out.
+                let is_first = |round: &Round| {
+                    round.resends == 0 && round.combined.is_some() == round.withheld().is_some()
+                };
+                if round.is_some_and(|round| is_first(round)) {
                     self.on_declined(step, to, &id, (ballot, Declined::Value), reason.to_owned());
                 }
             }
@@ -228,8 +233,8 @@ impl Registers {
             (RoundTask::Rescan, _) => false,
             (RoundTask::Identity, _) => true,
             (_, RoundPhase::Accept { accepted, declined, .. }) => {
-                let are_all =
-                    round.set.has_all(*declined) || self.options.faults().declined_by_some;
+                let declined = declined.union(round.withheld().unwrap_or_default());
+                let are_all = round.set.has_all(declined) || self.options.faults().declined_by_some;
                 is_first && accepted.is_empty() && are_all
             }
             (_, RoundPhase::Prepare(_) | RoundPhase::Parked) => round.proposals.is_empty(),
@@ -287,7 +292,8 @@ impl Round {
         let RoundPhase::Accept { accepted, refused, declined, .. } = &self.phase else {
             return false;
         };
-        accepted.is_empty() && !self.set.has_all(declined.union(*refused))
+        let withheld = self.withheld().unwrap_or_default();
+        accepted.is_empty() && !self.set.has_all(declined.union(*refused).union(withheld))
     }
 
     /// Returns the replicas that declined the promise or the value.

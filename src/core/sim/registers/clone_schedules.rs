@@ -36,7 +36,7 @@ struct CloneScenario {
 impl CloneScenario {
     fn new(bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(7);
-        let drawn = Plan::draw(&mut rng, bugs);
+        let drawn = Plan::draw(&mut rng, 0, bugs);
         let plan = Plan {
             machines: 4,
             replication_factor: 3,

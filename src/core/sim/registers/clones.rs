@@ -142,7 +142,7 @@ impl World {
     /// are lost by design.
     pub fn with_clones(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut plan = super::Plan::draw(&mut rng, bugs);
+        let mut plan = super::Plan::draw(&mut rng, seed, bugs);
         plan.clone_seed = Some(seed);
         plan.wipe = 0;
         // No other node can detect the rollback of a sole replica.

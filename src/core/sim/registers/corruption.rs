@@ -86,7 +86,9 @@ impl World {
         let Corruption { rng, share, .. } = &mut self.corruption;
         let value = match &mut message.body {
             PaxosMessage::Promise { value, .. } | PaxosMessage::Accept { value, .. } => value,
-            PaxosMessage::Reading { value, .. } => value,
+            PaxosMessage::Reading { value, .. } | PaxosMessage::PrepareAccept { value, .. } => {
+                value
+            }
             _ => return message,
         };
         let Value::Live(object) = value else { return message };

@@ -355,7 +355,9 @@ impl World {
         let floor = disk.state.as_ref().map_or(Ballot::NONE, |state| state.floor);
         let held = |id: &ObjectId| disk.registers.get(id);
         let is_durable = match body {
-            PaxosMessage::Promise { id, ballot, .. } => {
+            PaxosMessage::Promise { id, ballot, .. }
+            | PaxosMessage::PromiseSameValue { id, ballot, .. }
+            | PaxosMessage::PrepareAccept { id, ballot, .. } => {
                 let ceiling = disk.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
                 held(id).map_or(floor, |held| held.promised).max(ceiling) >= *ballot
             }

@@ -7,7 +7,8 @@ mod clients;
 mod clocks;
 mod clone_schedules;
 pub mod clones;
-pub mod contracts;
+pub mod combined_rounds;
+mod contracts;
 pub mod corruption;
 pub mod faults;
 pub mod final_checks;
@@ -56,6 +57,8 @@ use transfers::Transfers;
 pub const MS: u64 = 1_000;
 pub const S: u64 = 1_000_000;
 pub const GROUP: &str = "group-x";
+/// Rounds are combined (rule 26) from this seed on, and so with nearly every random one.
+pub const FIRST_COMBINED_SEED: u64 = 1 << 32;
 /// Maximum difference between right clocks.
 pub const CLOCK_SPREAD_MS: u64 = 400;
 
@@ -159,7 +162,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn draw(rng: &mut SmallRng, bugs: PlantedBugs) -> Self {
+    pub fn draw(rng: &mut SmallRng, seed: u64, bugs: PlantedBugs) -> Self {
         let mut pick = |from: &[u32]| from[rng.random_range(0..from.len())];
         let percent = |n: u32| f64::from(n) / 100.0;
         let mut options = RegisterOptions {
@@ -176,6 +179,9 @@ impl Plan {
             ..RegisterOptions::default()
         };
         options.faults = bugs.core;
+        if seed < FIRST_COMBINED_SEED && !bugs.core.combines_any_size {
+            options.combine_window_us = 0;
+        }
         options.bulk_max = if options.rescans_max == 2 { 0 } else { options.batch_max };
         Self {
             machines: pick(&[3, 4, 5, 6, 6]) as usize,
@@ -278,7 +284,7 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let plan = Plan::draw(&mut rng, bugs);
+        let plan = Plan::draw(&mut rng, seed, bugs);
         let mut world = Self::with_plan(rng, plan, bugs);
         world.full_disks = FullDisks::draw(seed, bugs);
         world.corruption = Corruption::draw(seed, bugs);

@@ -35,6 +35,7 @@ pub enum Kind {
     Prepare,
     Promise,
     Accept,
+    PrepareAccept,
     Accepted,
     Conflict,
     Query,
@@ -52,6 +53,7 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         PaxosMessage::Prepare { .. } => Kind::Prepare,
         PaxosMessage::Promise { .. } | PaxosMessage::PromiseSameValue { .. } => Kind::Promise,
         PaxosMessage::Accept { .. } => Kind::Accept,
+        PaxosMessage::PrepareAccept { .. } => Kind::PrepareAccept,
         PaxosMessage::Accepted { .. } => Kind::Accepted,
         PaxosMessage::Conflict { .. } => Kind::Conflict,
         PaxosMessage::Query { .. } => Kind::Query,
@@ -148,7 +150,14 @@ pub fn object_on(replicas: &[usize], members: &[usize]) -> ObjectId {
 
 impl Scenario {
     /// Nodes 0 to `count - 1`. The first configuration has these `members` and three replicas.
+    /// Rounds are not combined, so that a schedule can order the messages of both phases.
     pub fn new(count: usize, members: &[usize], faults: RegisterFaults) -> Self {
+        let options =
+            RegisterOptions { faults, combine_window_us: 0, ..RegisterOptions::default() };
+        Self::with_options(count, members, options)
+    }
+
+    pub fn with_options(count: usize, members: &[usize], options: RegisterOptions) -> Self {
         let first = Configuration {
             epoch: 1,
             members: nodes(members),
@@ -157,7 +166,6 @@ impl Scenario {
             federated: None,
             table_floor: None,
         };
-        let options = RegisterOptions { faults, ..RegisterOptions::default() };
         let actors = (0..count).map(|n| Actor {
             registers: Registers::new(owner(n), None, None, options.clone()),
             disk: BTreeMap::new(),
@@ -584,6 +592,11 @@ impl Scenario {
     /// Returns the value on a node's disk.
     pub fn held(&self, n: usize) -> Option<&Value> {
         self.actors[n].disk.get(&self.id).map(|register| &register.value)
+    }
+
+    /// Leaves the operations so far out of the verdict.
+    pub fn forget_history(&mut self) {
+        self.undone.extend(0..self.history.operations.len());
     }
 
     pub fn verdict(&self) -> Verdict {

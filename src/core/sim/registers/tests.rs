@@ -7,7 +7,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::{PlantedBugs, World, clones::BootBugs};
+use super::{FIRST_COMBINED_SEED, PlantedBugs, World, clones::BootBugs};
 use crate::register::RegisterFaults;
 use crate::sim::{number, seed_count, seeds};
 
@@ -21,6 +21,9 @@ const CLONE_SEEDS: u64 = 1_000;
 const TRANSFER_SEEDS: u64 = 1_000;
 /// Number of seeds also run with moves.
 const MOVE_SEEDS: u64 = 1_000;
+
+/// Number of seeds with combined rounds, in each variant.
+const COMBINED_SEEDS: u64 = 500;
 
 /// Runs one seed: first with faults, then without.
 fn run(seed: u64, bugs: PlantedBugs) -> World {
@@ -133,6 +136,19 @@ fn assert_seeds_pass(part: u64, parts: u64) {
          {changed} values corrupted in transit, {damaged} registers corrupted, {drops} tombstones \
          purged, {gave_up} searches given up"
     );
+}
+
+/// Goal: the guarantees of all variants hold with combined rounds (rule 26).
+#[test]
+fn combined_rounds_preserve_linearizability() {
+    let variants = [run, run_with_clones, run_with_transfers, run_with_moves];
+    for (number, variant) in variants.into_iter().enumerate() {
+        for seed in seeds(COMBINED_SEEDS, 0, 1).into_iter().map(|it| it | FIRST_COMBINED_SEED) {
+            if let Err(why) = try_run(variant, seed, PlantedBugs::default()) {
+                panic!("NOMAD_SEED={seed}, variant {number}: {why}");
+            }
+        }
+    }
 }
 
 /// Goal: rollbacks and clones are detected, and no acknowledged write is lost. Method: see
@@ -320,6 +336,7 @@ bugs! {
     fn detects_missing_rescan: core(RegisterFaults { no_rescan: true, ..F }), 100, NOT_LINEARIZABLE;
     fn detects_premature_rescan_report: core(RegisterFaults { rescanned_at_once: true, ..F }), 100, NOT_LINEARIZABLE;
     fn detects_piggyback_without_promise: core(RegisterFaults { piggyback_without_promise: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_combined_round_without_quorum: core(RegisterFaults { combines_any_size: true, ..F }), 2_000, NOT_LINEARIZABLE;
     fn detects_bulk_copy_over_newer_value: core(RegisterFaults { bulk_overwrites: true, ..F }), 2_000, NOT_LINEARIZABLE;
     fn detects_bulk_copy_ending_early: core(RegisterFaults { bulk_ends_early: true, ..F }), 500, NOT_LINEARIZABLE;
     fn detects_expiry_winning_over_newer_writes: core(RegisterFaults { expire_as_newest: true, ..F }), 4_000, "the newest fast write";

@@ -62,7 +62,7 @@ impl World {
     /// steps.
     pub fn with_transfers(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let plan = Plan::draw(&mut rng, bugs);
+        let plan = Plan::draw(&mut rng, seed, bugs);
         let mut world = Self::with_plan(rng, plan, bugs);
         world.table.chain.iter_mut().for_each(|first| first.federated = Some(HomeEpoch::NONE));
         let clock = HybridClock::new(77, None);
