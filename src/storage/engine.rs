@@ -20,11 +20,8 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::{
-    FaultInjector, FaultPoint, Sequence,
-    batch::StagedBatch,
-    format::{self, encode_clock},
-    journal_check::journals,
-    table_check::TableDamage,
+    FaultInjector, FaultPoint, Sequence, batch::StagedBatch, commit_record, format,
+    journal_check::journals, table_check::TableDamage,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
@@ -174,9 +171,10 @@ impl Engine {
         self.wait_flushed(SEALED_MAX).map_err(CommitError::NotBegun)?;
         let mut batch = self.db.batch();
         self.put_all(&mut batch, std::mem::take(&mut staged.ops));
-        batch.insert(&self.objects, format::KEY_CLOCK, encode_clock(clock.last(), now));
-        batch.insert(&self.objects, format::KEY_LIVE, staged.metadata.live_bytes.to_be_bytes());
-        let number = self.assign_number(&mut batch);
+        let (number, sequence) = self.sequence.next();
+        let record =
+            commit_record::encode(&sequence, (clock.last(), now), staged.metadata.live_bytes);
+        batch.insert(&self.objects, commit_record::KEY_COMMIT, record);
         if let Some(faults) = faults {
             let failed = |error: std::io::Error| CommitError::Failed(error.to_string());
             faults(FaultPoint::Write).map_err(failed)?;
@@ -188,7 +186,7 @@ impl Engine {
         }
         let mode = if sync { PersistMode::SyncData } else { PersistMode::Buffer };
         self.apply(batch.durability(Some(mode)))?;
-        self.mark_written(number);
+        self.sequence.advance(number);
         Ok(true)
     }
 }

@@ -1,8 +1,8 @@
 //! The on-disk format: keys with a tag byte per kind of record, values with a format version byte.
 //!
 //! ```text
-//! 01 name                    -> store metadata: "format", "clock", "loose", "live", "held",
-//!                               "published", "batch" (see `sequence`)
+//! 01 name                    -> store metadata: "format", "loose", "held", "published", "commit"
+//!                               (see `commit_record`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
 //! 05 shard id                -> a register, without its object   } see `records`
@@ -22,6 +22,7 @@
 //! - Up to format 4 objects have no position.
 //! - Up to format 5 there is no network table, so shard states have no table floor and no register
 //!   is a directory entry. Published copies are signed one by one, and there are no intents.
+//!   "batch", "clock" and "live" stand for "commit".
 //!
 //! Indexes and registers store the expiry rounded up to a whole second.
 

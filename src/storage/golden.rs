@@ -165,6 +165,26 @@ fn clock_matches_and_decodes() {
 }
 
 #[test]
+fn commit_record_matches_and_supersedes_older_records() {
+    use crate::{
+        commit_record::{KEY_COMMIT, encode},
+        recovery::load_state,
+        table::Map,
+    };
+    let clock = (Version { time: 1, node: 2 }, UnixMs(3));
+    check_bytes("store-commit", FORMAT, [encode(&[4; 16], clock, 5)]);
+    let mut table = Map::from([(format::KEY_LIVE.to_vec(), 9u64.to_be_bytes().to_vec().into())]);
+    assert_eq!(load_state(&table).unwrap().metadata.live_bytes, 9);
+    for record in all_versions("store-commit") {
+        table.insert(KEY_COMMIT.to_vec(), record.to_vec().into());
+        let state = load_state(&table).unwrap();
+        assert_eq!(((state.clock.unwrap(), state.latest), state.metadata.live_bytes), (clock, 5));
+        table.insert(KEY_COMMIT.to_vec(), record[1..].to_vec().into());
+        assert!(load_state(&table).is_err());
+    }
+}
+
+#[test]
 fn peer_boots_match_and_decode() {
     #[derive(Debug)]
     struct Fixed(BootChanges);

@@ -15,6 +15,7 @@
 mod batch;
 mod boots;
 mod cache;
+mod commit_record;
 mod compaction;
 mod corruption;
 mod dir_check;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tracing::error;
 
 use super::{
+    commit_record,
     format::{
-        self, KEY_LIVE, KEY_LOOSE, TAG_METADATA, decode_object, decode_unchecked, object_key,
-        tier_tag,
+        self, KEY_LOOSE, TAG_METADATA, decode_object, decode_unchecked, object_key, tier_tag,
     },
     location_records::{self, TAG_HOLDER},
     records::{
@@ -56,7 +56,8 @@ impl StoreMetadata {
     /// Loads the metadata. `is_loose` is taken from its marker, because verifying it needs a scan.
     pub fn load(table: &impl RecordTable) -> Result<Self, StoreError> {
         let first = table.range(vec![TAG_REGISTER], vec![TAG_REGISTER + 1]).next().transpose()?;
-        let counted = table.get(KEY_LIVE)?.and_then(|record| record[..].try_into().ok());
+        let counted = commit_record::read(table, commit_record::LIVE_BYTES)?
+            .and_then(|record| record[..].try_into().ok());
         let mut metadata = Self {
             has_registers: first.is_some(),
             is_loose: table.get(KEY_LOOSE)?.is_some(),

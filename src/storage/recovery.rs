@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::{
-    FaultPoint, Sequence, StoreOpenError, StoreOptions,
+    FaultPoint, Sequence, StoreOpenError, StoreOptions, commit_record,
     engine::Engine,
-    format::{self, FORMAT, FORMAT_MIN, KEY_CLOCK, KEY_FORMAT, KEY_LOOSE, tier_tag},
+    format::{self, FORMAT, FORMAT_MIN, KEY_FORMAT, KEY_LOOSE, tier_tag},
     intents::IntentIndex,
     journal_check,
     reader::StoreMetadata,
@@ -107,7 +107,8 @@ pub fn open(options: &StoreOptions) -> Result<(Engine, RecoveredState), StoreOpe
 }
 
 pub fn load_state(engine: &impl RecordTable) -> Result<RecoveredState, StoreError> {
-    let clock = engine.get(KEY_CLOCK)?.and_then(|bytes| format::decode_clock(&bytes));
+    let clock = commit_record::read(engine, commit_record::CLOCK)?
+        .and_then(|bytes| format::decode_clock(&bytes));
     let mut metadata = StoreMetadata::load(engine)?;
     metadata.is_loose = metadata.is_loose && has_loose(engine)?;
     let latest = clock.map_or(UnixMs(0), |(_, latest)| latest);

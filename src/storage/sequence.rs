@@ -11,12 +11,12 @@ use std::sync::{
 
 use fjall::OwnedWriteBatch;
 
-use super::Engine;
 use super::table::{Map, RecordTable};
+use super::{Engine, commit_record};
 use nomad_ports::object_store::StoreError;
 
-/// Key of the last batch's boot and number.
-const KEY_BATCH: &[u8] = b"\x01batch";
+/// Key of the last batch's boot and number, in a database without a commit record.
+pub(super) const KEY_BATCH: &[u8] = b"\x01batch";
 
 type Observer = Box<dyn Fn(u64) + Send + Sync>;
 
@@ -60,7 +60,9 @@ impl Sequence {
 
     /// Loads the boot and number of the last batch. Fails if the record is corrupt.
     pub(super) fn load(&self, table: &impl RecordTable) -> Result<(), StoreError> {
-        let Some(record) = table.get(KEY_BATCH)? else { return Ok(()) };
+        let Some(record) = commit_record::read(table, commit_record::SEQUENCE)? else {
+            return Ok(());
+        };
         let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
         let halves = record.split_at_checked(8);
         let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
@@ -71,7 +73,7 @@ impl Sequence {
     }
 
     /// Returns the next batch's number, and the record of it.
-    fn next(&self) -> (u64, Vec<u8>) {
+    pub(super) fn next(&self) -> (u64, Vec<u8>) {
         let number = self.number() + 1;
         (number, [self.boot().to_be_bytes(), number.to_be_bytes()].concat())
     }
@@ -89,7 +91,7 @@ impl Sequence {
         self.number.store(number, SeqCst);
     }
 
-    fn advance(&self, number: u64) {
+    pub(super) fn advance(&self, number: u64) {
         self.number.store(number, SeqCst);
         if let Some(observer) = self.observer.get() {
             observer(number);

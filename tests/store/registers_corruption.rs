@@ -298,8 +298,9 @@ fn downgrade_to_format_1(dir: &Path) {
     edit(dir, |records| {
         records.insert(b"\x01format", [1]).unwrap();
         records.remove(b"\x01loose").unwrap();
-        let clock = records.get(b"\x01clock").unwrap().unwrap();
-        records.insert(b"\x01clock", &clock[..16]).unwrap();
+        let commit = records.get(b"\x01commit").unwrap().unwrap();
+        records.remove(b"\x01commit").unwrap();
+        records.insert(b"\x01clock", &commit[16..32]).unwrap();
     });
 }
 
