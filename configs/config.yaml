@@ -51,7 +51,7 @@ schedule:
   healthCheck: 20s
   dhtBootstrap: 500s
   dbCleanup: 60s                # removes expired objects and reclaims the space of deleted ones
-  ledgerCleanup: 60s            # reconciliation of the ledger with the members
+  ledgerCleanup: 60s            # longest pause between counts of the group's objects
   repair: 6000s                 # anti-entropy: comparison of this node's replicas with the other members'
   updatePosition: 10s           # how often a node checks which cell it is in
 

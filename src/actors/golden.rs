@@ -13,7 +13,7 @@ use nomad_core::{
         group_message::{GroupRequest, GroupResponse},
         remote_groups::{NeighbourRequest, NeighbourResponse},
     },
-    ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
+    ledger::{LedgerRequest, LedgerResponse},
     live::LiveMove,
     membership::{MembershipRequest, MembershipResponse},
     network::{
@@ -59,7 +59,6 @@ fn membership_messages_match() {
 fn ledger_messages_match() {
     check::<LedgerRequest>("ledger-request", WIRE_VERSION);
     check::<LedgerResponse>("ledger-response", WIRE_VERSION);
-    check::<LedgerNotification>("ledger-notification", WIRE_VERSION);
 }
 
 #[test]

@@ -23,7 +23,6 @@ use nomad_core::{
         view::{Founder, Liveness, LivenessObservation, View},
     },
     home::{GroupName, holder_message::HomeClaim},
-    ledger::{HeldObject, LedgerChange},
     model::{
         change::{Change, Condition, Content, WriteDecision},
         node_id::NodeId,
@@ -59,13 +58,10 @@ pub fn repair_options() -> RepairOptions {
     repair_sweeper::options(Duration::from_secs(600), CLEANUP)
 }
 
-/// A member's store and ledger.
-type MemberStorage = (Arc<MemoryStore>, Address<LedgerMsg>);
-
 /// Fake rounds over the members' stores.
 #[derive(Default)]
 pub struct FakeRegisters {
-    members: Mutex<BTreeMap<NodeId, MemberStorage>>,
+    members: Mutex<BTreeMap<NodeId, Arc<MemoryStore>>>,
     counter: Mutex<u64>,
     /// Members that no round reaches.
     pub unreachable: Mutex<BTreeSet<NodeId>>,
@@ -85,31 +81,15 @@ impl FakeRegisters {
         (Version { time: *counter, node: 1 }, Ballot { epoch: 1, counter: *counter, node: 1 })
     }
 
-    fn stores(&self) -> BTreeMap<NodeId, (Arc<MemoryStore>, Address<LedgerMsg>)> {
+    fn stores(&self) -> BTreeMap<NodeId, Arc<MemoryStore>> {
         self.members.lock().unwrap().clone()
     }
 
-    /// Persists a register at the given members and notifies their ledgers.
+    /// Persists a register at the given members.
     fn persist(&self, at: &[NodeId], id: &ObjectId, register: Option<&Register>) {
         let stores = self.stores();
-        for (store, ledger) in at.iter().filter_map(|node| stores.get(node)) {
+        for store in at.iter().filter_map(|node| stores.get(node)) {
             persist(store, id, register.cloned());
-            let live = register.and_then(|register| match &register.value {
-                Value::Live(object) => Some(object),
-                _ => None,
-            });
-            let change = match live {
-                Some(Object { version, expires_at, .. }) => {
-                    let (version, expires_at) = (*version, expires_at.map(Expiry::whole));
-                    LedgerChange::Held(HeldObject { id: id.clone(), version, expires_at })
-                }
-                None => LedgerChange::Dropped(id.clone()),
-            };
-            ledger.tell(
-                &"writer".into(),
-                RequestContext::default(),
-                LedgerMsg::Changed(vec![change].into()),
-            );
         }
     }
 
@@ -129,7 +109,7 @@ impl FakeRegisters {
                 needed: replica_set.len() as u32 / 2 + 1,
             };
         }
-        let found = up.iter().filter_map(|node| stores[node].0.register(id).unwrap());
+        let found = up.iter().filter_map(|node| stores[node].register(id).unwrap());
         let found = found.filter(|register| !register.value.is_damaged());
         let Some(mut register) = found.max_by_key(|register| register.accepted) else {
             return if operation == RegisterOp::Read {
@@ -295,8 +275,7 @@ impl TestGroup {
             members.push(member(&network, &registers, key, count, voters).await);
         }
         for member in &members {
-            let at = (member.store.clone(), member.ledger.clone());
-            registers.members.lock().unwrap().insert(member.node, at);
+            registers.members.lock().unwrap().insert(member.node, member.store.clone());
             registers.watermarks.lock().unwrap().insert(member.node, Version::default());
         }
         Self { network, registers, members, from: "test".into() }
@@ -410,7 +389,7 @@ async fn member(
         store: store.clone(),
         transport: links.clone(),
         view: Arc::clone(&view),
-        cleanup: CLEANUP,
+        count_interval: CLEANUP,
         status_cell: Arc::clone(&ledger_status_cell),
     };
     let (ledger, ledger_spec) = worker::<LedgerActor>(&system, "ledger", "storage", args);

@@ -107,8 +107,10 @@ impl Backend {
             },
             outbox: self.storage_stats.outbox.read().into(),
             under_replicated_objects: ledger_status
-                .totals
-                .map(|registry| registry.under_replicated),
+                .count
+                .under_replicated
+                .as_ref()
+                .map(|it| it.objects),
             ledger: ledger_status.into(),
             repair: self.storage_stats.repair.read().into(),
             conflicts: self.storage_stats.conflicts.found(),
@@ -249,8 +251,7 @@ pub struct NodeStatus {
     pub store: StoreStatus,
     /// The fast writes that wait to be replicated.
     pub outbox: OutboxStatus,
-    /// Objects whose newest version is on too few members; null if this node does not hold the full
-    /// ledger or has not counted yet.
+    /// Objects whose newest version is on too few members; null before the first count.
     pub under_replicated_objects: Option<u64>,
     /// The ledger of which member has which object.
     pub ledger: LedgerStatus,

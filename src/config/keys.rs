@@ -195,7 +195,7 @@ const KEYS: &[ConfigKey] = &[
     key("schedule.healthCheck", up_to(30 * DAY), "peer health check"),
     key("schedule.dhtBootstrap", up_to(30 * DAY), "DHT re-bootstrap"),
     key("schedule.dbCleanup", up_to(30 * DAY), "clean-up of the local store: removes expired objects and reclaims the space of deleted ones"),
-    key("schedule.ledgerCleanup", up_to(30 * DAY), "reconciliation of the ledger with the members, and removal of its expired entries"),
+    key("schedule.ledgerCleanup", up_to(30 * DAY), "longest pause between counts of a changing group's objects and replicas, unless it is very large"),
     key("schedule.repair", up_to(30 * DAY), "anti-entropy: comparison of this node's replicas with each other member's"),
     key("schedule.updatePosition", up_to(30 * DAY), "how often a node checks which cell it is in (needs `node.group.migration`)"),
     key("bootstrap.discoveryWindow", up_to(HOUR), "how long to search for a group before founding one"),

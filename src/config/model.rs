@@ -75,7 +75,7 @@ pub struct ScheduleConfig {
     /// they expire.
     #[serde(with = "unit::duration")]
     pub db_cleanup: Duration,
-    /// Reconciliation of the ledger, and removal of its expired entries.
+    /// The longest pause between the ledger's counts.
     #[serde(with = "unit::duration")]
     pub ledger_cleanup: Duration,
     /// Anti-entropy repair.

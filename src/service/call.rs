@@ -459,16 +459,18 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<LedgerPage, ServiceError> {
+        // Every cursor that a node issues is an id.
+        let mut after = after.and_then(|after| ObjectId::parse(after).ok());
         let Some(access) = self.restriction() else { return self.whole_ledger(after, limit).await };
         access.check_any(Verb::Read)?;
         let _turn = self.begin_scan().await?;
         let (mut readable, mut left) = (LedgerPage::default(), limit);
-        let mut after = after.map(str::to_owned);
         loop {
-            let page = self.whole_ledger(after.as_deref(), ENTRIES_MAX).await?;
+            let page = self.whole_ledger(after, ENTRIES_MAX).await?;
+            readable.missing.extend(page.missing);
             for item in page.items.into_iter().filter(|item| access.may_read(&item.id)) {
                 if let Some(last) = readable.items.last().filter(|_| item.replicas.len() > left) {
-                    readable.next = Some(last.id.to_string());
+                    readable.next = Some(last.id.clone());
                     return Ok(readable);
                 }
                 left = left.saturating_sub(item.replicas.len());
@@ -483,29 +485,31 @@ impl ServiceCall {
 
     async fn whole_ledger(
         &self,
-        after: Option<&str>,
+        after: Option<ObjectId>,
         limit: usize,
     ) -> Result<LedgerPage, ServiceError> {
         let (mut whole, mut left) = (LedgerPage::default(), limit);
-        whole.next = after.map(str::to_owned);
+        whole.next = after;
         loop {
             let (after, limit) = (whole.next.take(), left.min(ENTRIES_MAX));
             let make = |reply| LedgerMsg::List { after, limit, reply };
             let page = self.service.ledger.ask(self.from, self.cx, make).await??;
             let replicas: usize = page.items.iter().map(|listed| listed.replicas.len()).sum();
+            if replicas > left && !whole.items.is_empty() {
+                whole.next = whole.items.last().map(|last| last.id.clone());
+                return Ok(whole);
+            }
             left = left.saturating_sub(replicas);
+            whole.missing.extend(page.missing);
             whole.items.extend(page.items);
             whole.next = page.next;
-            // A short, non-empty part was cut because the next object has too many replicas to fit.
-            let is_cut = limit < ENTRIES_MAX && replicas > 0;
-            if whole.next.is_none() || left == 0 || is_cut {
+            if whole.next.is_none() || left == 0 {
                 return Ok(whole);
             }
         }
     }
 
-    /// Records in the ledger that a member holds an object. Returns `false` if that was already
-    /// known.
+    /// Checks that a member holds an object. Returns `false`, since the ledger already shows it.
     ///
     /// # Errors
     /// Fails if the member does not hold the object, or on a timeout.
@@ -516,10 +520,10 @@ impl ServiceCall {
         Ok(self.service.ledger.ask(self.from, self.cx, make).await??)
     }
 
-    /// Removes all of a peer's entries from the ledger. Returns `false` if it had none.
+    /// Takes an unreachable member out of this node's ledger. Returns `false` if it was not in it.
     ///
     /// # Errors
-    /// Fails if the peer is still present, or if the super-peer does not respond in time.
+    /// Fails if the peer is alive.
     pub async fn forget(&mut self, peer: &str) -> Result<bool, ServiceError> {
         let peer = peer.to_owned();
         let make = |reply| LedgerMsg::Forget { peer, reply };

@@ -18,7 +18,7 @@ use nomad_actors::{
     expiry::{ExpiryActor, ExpiryArgs},
     feed::{ChangeFeed, FeedActor, FeedArgs, FeedRpcHandler},
     homes::{HomesMsg, SaveForkLoser},
-    ledger::{self, LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
+    ledger::{LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
     outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxMsg, OutboxStatusCell},
     publisher::PublisherHandle,
@@ -74,8 +74,7 @@ pub struct StorageArgs {
     pub view: GroupView,
     /// The capacity of the outbox.
     pub limits: OutboxLimits,
-    /// The interval at which the ledger compares digests and removes expired entries
-    /// (`schedule.ledgerCleanup`).
+    /// The longest pause between the ledger's counts (`schedule.ledgerCleanup`).
     pub ledger_cleanup: Duration,
     /// The interval of anti-entropy (`schedule.repair`).
     pub repair: Duration,
@@ -150,13 +149,12 @@ impl Storage {
             store: Arc::clone(store),
             transport: Arc::clone(transport),
             view: Arc::clone(view),
-            cleanup: args.ledger_cleanup,
+            count_interval: args.ledger_cleanup,
             status_cell: Arc::clone(&stats.ledger),
         };
         let (ledger, ledger_spec) =
             worker::<LedgerActor>(system, "ledger", supervisor, ledger_args);
 
-        let inventory_listener = ledger::inventory_listener(ledger.clone());
         let outbox_set_later = Arc::<OnceLock<Address<OutboxMsg>>>::default();
         let feed = ChangeFeed::new(Address::new(system, "feed", supervisor));
         let shards = (0..SHARDS).map(|shard| {
@@ -171,7 +169,6 @@ impl Storage {
                 outbox: Arc::clone(&outbox_set_later),
                 on_left_behind: Arc::clone(&args.on_left_behind),
                 feed: feed.clone(),
-                inventory_listener: Arc::clone(&inventory_listener),
                 last_version_time: Arc::default(),
                 stats: Arc::clone(&stats.rounds),
             };

@@ -72,7 +72,7 @@ async fn send_requests(http: &Http, prefix: &str) {
 fn rows() -> Vec<(&'static str, Expectation)> {
     const SHARD: &str = "src/core/sim/registers/contracts.rs";
     const REPAIR: &str = "src/core/repair/sweeper/tests.rs";
-    const LEDGER: &str = "src/core/ledger/sync/tests.rs";
+    const LEDGER: &str = "src/actors/ledger/tests.rs";
     const PUBLISHER: &str = "src/core/home/publisher/tests.rs";
     const HOLDERS: &str = "src/network/overlay/tests/holders.rs";
     const OUTBOX: &str = "src/actors/outbox/tests.rs";
@@ -288,9 +288,12 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("ledger_keeps", Exactly(1.0)),
         ("ledger_objects", Exactly(live)),
         ("ledger_replicas", Exactly(live * members)),
-        ("ledger_notices", TestedBy(LEDGER, "lossless_sync_needs_no_corrections")),
-        ("ledger_gaps", TestedBy(LEDGER, "lossless_sync_needs_no_corrections")),
-        ("ledger_corrected", TestedBy(LEDGER, "lost_notification_is_repaired_by_reconciliation")),
+        ("ledger_notices", TestedBy(LEDGER, "write_at_other_members_is_counted_once")),
+        (
+            "ledger_gaps",
+            TestedBy(LEDGER, "unreachable_member_is_missing_and_counts_after_a_grace_period"),
+        ),
+        ("ledger_corrected", TestedBy(LEDGER, "write_at_other_members_is_counted_once")),
         ("under_replicated_objects", Exactly(0.0)),
         ("repair_left", Exactly(0.0)),
         ("repair_oldest_seconds", Exactly(0.0)),

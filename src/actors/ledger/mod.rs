@@ -1,63 +1,45 @@
-//! The `ledger` actor: tracks which member stores which object.
-//!
-//! Drives [`LedgerSync`] with local changes and other members' notifications, sends its requests,
-//! and serves ledger queries. A node without the full ledger forwards queries to the super-peer.
-//! After a restart the ledger is rebuilt from the local store, then from the other members.
+//! The `ledger` actor: tells which member stores which object, by asking the members. It also drives
+//! [`LedgerCounter`].
 
-mod requests;
+mod members;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
+use futures::{FutureExt as _, TryFutureExt as _, future::OptionFuture};
 use strum::IntoStaticStr;
 
 use super::{
     membership::ControlReply,
-    rpc::handler::{self, PeerMessage, RpcHandler},
-    shared::group_view::GroupView,
+    rpc::handler::{PeerMessage, RpcHandler},
+    shared::{blocking_reads::BlockingReads, group_view::GroupView},
 };
 use nomad_core::{
-    group::control::ControlError,
+    group::{PeerError, control::ControlError},
     ledger::{
-        HeldObject, LedgerChange, LedgerEffect, LedgerEvent, LedgerNotification, LedgerPage,
-        LedgerRequest, LedgerResponse, LedgerScope, LedgerSync, LedgerSyncStatus,
+        CounterStatus, ENTRIES_MAX, LedgerCounter, LedgerEffect, LedgerEvent, LedgerPage,
+        LedgerRequest, LedgerResponse, LedgerScope,
     },
     model::{node_id::NodeId, object::ObjectId},
-    state_machine::{NoResponse, Ticket},
+    register::error::forgettable_member,
+    state_machine::NoResponse,
 };
-use nomad_ports::{
-    ObjectStore, PeerTransport,
-    object_store::{RegisterHead, StoreError},
-    peer_transport::Service,
-};
+use nomad_ports::{ObjectStore, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
+    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker,
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
 /// Timeout of a request between members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Registers read per page.
-const SCAN_MAX: usize = 1_000;
-/// Delay for batching local changes, so that the ledger does not step for every write.
-const BATCH_DELAY_US: u64 = 10_000;
+/// Maximum number of store reads that run, and that run or wait.
+const READS_RUNNING_MAX: usize = 2;
+const READS_MAX: usize = 256;
 
 #[derive(Debug, IntoStaticStr)]
 pub enum LedgerMsg {
-    /// Tell: local replicas have changed durably.
-    Changed(PendingChanges),
-    /// Tell: rereads the local inventory from the store.
-    Recount,
-    /// Tell: a notification from another member.
-    PeerNotification {
-        /// The authenticated sender.
-        from: NodeId,
-        notification: LedgerNotification,
-    },
-    /// Ask: a request from another member.
+    /// Ask: a request from a member.
     PeerRequest {
         /// The authenticated sender.
         from: NodeId,
@@ -67,24 +49,24 @@ pub enum LedgerMsg {
     /// Ask: one page of the ledger.
     List {
         /// The page starts after this id.
-        after: Option<String>,
-        /// Maximum number of replicas, at most [`ENTRIES_MAX`](nomad_core::ledger::ENTRIES_MAX).
+        after: Option<ObjectId>,
+        /// Maximum number of replicas, at most [`ENTRIES_MAX`].
         limit: usize,
         reply: Reply<Result<LedgerPage, ControlError>>,
     },
-    /// Ask: records that a member stores an object.
+    /// Ask: checks that a member stores an object.
     AddReference {
         id: ObjectId,
         /// The member's id, or one of its addresses.
         peer: String,
-        /// `false` if it was already recorded.
+        /// Never `true`: the ledger shows every replica without being told.
         reply: ControlReply,
     },
-    /// Ask: removes all entries of a peer.
+    /// Ask: stops reporting an unreachable member as missing, until it returns.
     Forget {
         /// The peer's id, or one of its addresses.
         peer: String,
-        /// Whether it had any.
+        /// Whether it was still reported.
         reply: ControlReply,
     },
     /// Tell: a completion, view change or tick.
@@ -94,7 +76,7 @@ pub enum LedgerMsg {
 impl Traceable for LedgerMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::PeerRequest { request, .. } => request.kind(),
+            Self::PeerRequest { request, .. } => request.into(),
             Self::Driver(driver_message) => driver_message.kind(),
             other => other.into(),
         }
@@ -109,19 +91,6 @@ impl Traceable for LedgerMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Changed(pending) => format!("{} changes", pending.0.lock().changes.len()),
-            Self::PeerNotification {
-                from,
-                notification: LedgerNotification::Changed { seq, changes, .. },
-            } => {
-                format!("{} changes in notification {seq} from {from}", changes.len())
-            }
-            Self::PeerNotification {
-                from,
-                notification: LedgerNotification::Forget { member, .. },
-            } => {
-                format!("{from}: forget {member}")
-            }
             Self::PeerRequest { from, .. } => format!("{} from {from}", self.kind()),
             Self::List { after, limit, .. } => format!("at most {limit} after {after:?}"),
             Self::AddReference { peer, .. } | Self::Forget { peer, .. } => format!("peer {peer:?}"),
@@ -153,8 +122,7 @@ impl PeerMessage for LedgerMsg {
     type Request = LedgerRequest;
     type Response = LedgerResponse;
     const SERVICE: Service = Service::Ledger;
-    /// Fits the largest batch of changes with the longest ids.
-    const BODY_BYTES_MAX: usize = 2 << 20;
+    const BODY_BYTES_MAX: usize = 2 * ObjectId::BYTES_MAX;
 
     fn timeout(_: &LedgerRequest) -> Duration {
         REQUEST_TIMEOUT
@@ -163,92 +131,30 @@ impl PeerMessage for LedgerMsg {
     fn from_request(from: NodeId, request: LedgerRequest, reply: Reply<LedgerResponse>) -> Self {
         Self::PeerRequest { from, request, reply }
     }
-
-    /// Anti-entropy recovers a notification that is dropped because the mailbox is too long.
-    fn from_notification(from: NodeId, body: &[u8]) -> Result<Self, String> {
-        Ok(Self::PeerNotification { from, notification: handler::decode::<Self, _>(body)? })
-    }
 }
 
-/// RPC handler for other members' ledger requests and notifications.
+/// RPC handler for other members' ledger requests.
 pub type LedgerRpcHandler = RpcHandler<LedgerMsg>;
-
-/// Callback for durable changes of the local replicas. An empty list means that unspecified
-/// registers were removed.
-pub type InventoryListener = Arc<dyn Fn(Vec<LedgerChange>) + Send + Sync>;
-
-/// Changes that the ledger has not applied yet, oldest first.
-#[derive(Debug, Default)]
-struct LedgerBacklog {
-    changes: Vec<LedgerChange>,
-    /// Whether a message that refers to this backlog is in flight. Further changes then need none.
-    is_notified: bool,
-}
-
-/// Handle to the backlog, which keeps growing until the ledger takes it.
-#[derive(Debug)]
-pub struct PendingChanges(Arc<Mutex<LedgerBacklog>>);
-
-impl From<Vec<LedgerChange>> for PendingChanges {
-    fn from(changes: Vec<LedgerChange>) -> Self {
-        Self(Arc::new(Mutex::new(LedgerBacklog { changes, is_notified: true })))
-    }
-}
-
-impl PendingChanges {
-    fn take(self) -> Vec<LedgerChange> {
-        let mut pending = self.0.lock();
-        pending.is_notified = false;
-        std::mem::take(&mut pending.changes)
-    }
-}
-
-impl Drop for PendingChanges {
-    /// Also runs when the ledger is killed, so that the next change sends a new message.
-    fn drop(&mut self) {
-        self.0.lock().is_notified = false;
-    }
-}
-
-/// Returns the callback that reports local changes to the ledger.
-pub fn inventory_listener(ledger: Address<LedgerMsg>) -> InventoryListener {
-    let from: Arc<str> = "writer".into();
-    let pending = Arc::<Mutex<LedgerBacklog>>::default();
-    Arc::new(move |mut changes| {
-        if changes.is_empty() {
-            ledger.tell(&from, RequestContext::default(), LedgerMsg::Recount);
-            return;
-        }
-        let was_notified = {
-            let mut pending = pending.lock();
-            pending.changes.append(&mut changes);
-            std::mem::replace(&mut pending.is_notified, true)
-        };
-        let message = || LedgerMsg::Changed(PendingChanges(Arc::clone(&pending)));
-        if !was_notified && !ledger.tell(&from, RequestContext::default(), message()) {
-            // A ledger that is down rereads the store when it restarts.
-            pending.lock().changes.clear();
-        }
-    })
-}
 
 #[derive(Clone)]
 pub struct LedgerArgs {
     pub store: Arc<dyn ObjectStore>,
     pub transport: Arc<dyn PeerTransport>,
     pub view: GroupView,
-    /// Interval of anti-entropy and of the removal of expired entries.
-    pub cleanup: Duration,
+    /// The longest pause between counts: see [`LedgerCounter::new`].
+    pub count_interval: Duration,
     pub status_cell: Arc<LedgerStatusCell>,
 }
 
 /// The ledger's published status.
-pub type LedgerStatusCell = StatusCell<LedgerSyncStatus>;
+pub type LedgerStatusCell = StatusCell<CounterStatus>;
 
 pub struct LedgerActor {
-    driver: Driver<LedgerSync>,
+    driver: Driver<LedgerCounter>,
     args: LedgerArgs,
-    pending: Vec<PendingChanges>,
+    reads: BlockingReads,
+    /// The unreachable members that an operator has taken out of the ledger.
+    forgotten: BTreeSet<NodeId>,
 }
 
 type LedgerCx<'a> = ActorContext<'a, LedgerMsg>;
@@ -258,114 +164,117 @@ impl Worker for LedgerActor {
     type Args = LedgerArgs;
 
     fn start(args: &LedgerArgs, cx: &LedgerCx<'_>) -> Result<Self, String> {
-        let this = args.view.load().this.node;
-        let cleanup_us = args.cleanup.as_micros() as u64;
-        let run_id = cx.system.entropy.next_u64();
-        let machine = LedgerSync::new(this, run_id, cleanup_us, cx.system.clock.monotonic());
-        let mut driver = Driver::new(cx, machine);
+        let interval_us = args.count_interval.as_micros() as u64;
+        let mut driver =
+            Driver::new(cx, LedgerCounter::new(args.view.load().this.node, interval_us));
         driver.watch_view(cx, args.view.watch());
-        let mut actor = Self { driver, args: args.clone(), pending: Vec::new() };
-        actor.on_view_changed(cx);
-        Ok(actor)
+        cx.tell(cx.me, LedgerMsg::Driver(DriverMessage::ViewChanged));
+        let reads = BlockingReads::new(cx.tasks, READS_RUNNING_MAX, READS_MAX);
+        Ok(Self { driver, args: args.clone(), reads, forgotten: BTreeSet::new() })
     }
 
     fn handle(&mut self, cx: &LedgerCx<'_>, message: LedgerMsg) -> HandlerResult {
-        if !matches!(message, LedgerMsg::Changed(_)) {
-            self.apply_pending_changes(cx);
-        }
-        let event = match message {
-            LedgerMsg::Changed(pending) => {
-                self.pending.push(pending);
-                self.driver.wake_after(cx, BATCH_DELAY_US);
-                return Ok(Outcome::Done("batched"));
-            }
-            LedgerMsg::Recount => LedgerEvent::Recount,
-            LedgerMsg::PeerNotification { from, notification } => {
-                LedgerEvent::Notification { from, notification }
-            }
-            LedgerMsg::PeerRequest { from, request, reply } => {
-                return Ok(self.on_peer_request(cx, from, request, reply));
-            }
-            LedgerMsg::List { after, limit, reply } => {
-                return Ok(self.on_list(cx, after, limit, reply));
-            }
-            LedgerMsg::AddReference { id, peer, reply } => {
-                return Ok(self.on_add_reference(cx, id, &peer, reply));
-            }
-            LedgerMsg::Forget { peer, reply } => return Ok(self.on_forget(cx, &peer, reply)),
-            LedgerMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
-                Err(outcome) => return Ok(outcome),
-                Ok(DriverEvent::ViewChanged) => {
-                    self.on_view_changed(cx);
-                    return Ok(Outcome::Done("view applied"));
+        Ok(match message {
+            LedgerMsg::PeerRequest { request, reply, .. } => self.on_request(cx, request, reply),
+            LedgerMsg::List { after, limit, reply } => match self.scope() {
+                Ok(scope) => {
+                    cx.reply_later(reply, self.read_page(cx, &scope, (after, limit)).map(Ok));
+                    Outcome::Done("asked the members")
                 }
-                Ok(DriverEvent::Completed(event)) => event,
-                Ok(DriverEvent::Due) => LedgerEvent::Tick,
+                Err(error) => reply.end(Err(error), Outcome::Refused("no group")),
             },
-        };
-        self.step(cx, event);
-        Ok(Outcome::Done("stepped"))
+            LedgerMsg::AddReference { id, peer, reply } => self.check_replica(cx, id, &peer, reply),
+            LedgerMsg::Forget { peer, reply } => {
+                let member = forgettable_member(&self.args.view.load(), &peer);
+                let is_new = member.map(|it| it.is_some_and(|node| self.forgotten.insert(node)));
+                reply.end(is_new.map_err(Into::into), Outcome::Done("responded"))
+            }
+            LedgerMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
+                Err(outcome) => outcome,
+                Ok(DriverEvent::ViewChanged) => self.on_view_changed(cx),
+                Ok(DriverEvent::Completed(event)) => self.step(cx, event),
+                Ok(DriverEvent::Due) => self.step(cx, LedgerEvent::Tick),
+            },
+        })
     }
 }
 
 impl LedgerActor {
-    /// Applies the local changes now, so that a request does not wait for the batch delay.
-    fn apply_pending_changes(&mut self, cx: &LedgerCx<'_>) {
-        let changes: Vec<_> = self.pending.drain(..).flat_map(PendingChanges::take).collect();
-        if !changes.is_empty() {
-            self.step(cx, LedgerEvent::Changed(changes));
+    fn scope(&self) -> Result<LedgerScope, ControlError> {
+        let view = self.args.view.load();
+        LedgerScope::from_view(&view).ok_or_else(|| view.no_group())
+    }
+
+    fn on_view_changed(&mut self, cx: &LedgerCx<'_>) -> Outcome {
+        let scope = self.scope().ok();
+        self.forgotten.retain(|node| {
+            scope.as_ref().is_some_and(|it| it.members.contains(node) && !it.alive.contains(node))
+        });
+        self.step(cx, LedgerEvent::ViewChanged(scope))
+    }
+
+    fn on_request(
+        &mut self,
+        cx: &LedgerCx<'_>,
+        request: LedgerRequest,
+        reply: Reply<LedgerResponse>,
+    ) -> Outcome {
+        if let LedgerRequest::Count { has_changed } = request {
+            let response = self.driver.with_machine(cx, |it, _| it.serve_count(has_changed));
+            return reply.end(response, Outcome::Done("responded"));
         }
-    }
-
-    fn on_view_changed(&mut self, cx: &LedgerCx<'_>) {
-        let scope = LedgerScope::from_view(&self.args.view.load());
-        self.step(cx, LedgerEvent::ViewChanged(scope));
-    }
-
-    fn step(&mut self, cx: &LedgerCx<'_>, event: LedgerEvent) {
-        let effects = self.driver.step(cx, event, &());
-        self.execute(cx, effects);
-    }
-
-    fn execute(&mut self, cx: &LedgerCx<'_>, effects: Vec<LedgerEffect>) {
-        for effect in effects {
-            match effect {
-                LedgerEffect::Tell { to, notification } => self.notify(cx, to, &notification),
-                LedgerEffect::Ask { ticket, to, request } => {
-                    self.execute_request(cx, ticket, to, &request)
-                }
-                LedgerEffect::Scan { ticket, shard, after } => self.scan(cx, ticket, shard, after),
+        match self.reads.spawn(reply, self.local_read(request, cx.system.clock.wall().secs())) {
+            Ok(()) => Outcome::Done("reading the store"),
+            Err(reply) => {
+                reply.end(LedgerResponse::Unavailable, Outcome::Refused("too many reads"))
             }
         }
-        self.args.status_cell.set(self.driver.machine().status());
     }
 
-    /// Reads one page of the store on a blocking thread.
-    fn scan(&self, cx: &LedgerCx<'_>, ticket: Ticket, shard: u8, after: Option<ObjectId>) {
-        let store = Arc::clone(&self.args.store);
-        let read = move || {
-            scan_page(&*store, shard, after.as_ref()).map_err(|error| {
-                tracing::debug!(%error, "the ledger cannot read the store; retrying");
-                NoResponse
-            })
+    fn check_replica(
+        &self,
+        cx: &LedgerCx<'_>,
+        id: ObjectId,
+        peer: &str,
+        reply: ControlReply,
+    ) -> Outcome {
+        let node = match self.args.view.load().member(peer) {
+            Ok(member) => member.node,
+            Err(error) => return reply.end(Err(error), Outcome::Refused("rejected")),
         };
-        self.driver.spawn_blocking(cx, read, move |part| LedgerEvent::Scanned { ticket, part });
+        let response = self.ask(cx, node, LedgerRequest::Holds { id: id.clone() });
+        cx.reply_later(reply, async move {
+            let reason = match response.await {
+                Ok(LedgerResponse::Holds(true)) => return Ok(false),
+                Ok(LedgerResponse::Holds(false)) => {
+                    return Err(PeerError::NotHeld { node, id: id.to_string() }.into());
+                }
+                Ok(_) => "it cannot read its store now".to_owned(),
+                Err(reason) => reason,
+            };
+            Err(ControlError::Unreachable { address: node.to_string(), reason })
+        });
+        Outcome::Done("asked the member")
     }
-}
 
-/// Reads the live objects in one page of a shard. Also returns the last id read; `None` at the end
-/// of the shard.
-fn scan_page(
-    store: &dyn ObjectStore,
-    shard: u8,
-    after: Option<&ObjectId>,
-) -> Result<(Vec<HeldObject>, Option<ObjectId>), StoreError> {
-    let heads = store.registers(shard, after, SCAN_MAX)?;
-    let until = heads.last().map(|head| head.id.clone());
-    let held = |head: RegisterHead| {
-        let RegisterHead { id, version, is_live, expires_at, is_damaged, .. } = head;
-        let version = version.filter(|_| is_live && !is_damaged && !id.is_hidden())?;
-        Some(HeldObject { id, version, expires_at })
-    };
-    Ok((heads.into_iter().filter_map(held).collect(), until))
+    fn step(&mut self, cx: &LedgerCx<'_>, event: LedgerEvent) -> Outcome {
+        let stats = self.args.store.stats();
+        for effect in
+            self.driver.step(cx, event, &(stats.writes + stats.register_writes + stats.swept))
+        {
+            match effect {
+                LedgerEffect::ReadPage { ticket, after } => {
+                    let page = self.scope().map(|it| self.read_page(cx, &it, (after, ENTRIES_MAX)));
+                    let page = OptionFuture::from(page.ok()).map(|page| page.ok_or(NoResponse));
+                    self.driver.spawn(cx, page, move |page| LedgerEvent::Page(ticket, page));
+                }
+                LedgerEffect::Ask { ticket, to, request } => {
+                    let response = self.ask(cx, to, request).map_err(|_| NoResponse);
+                    self.driver.spawn(cx, response, move |it| LedgerEvent::Response(ticket, it));
+                }
+            }
+        }
+        self.args.status_cell.set(self.driver.machine().status().clone());
+        Outcome::Done("stepped")
+    }
 }

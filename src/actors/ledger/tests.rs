@@ -13,7 +13,7 @@ use nomad_core::{
     model::{object::Version, time::UnixSecs},
 };
 use nomad_ports::PeerHandler as _;
-use nomad_runtime::{AskError, testing::until_restarted};
+use nomad_runtime::testing::until_restarted;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,7 +22,7 @@ type Listing = BTreeMap<String, BTreeSet<NodeId>>;
 async fn page(
     group: &TestGroup,
     key: u8,
-    after: Option<String>,
+    after: Option<ObjectId>,
     limit: usize,
 ) -> Result<LedgerPage, ControlError> {
     let member = group.member(key);
@@ -56,7 +56,7 @@ fn write_objects(group: &TestGroup, count: usize) -> Listing {
     all
 }
 
-fn ledger_status(member: &TestMember) -> LedgerSyncStatus {
+fn ledger_status(member: &TestMember) -> CounterStatus {
     member.ledger_status_cell.read()
 }
 
@@ -67,11 +67,6 @@ async fn every_member_lists_replicas_of_all_objects() {
     advance(SECOND).await;
     for key in 1..=4 {
         assert!(list_ledger(&group, key).await == all, "member {key}");
-        let status = ledger_status(group.member(key));
-        assert_eq!(
-            (status.has_full_ledger, status.members),
-            (key <= 2, if key <= 2 { 4 } else { 1 })
-        );
     }
     let expires = UnixSecs(group.member(1).system.clock.wall().secs().0 + 5);
     group.write("brief", Some(expires));
@@ -96,24 +91,34 @@ async fn every_member_lists_replicas_of_all_objects() {
     assert!(list_ledger(&group, 4).await == all);
     // An object that stays under-replicated is counted.
     advance(10 * SECOND).await;
-    let counted = ledger_status(group.member(2));
-    assert_eq!(counted.totals.unwrap().under_replicated, 1);
-    assert_eq!(counted.under_replicated, [object("o1")]);
+    let counted = ledger_status(group.member(2)).count.under_replicated.unwrap();
+    assert_eq!((counted.objects, counted.sample), (1, vec![object("o1")]));
     group.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn anti_entropy_recovers_dropped_notifications() {
+async fn unreachable_member_is_missing_and_counts_after_a_grace_period() {
     let group = TestGroup::start(3, 1).await;
-    advance(SECOND).await;
-    group.network.cut(node(1), node(3));
     let all = write_objects(&group, 30);
-    advance(SECOND).await;
-    assert!(list_ledger(&group, 1).await != all);
+    let counted = || {
+        let count = ledger_status(group.member(2)).count;
+        (count.is_complete, count.replicas, count.under_replicated.unwrap().objects)
+    };
+    advance(10 * SECOND).await;
+    assert_eq!((counted(), ledger_status(group.member(1)).incomplete_counts), ((true, 90, 0), 0));
+    group.network.cut(node(1), node(3));
+    assert_eq!(page(&group, 1, None, 10).await.unwrap().missing, [node(3)].into());
+    group.set_liveness(3, Liveness::Suspect);
+    advance(10 * SECOND).await;
+    assert_eq!(counted(), (false, 60, 0));
+    advance(30 * SECOND).await;
+    assert_eq!(counted(), (false, 60, 30));
+    assert!(ledger_status(group.member(1)).incomplete_counts > 0);
     group.network.heal(node(1), node(3));
+    group.set_liveness(3, Liveness::Alive);
     advance(2 * CLEANUP).await;
-    assert!(list_ledger(&group, 1).await == all);
-    // Once in sync, each comparison costs a few bytes.
+    assert!(list_ledger(&group, 1).await == all && counted() == (true, 90, 0));
+    // Without writes, nothing is counted.
     group.network.take_sent(node(1), node(3));
     group.network.take_sent(node(3), node(1));
     advance(10 * CLEANUP).await;
@@ -124,7 +129,7 @@ async fn anti_entropy_recovers_dropped_notifications() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ledger_rebuilds_after_kill_under_load() {
+async fn ledger_recovers_after_kill_under_load() {
     let group = TestGroup::start(3, 2).await;
     let mut all = Listing::new();
     for round in 0..4 {
@@ -137,7 +142,7 @@ async fn ledger_rebuilds_after_kill_under_load() {
         for key in [1, 3] {
             until_restarted(&group.member(key).system, "ledger", round as u64 + 1).await;
         }
-        let complete = || ledger_status(group.member(1)).complete;
+        let complete = || ledger_status(group.member(1)).count.is_complete;
         until("the ledger is complete", 30 * SECOND, complete).await;
         advance(5 * SECOND).await;
         for key in 1..=3 {
@@ -148,11 +153,10 @@ async fn ledger_rebuilds_after_kill_under_load() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ledger_rebuilds_from_store_and_new_voter_syncs() {
+async fn count_skips_tombstones_and_continues_without_a_super_peer() {
     let group = TestGroup::start(3, 1).await;
-    // Persisted without notifying the ledgers.
     for n in 0..2_500 {
-        let id = object(&format!("o{n}"));
+        let id = object(&format!("deleted{n}"));
         let register = group.member(1).store.register(&id).unwrap();
         assert_eq!(register, None);
         let value = nomad_core::register::Value::Tombstone(nomad_core::register::Tombstone {
@@ -168,32 +172,30 @@ async fn ledger_rebuilds_from_store_and_new_voter_syncs() {
         persist(&group.member(2).store, &id, Some(dead));
     }
     let all = write_objects(&group, 2_200);
-    group.member(2).ledger.tell(&group.from, RequestContext::default(), LedgerMsg::Recount);
-    advance(5 * SECOND).await;
-    assert_eq!(ledger_status(group.member(2)).holdings, 2_200);
+    advance(CLEANUP).await;
+    assert_eq!(ledger_status(group.member(2)).count.replicas, 3 * 2_200);
     assert!(list_ledger(&group, 2).await == all);
-    group.change_views(|view| {
-        view.voters = [node(2)].into();
-        view.super_peer = Some(node(2));
-    });
-    let is_synced = || {
-        ledger_status(group.member(2)).has_full_ledger && ledger_status(group.member(2)).complete
-    };
-    until("the new voter has the full ledger", 10 * SECOND, is_synced).await;
-    assert_eq!(ledger_status(group.member(2)).holdings, 3 * 2_200);
+    group.change_views(|view| view.super_peer = None);
+    group.write("more", None);
+    advance(2 * CLEANUP).await;
+    assert!(group.members.iter().all(|member| ledger_status(member).count.objects == 2_201));
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_at_other_members_is_counted_once() {
+    let group = TestGroup::start(4, 1).await;
+    advance(10 * SECOND).await;
+    let before = ledger_status(group.member(1));
+    let id = (0..).map(|n| format!("o{n}")).find(|id| !group.replicas(id).contains(&node(1)));
+    group.write(&id.unwrap(), None);
+    advance(10 * SECOND).await;
+    assert!(group.members.iter().all(|member| ledger_status(member).count.replicas == 3));
+    let after = ledger_status(group.member(1));
     assert_eq!(
-        ledger_status(group.member(1)).holdings,
-        2_200,
-        "the former voter drops the full ledger"
+        (after.reports - before.reports, after.changed_counts - before.changed_counts),
+        (3, 1)
     );
-    assert!(list_ledger(&group, 1).await == all);
-    let store = &group.member(2).store;
-    for n in 0..500 {
-        persist(store, &object(&format!("o{n}")), None);
-    }
-    inventory_listener(group.member(2).ledger.clone())(Vec::new());
-    advance(SECOND).await;
-    assert_eq!(ledger_status(group.member(2)).holdings, 3 * 2_200 - 500);
     group.stop().await;
 }
 
@@ -218,12 +220,6 @@ async fn forget(group: &TestGroup, at: u8, peer: &str) -> Result<bool, ControlEr
 async fn add_reference_is_verified_with_the_member() {
     let group = TestGroup::start(3, 2).await;
     group.write("known", None);
-    advance(SECOND).await;
-    group.network.cut(node(1), node(3));
-    group.network.cut(node(2), node(3));
-    group.write("missed", None);
-    advance(SECOND).await;
-    group.network.heal_all();
     for at in 1..=3 {
         assert_eq!(add_reference(&group, at, "known", "a:31").await, Ok(false), "{at}");
         for peer in ["a:31", "a:11", &node(2).to_string()] {
@@ -234,14 +230,6 @@ async fn add_reference_is_verified_with_the_member() {
             add_reference(&group, at, "known", "a:91").await.unwrap_err().to_string();
         assert!(unknown_peer.contains("a:91"), "{unknown_peer}");
     }
-    // A replica whose notification was lost, added through another member.
-    let replicas = group.replicas("missed").into_iter().collect::<BTreeSet<_>>();
-    assert_eq!(replicas.len(), 3);
-    assert!(!list_ledger(&group, 1).await["missed"].contains(&node(3)));
-    assert_eq!(add_reference(&group, 2, "missed", "a:31").await, Ok(true));
-    assert_eq!(add_reference(&group, 2, "missed", "a:31").await, Ok(false));
-    assert_eq!(add_reference(&group, 1, "missed", "a:32").await, Ok(true));
-    assert_eq!(list_ledger(&group, 1).await["missed"], replicas);
     group.network.cut(node(1), node(3));
     let silent = add_reference(&group, 1, "else", "a:31").await;
     assert!(matches!(silent, Err(ControlError::Unreachable { .. })), "{silent:?}");
@@ -270,26 +258,19 @@ async fn forget_applies_only_to_unreachable_members() {
         let listing = list_ledger(&group, at).await;
         assert!(listing.values().all(|replicas| !replicas.contains(&node(3))), "{at}");
     }
-    let cut_off = page(&group, 3, None, 10).await;
-    assert!(matches!(cut_off, Err(ControlError::Unreachable { .. })), "{cut_off:?}");
+    for (at, missing) in [(1, 1), (3, 3), (4, 0)] {
+        assert_eq!(page(&group, at, None, 10).await.unwrap().missing.len(), missing, "{at}");
+    }
     group.network.heal_all();
     group.set_liveness(3, Liveness::Alive);
     advance(2 * CLEANUP).await;
-    assert!(list_ledger(&group, 3).await == all);
+    assert!(list_ledger(&group, 4).await == all);
     group.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_fail_without_group_or_super_peer() {
+async fn requests_fail_without_group() {
     let group = TestGroup::start(3, 1).await;
-    group.change_views(|view| view.super_peer = None);
-    advance(SECOND).await;
-    assert!(page(&group, 3, None, 10).await.is_ok(), "a voter is asked");
-    group.set_liveness(2, Liveness::Suspect);
-    assert!(matches!(forget(&group, 3, "a:21").await, Err(ControlError::Election { .. })));
-    group.change_views(|view| view.voters.clear());
-    advance(SECOND).await;
-    assert!(matches!(page(&group, 3, None, 10).await, Err(ControlError::Election { .. })));
     group.change_views(|view| view.table = None);
     advance(SECOND).await;
     assert!(matches!(page(&group, 3, None, 10).await, Err(ControlError::NoGroup { .. })));
@@ -301,7 +282,7 @@ async fn requests_fail_without_group_or_super_peer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpc_handler_rejects_bad_input_and_sheds_load() {
+async fn rpc_handler_rejects_bad_input() {
     let group = TestGroup::start(2, 2).await;
     advance(SECOND).await;
     let first = group.member(1);
@@ -312,41 +293,25 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         assert!(handler.handle_request(node(2), trace, body.clone()).await.is_err());
         handler.handle_notification(node(2), trace, body);
     }
-    let request = LedgerRequest::Pages { group: "group-x".into(), after: None, limit: 5 };
+    write_objects(&group, ENTRIES_MAX + 1);
+    let request = LedgerRequest::Inventory { after: None, limit: u32::MAX };
     let body = codec::encode(codec::WIRE_VERSION, &request).unwrap();
-    let response = handler.handle_request(node(9), trace, body).await.unwrap();
-    assert_eq!(codec::decode(codec::WIRE_VERSION, &response), Ok(LedgerResponse::WrongScope));
-    // Excess notifications are dropped; the next comparison recovers them.
-    let changes = vec![LedgerChange::Dropped(object("a")); 10];
-    let mut handled = first.ledger.stats().handled.load(std::sync::atomic::Ordering::Relaxed);
-    for seq in 0..5_000 {
-        let changes = changes.clone();
-        let notification =
-            LedgerNotification::Changed { group: "group-x".into(), generation: 1, seq, changes };
-        handler.handle_notification(
-            node(2),
-            trace,
-            codec::encode(codec::WIRE_VERSION, &notification).unwrap(),
-        );
-    }
-    advance(SECOND).await;
-    handled = first.ledger.stats().handled.load(std::sync::atomic::Ordering::Relaxed) - handled;
-    assert!(handled < 1_200, "{handled}");
+    let response = handler.handle_request(node(2), trace, body).await.unwrap();
+    let response = codec::decode(codec::WIRE_VERSION, &response);
+    assert!(
+        matches!(response, Ok(LedgerResponse::Inventory(it)) if it.entries.len() == ENTRIES_MAX)
+    );
     group.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn ask_times_out_at_its_deadline() {
+async fn slow_member_is_left_out_before_the_deadline() {
     let group = TestGroup::start(2, 1).await;
     advance(SECOND).await;
     group.network.delay(node(1), node(2), 20 * SECOND);
     let member = group.member(2);
     let make = |reply| LedgerMsg::List { after: None, limit: 5, reply };
     let asked = member.ledger.ask(&group.from, member.context(300), make).await;
-    match asked {
-        Err(AskError::DeadlinePassed { .. }) => {}
-        Ok(Err(ControlError::Unreachable { .. })) => {}
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(asked.unwrap().unwrap().missing, [node(1)].into());
     group.stop().await;
 }

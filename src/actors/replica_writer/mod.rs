@@ -38,14 +38,12 @@ pub use self::{
 };
 use super::{
     feed::ChangeFeed,
-    ledger::InventoryListener,
     outbox::OutboxMsg,
     shared::group_view::GroupView,
     starts::{BootAcks, BootEvent},
 };
 use nomad_core::{
     group::table::GroupIncarnation,
-    ledger::LedgerChange,
     model::{
         change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
     },
@@ -251,8 +249,6 @@ pub struct ReplicaWriterArgs {
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
     /// Receives the ends of the rounds.
     pub feed: ChangeFeed,
-    /// Called after each durable change of the local replicas.
-    pub inventory_listener: InventoryListener,
     /// Time of the last version that this shard assigned in this process; 0 if none. Survives
     /// restarts of the actor.
     pub last_version_time: Arc<AtomicU64>,
@@ -585,25 +581,12 @@ impl ReplicaWriter {
     ) {
         self.writes_in_flight += 1;
         let wipe = commit_kind == ShardCommit::Wipe;
-        let change = |(id, register): &(ObjectId, Option<Register>)| {
-            LedgerChange::of(id, register.as_ref().map(|register| &register.value))
-        };
-        // The ledger learns of a locked object when its intent is removed.
-        let is_locked = |register: &Option<Register>| {
-            register.as_ref().is_some_and(|it| it.history.intent().is_some())
-        };
-        let visible = writes.iter().filter(|(id, it)| !wipe && !id.is_hidden() && !is_locked(it));
-        let changes: Vec<_> = visible.map(change).collect();
-        let inventory_listener = Arc::clone(&self.args.inventory_listener);
         let commit = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));
         let batch_len = writes.len() as u32;
         let guard = self.completion_guard(cx, "Persisted");
         let done = Box::new(move |result: Result<(), StoreError>| {
             commit.end(batch_len, Outcome::from_result(&result, "persisted"));
             if result.is_ok() {
-                if wipe || !changes.is_empty() {
-                    inventory_listener(changes);
-                }
                 callers.into_iter().for_each(|(caller, ended)| caller.respond(ended));
             }
             guard.complete(match (result, commit_kind) {

@@ -75,7 +75,6 @@ impl Harness {
             former_groups: Arc::default(),
             outbox,
             on_left_behind: Arc::new(|| {}),
-            inventory_listener: Arc::new(|_| {}),
             last_version_time: Arc::default(),
             stats: Arc::default(),
         };

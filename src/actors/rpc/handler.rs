@@ -5,15 +5,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
-use tracing::debug;
 
 use super::codec::{self, WIRE_VERSION};
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{ActorMessage, ActorSystem, Address, Reply, RequestContext};
-
-/// Mailbox length at which further notifications are dropped.
-const MAILBOX_LEN_MAX: u64 = 1_024;
 
 /// The message enum of an actor that other nodes send requests to.
 pub trait PeerMessage: ActorMessage + Sized {
@@ -29,11 +25,6 @@ pub trait PeerMessage: ActorMessage + Sized {
 
     /// Wraps a request from the authenticated node `from`.
     fn from_request(from: NodeId, request: Self::Request, reply: Reply<Self::Response>) -> Self;
-
-    /// Decodes and wraps a notification.
-    fn from_notification(_: NodeId, _: &[u8]) -> Result<Self, String> {
-        Err("this actor accepts no notifications".to_owned())
-    }
 }
 
 /// Decodes peers' messages, passes them to an actor, and encodes its responses.
@@ -97,15 +88,7 @@ impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
         })
     }
 
-    fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes) {
-        match M::from_notification(from, &body) {
-            Ok(message) if self.actor.mailbox_len() < MAILBOX_LEN_MAX => {
-                self.actor.tell(&self.from, RequestContext { trace, deadline: None }, message);
-            }
-            Ok(_) => {}
-            Err(reason) => debug!(%from, reason, "cannot decode a member's notification"),
-        }
-    }
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ pub(super) async fn handle_join(
 }
 
 /// Returns the first entries of the group's ledger, by object and by peer. On failure both are
-/// empty: the join still succeeds, and the joiner fetches the ledger later.
+/// empty: the join still succeeds.
 async fn ledgers(call: &mut Call) -> (MultiMapPair, MultiMapPair) {
     let page = call.ledger(None, LEDGER_ENTRIES_MAX).await.unwrap_or_default();
     let mut by_object = HashMap::<String, MetaDataCollection>::new();

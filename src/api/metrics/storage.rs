@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::metrics::{put_counters, put_gauges};
 use nomad_core::{
-    ledger::LedgerSyncStatus,
+    ledger::CounterStatus,
     model::{hlc, time::UnixMs},
     outbox::OutboxStats,
     repair::RepairStatus,
@@ -55,15 +55,15 @@ impl Collector for StorageCollector {
             ("outbox_merging", "Fast writes being replicated", outbox.in_flight as f64),
             (
                 "ledger_keeps",
-                "1 while this node holds its group's full ledger",
-                f64::from(u8::from(ledger.has_full_ledger)),
+                "1 while this node is in a group, whose counts it shows",
+                f64::from(u8::from(ledger.has_group)),
             ),
-            ("ledger_objects", "Objects in the ledger", ledger.objects as f64),
-            ("ledger_replicas", "Replicas in the ledger", ledger.holdings as f64),
+            ("ledger_objects", "Objects in the ledger", ledger.count.objects as f64),
+            ("ledger_replicas", "Replicas in the ledger", ledger.count.replicas as f64),
             (
                 "under_replicated_objects",
-                "Objects whose newest version is on too few members; 0 without the full ledger",
-                ledger.totals.map_or(0, |registry| registry.under_replicated) as f64,
+                "Objects whose newest version is on too few members; 0 before the first count",
+                ledger.count.under_replicated.as_ref().map_or(0, |it| it.objects) as f64,
             ),
             ("repair_left", "Objects queued for repair or being repaired", repair.left as f64),
             ("repair_oldest_seconds", "Age of the oldest pending repair", seconds(repair.oldest)),
@@ -126,9 +126,17 @@ impl Collector for StorageCollector {
                 "Fast reads hedged to another member because the first was slow",
                 self.reads.hedges(),
             ),
-            ("ledger_notices", "Ledger notifications received", ledger.notifications),
-            ("ledger_gaps", "Ledger notifications missed", ledger.gaps),
-            ("ledger_corrected", "Ledger entries corrected by reconciliation", ledger.corrected),
+            (
+                "ledger_notices",
+                "Reports of writes that other members have sent to the ledger",
+                ledger.reports,
+            ),
+            ("ledger_gaps", "Counts of the ledger that lacked a member", ledger.incomplete_counts),
+            (
+                "ledger_corrected",
+                "Counts of the ledger that differed from the one before",
+                ledger.changed_counts,
+            ),
             ("repair_comparisons", "Anti-entropy comparisons completed", repair.compared),
             ("repair_equal", "Comparisons that found no difference", repair.equal),
             ("repair_interrupted", "Comparisons interrupted", repair.interrupted),
@@ -185,12 +193,11 @@ impl From<OutboxStats> for OutboxStatus {
     }
 }
 
-/// This node's copy of the group's ledger.
+/// The last count of the group's ledger.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LedgerStatus {
-    /// Whether this node holds the full ledger, as the super-peer and the other voters do.
-    /// If false, the other fields cover only this node.
+    /// Whether the other fields cover a whole group, as they do at every member.
     pub keeps: bool,
     /// Whether all members have reported their inventory.
     pub complete: bool,
@@ -206,16 +213,17 @@ pub struct LedgerStatus {
     pub under_replicated_ids: Vec<String>,
 }
 
-impl From<LedgerSyncStatus> for LedgerStatus {
-    fn from(status: LedgerSyncStatus) -> Self {
-        let ids = status.under_replicated.iter().map(ToString::to_string);
+impl From<CounterStatus> for LedgerStatus {
+    fn from(status: CounterStatus) -> Self {
+        let under_replicated = status.count.under_replicated.as_ref();
+        let ids = under_replicated.iter().flat_map(|it| &it.sample).map(ToString::to_string);
         Self {
-            keeps: status.has_full_ledger,
-            complete: status.complete,
-            objects: status.objects,
-            replicas: status.holdings,
-            under_replicated: status.totals.map(|registry| registry.under_replicated),
-            under_replicated_since: status.under_replicated_since.map(|at| at.0),
+            keeps: status.has_group,
+            complete: status.count.is_complete,
+            objects: status.count.objects,
+            replicas: status.count.replicas,
+            under_replicated: under_replicated.map(|it| it.objects),
+            under_replicated_since: under_replicated.and_then(|it| it.since).map(|at| at.0),
             under_replicated_ids: ids.collect(),
         }
     }

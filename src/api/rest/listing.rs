@@ -145,7 +145,7 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     ),
     responses(
         (status = 200, description = "The objects by peer", body = BTreeMap<String, Vec<LedgerEntry>>,
-         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"))),
+         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         BadInput
     )
 )]
@@ -164,7 +164,7 @@ pub async fn peer_ledger(request: RestRequest) -> Response {
     ),
     responses(
         (status = 200, description = "The peers by object", body = BTreeMap<String, Vec<LedgerEntry>>,
-         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"))),
+         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         BadInput
     )
 )]
@@ -194,7 +194,9 @@ async fn ledger(
     }
     entries.values_mut().for_each(|of| of.sort_unstable_by(|a, b| a.id.cmp(&b.id)));
     let mut response = response::ok(&entries);
-    let next = page.next.and_then(|id| HeaderValue::try_from(encode_cursor(&id)).ok());
+    let complete = if page.missing.is_empty() { "true" } else { "false" };
+    response.headers_mut().insert(super::nearby::COMPLETE, HeaderValue::from_static(complete));
+    let next = page.next.and_then(|id| HeaderValue::try_from(encode_cursor(id.as_str())).ok());
     if let Some(next) = next {
         response.headers_mut().insert(NEXT_CURSOR, next);
     }

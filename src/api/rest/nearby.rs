@@ -40,7 +40,7 @@ pub static WITHIN: RestRoute = RestRoute::new(
 ]);
 
 /// States whether the result is complete.
-const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
+pub(super) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
 
 const GEOJSON: &str = "application/geo+json";
 

@@ -2,21 +2,15 @@
 //! operators only. Correctness never depends on it: reads and writes use replica placement and
 //! quorums.
 //!
-//! [`Ledger`] is the data. Every member tracks its own objects; super-peers, including redundant
-//! ones, track those of all members. [`LedgerSync`] synchronizes them: changes are pushed promptly
-//! in batches, and periodic digest comparisons repair lost notifications.
+//! No node stores it. A [`LedgerPage`] is merged on demand from the members' [`Inventory`], and
+//! [`LedgerCounter`] walks over the pages for the status and the metrics.
 
-mod entry;
+mod counter;
 mod message;
-mod sync;
-mod table;
+mod page;
+#[cfg(test)]
+mod tests;
 
-pub use message::{ENTRIES_MAX, LedgerChange, LedgerNotification, LedgerRequest, LedgerResponse};
-pub use sync::{
-    LedgerEffect, LedgerEvent, LedgerLocation, LedgerScope, LedgerSync, LedgerSyncStatus,
-    ReferralVerdict,
-};
-pub use table::{
-    AddOutcome, HeldObject, Inventory, Ledger, LedgerPage, LedgerReplica, LedgerTotals,
-    ObjectReplicas,
-};
+pub use counter::{CounterStatus, LedgerCounter, LedgerEffect, LedgerEvent, LedgerScope};
+pub use message::{LedgerCount, LedgerRequest, LedgerResponse, UnderReplication};
+pub use page::{ENTRIES_MAX, HeldObject, Inventory, LedgerPage, LedgerReplica, ObjectReplicas};

@@ -2,8 +2,8 @@
 //! none do.
 //!
 //! Objects are hashed by id into a fixed number of buckets. Each bucket has an entry count and the
-//! sum (modulo 2^128) of the entries' 128-bit fingerprints, so entries can be added or removed in
-//! constant time and in any order. The sum over all buckets is the root. Nodes compare roots, then
+//! sum (modulo 2^128) of the entries' 128-bit fingerprints, so entries can be added in any
+//! order. The sum over all buckets is the root. Nodes compare roots, then
 //! buckets, then the entries of the differing buckets.
 //!
 //! Two different sets have equal sums by chance in one of 2^128 comparisons. XXH3 is not
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
-    model::{checksum::Checksum, object::Version},
+    model::checksum::Checksum,
     register::{Ballot, SHARDS},
 };
 
@@ -36,11 +36,6 @@ pub fn bucket_of(id: &str) -> u16 {
 pub struct Fingerprint(u128);
 
 impl Fingerprint {
-    /// Hashes an object's id and version.
-    pub fn from_version(id: &str, version: Version) -> Self {
-        Self::of(id, [1, version.time, version.node, 0])
-    }
-
     /// Hashes a register's id, accepted ballot and checksum. The checksum exposes different bytes
     /// under one ballot.
     pub fn from_register(id: &str, ballot: Ballot, checksum: Option<Checksum>) -> Self {
@@ -75,12 +70,6 @@ impl Sum {
         self.count = self.count.wrapping_add(1);
         self.sum = self.sum.wrapping_add(entry.0);
     }
-
-    /// Removes an entry, which must have been added before.
-    pub fn remove(&mut self, entry: Fingerprint) {
-        self.count = self.count.wrapping_sub(1);
-        self.sum = self.sum.wrapping_sub(entry.0);
-    }
 }
 
 /// The digest of an inventory.
@@ -101,14 +90,6 @@ impl Digest {
         if let Some(sum) = self.buckets.get_mut(usize::from(bucket)) {
             sum.add(entry);
             self.root.add(entry);
-        }
-    }
-
-    /// Removes an entry, which must have been added before.
-    pub fn remove(&mut self, bucket: u16, entry: Fingerprint) {
-        if let Some(sum) = self.buckets.get_mut(usize::from(bucket)) {
-            sum.remove(entry);
-            self.root.remove(entry);
         }
     }
 
@@ -176,14 +157,14 @@ mod tests {
     use super::*;
     use crate::{model::object::ObjectId, register::shard_of};
 
-    fn version(time: u64) -> Version {
-        Version { time, node: 1 }
+    fn fingerprint(id: &str, counter: u64) -> Fingerprint {
+        Fingerprint::from_register(id, Ballot { epoch: 1, counter, node: 1 }, None)
     }
 
     fn digest(entries: &BTreeMap<String, u64>) -> Digest {
         let mut digest = Digest::default();
         for (id, time) in entries {
-            digest.add(bucket_of(id), Fingerprint::from_version(id, version(*time)));
+            digest.add(bucket_of(id), fingerprint(id, *time));
         }
         digest
     }
@@ -202,12 +183,10 @@ mod tests {
     }
 
     #[test]
-    fn fingerprints_differ_by_version_ballot_and_id() {
+    fn fingerprints_differ_by_checksum_ballot_and_id() {
         let ballot = Ballot { epoch: 1, counter: 2, node: 0 };
         let prints = [
-            Fingerprint::from_version("a", Version { time: 1, node: 2 }),
-            Fingerprint::from_version("a", Version { time: 2, node: 1 }),
-            Fingerprint::from_version("b", Version { time: 1, node: 2 }),
+            Fingerprint::from_register("b", ballot, None),
             Fingerprint::from_register("a", ballot, None),
             Fingerprint::from_register("a", Ballot { node: 1, ..ballot }, None),
             Fingerprint::from_register("a", ballot, Checksum::from_number(1)),
@@ -222,26 +201,22 @@ mod tests {
     /// Generated with Python's xxhash.
     #[test]
     fn buckets_and_fingerprints_match_test_vectors() {
-        let version = Version { time: 1, node: 2 };
         let ballot = Ballot { epoch: 1, counter: 2, node: 3 };
-        for (id, bucket, from_version, of_ballot, with_checksum) in [
+        for (id, bucket, of_ballot, with_checksum) in [
             (
                 "a",
                 1_011,
-                0x9ccf_ed03_b439_d692_9504_458e_932f_5513,
                 0x0cd7_7698_7deb_f8db_003e_3998_c131_7479,
                 0x9fef_a11e_1eaa_ce51_21df_949f_698b_d631,
             ),
             (
                 "städte/Zürich:1 2",
                 311,
-                0x3788_b680_92fc_96c7_fdea_66fb_cea5_6acf,
                 0x14c4_8718_89ec_0e3d_115d_e343_4b4e_fc37,
                 0xdc0e_0f8d_c36b_f992_eb3e_6bc9_746f_e9e3,
             ),
         ] {
             assert_eq!(bucket_of(id), bucket);
-            assert_eq!(Fingerprint::from_version(id, version), Fingerprint(from_version));
             assert_eq!(Fingerprint::from_register(id, ballot, None), Fingerprint(of_ballot));
             let checksum = Checksum::from_number(9);
             let with = Fingerprint::from_register(id, ballot, checksum);
@@ -269,19 +244,16 @@ mod tests {
         /// built.
         #[test]
         fn digests_differ_where_inventories_do(
-            steps in prop::collection::vec((0u8..60, prop::option::of(0u64..4)), 0..120),
+            steps in prop::collection::vec((0u8..60, 0u64..4), 0..120),
             others in prop::collection::btree_map("[a-c]{1,3}", 0u64..4, 0..40),
         ) {
             let (mut held, mut incremental) = (BTreeMap::<String, u64>::new(), Digest::default());
             for (n, time) in steps {
                 let id = format!("{:c>1$}", n % 20, usize::from(n % 3) + 1);
-                if let Some(old) = held.remove(&id) {
-                    incremental.remove(bucket_of(&id), Fingerprint::from_version(&id, version(old)));
-                }
-                if let Some(time) = time {
-                    incremental.add(bucket_of(&id), Fingerprint::from_version(&id, version(time)));
-                    held.insert(id, time);
-                }
+                held.entry(id).or_insert_with_key(|id| {
+                    incremental.add(bucket_of(id), fingerprint(id, time));
+                    time
+                });
             }
             prop_assert_eq!(&incremental, &digest(&held));
             prop_assert_eq!(incremental.root().count, held.len() as u64);

@@ -199,7 +199,7 @@ fn wire_network_table(
         router: storage.router.clone(),
         homes: homes.clone(),
         membership: node.membership.clone(),
-        object_count: Arc::new(move || ledger.read().objects),
+        object_count: Arc::new(move || ledger.read().count.objects),
     };
     let spec = worker_at::<NetworkTableActor>(&node.system, &address, args);
     let members = MemberNetworkHandler::new(node.system.clone(), address.clone());
