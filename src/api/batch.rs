@@ -17,7 +17,9 @@ use nomad_core::{
         object::{Object, ObjectId, Version},
     },
 };
-use nomad_service::{BATCH_MAX, BatchOperation, BatchOutput, DurabilityGuarantee, DurabilityScope};
+use nomad_service::{
+    BATCH_MAX, BatchOperation, BatchOutput, BatchResult, DurabilityGuarantee, DurabilityScope,
+};
 
 pub type BatchItem = (ObjectId, BatchOperation);
 
@@ -123,19 +125,30 @@ pub async fn run_all(
     let default_durability = call.backend().service.durability(DurabilityScope::Local);
     let result = |item: Result<bool, ApiError>| match item {
         Err(error) => Some(failed(error, default_durability)),
-        Ok(is_conditional) => {
-            let (result, durability) = done.next()?;
-            Some(match result {
-                Ok(done) => succeeded(done, durability),
-                Err(error) => {
-                    failed(map_precondition_error(error.into(), is_conditional), durability)
-                }
-            })
-        }
+        Ok(is_conditional) => Some(to_result(done.next()?, is_conditional)),
     };
     let results: Vec<_> = parsed.into_iter().filter_map(result).collect();
     call.record_denial(results.iter().filter_map(|result| result.error.as_ref()));
     Ok(results)
+}
+
+/// Executes a batch of one operation.
+pub async fn run_one(
+    call: &mut Call,
+    item: BatchItem,
+    mode: Option<StorageMode>,
+) -> OperationResult {
+    let is_conditional = is_conditional(&item.1);
+    let result = to_result(call.batch_of_one(item, mode).await, is_conditional);
+    call.record_denial(&result.error);
+    result
+}
+
+fn to_result((result, durability): BatchResult, is_conditional: bool) -> OperationResult {
+    match result {
+        Ok(done) => succeeded(done, durability),
+        Err(error) => failed(map_precondition_error(error.into(), is_conditional), durability),
+    }
 }
 
 fn is_conditional(operation: &BatchOperation) -> bool {
@@ -179,7 +192,7 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
     OperationResult { status, version, object, number, error: None, durability }
 }
 
-fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
+pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
     let status = error.code.http();
     OperationResult {
         status,

@@ -32,7 +32,11 @@ pub fn check_size(headers: &HeaderMap, max_bytes: u64) -> Result<(), ApiError> {
 
 /// Returns the two parts of `Nomad-Resend`, if that is present and valid.
 pub fn resend(headers: &HeaderMap) -> Option<(Duration, Option<TraceId>)> {
-    let mut parts = headers.get(RESEND)?.to_str().ok()?.splitn(2, ',').map(str::trim);
+    parse_resend(headers.get(RESEND)?.to_str().ok()?)
+}
+
+pub fn parse_resend(text: &str) -> Option<(Duration, Option<TraceId>)> {
+    let mut parts = text.splitn(2, ',').map(str::trim);
     let age = Duration::from_millis(parts.next()?.parse().ok()?);
     match parts.next() {
         Some(previous) => Some((age, Some(TraceContext::parse_request_id(previous)?.trace))),
@@ -45,22 +49,29 @@ pub fn check(headers: &HeaderMap) -> Result<(), ApiError> {
     if let Some(value) = headers.get(RESEND)
         && (resend(headers).is_none() || !headers.contains_key(REQUEST_ID))
     {
-        let shown: String = String::from_utf8_lossy(value.as_bytes()).chars().take(64).collect();
-        let detail = format!(
-            "Nomad-Resend is {shown:?}; it needs a Nomad-Request-Id, and has the milliseconds since the first attempt, then optionally a comma and an earlier request id"
-        );
-        return Err(ApiError::invalid("nomad-resend", detail));
+        return Err(resend_error("nomad-resend", value.as_bytes()));
     }
     let Some(value) = headers.get(REQUEST_ID) else { return Ok(()) };
     if value.to_str().ok().and_then(TraceContext::parse_request_id).is_some() {
         return Ok(());
     }
-    let shown = String::from_utf8_lossy(value.as_bytes());
-    let shown: String = shown.chars().take(64).collect();
+    Err(key_error("nomad-request-id", value.as_bytes()))
+}
+
+pub fn resend_error(field: &'static str, value: &[u8]) -> ApiError {
+    let shown: String = String::from_utf8_lossy(value).chars().take(64).collect();
+    let detail = format!(
+        "Nomad-Resend is {shown:?}; it needs a Nomad-Request-Id, and has the milliseconds since the first attempt, then optionally a comma and an earlier request id"
+    );
+    ApiError::invalid(field, detail)
+}
+
+pub fn key_error(field: &'static str, value: &[u8]) -> ApiError {
+    let shown: String = String::from_utf8_lossy(value).chars().take(64).collect();
     let detail = format!(
         "the request id {shown:?} is not 32 lower-case hex digits, at least one of them not 0; omit it to have one generated"
     );
-    Err(ApiError::invalid("nomad-request-id", detail))
+    ApiError::invalid(field, detail)
 }
 
 #[cfg(test)]

@@ -68,6 +68,10 @@ struct ResponseBudget {
 }
 
 impl ResponseBudget {
+    fn new(max_bytes: u64) -> Self {
+        Self { left: AtomicI64::new(max_bytes as i64), max_bytes }
+    }
+
     fn check(&self) -> Result<(), ServiceError> {
         let full = ServiceError::BatchFull { max_bytes: self.max_bytes };
         if self.left.load(Relaxed) < 0 { Err(full) } else { Ok(()) }
@@ -95,8 +99,7 @@ impl ServiceCall {
         if operations.iter().any(|(_, operation)| *operation != BatchOperation::Get) {
             self.register_idempotency_key(self.cx)?;
         }
-        let max_bytes = self.service.limits.object_bytes_max;
-        let budget = ResponseBudget { left: AtomicI64::new(max_bytes as i64), max_bytes };
+        let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
         let mut queues = BTreeMap::<ObjectId, Vec<(usize, BatchOperation)>>::new();
         for (index, (id, operation)) in operations.into_iter().enumerate() {
             queues.entry(id).or_default().push((index, operation));
@@ -126,6 +129,24 @@ impl ServiceCall {
         Ok(done.into_iter().map(with_guarantee).collect())
     }
 
+    /// Like [`batch`](Self::batch), for a single operation.
+    pub async fn batch_of_one(
+        &mut self,
+        (id, operation): (ObjectId, BatchOperation),
+        mode: Option<StorageMode>,
+    ) -> BatchResult {
+        if operation != BatchOperation::Get
+            && let Err(error) = self.register_idempotency_key(self.cx)
+        {
+            return (Err(error.into()), self.durability());
+        }
+        let (budget, replicas) =
+            (ResponseBudget::new(self.service.limits.object_bytes_max), AtomicU32::new(0));
+        let (result, scope) =
+            self.run_operation(&id, (0, operation), mode, &budget, &replicas).await;
+        (result, self.service.durability(scope))
+    }
+
     /// Executes the operations on one object, in order. Each write lowers `replicas` to its own
     /// number of replicas.
     async fn run_queue(
@@ -137,48 +158,58 @@ impl ServiceCall {
     ) -> Vec<(usize, Result<BatchOutput, ServiceError>, DurabilityScope)> {
         let mut done = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
-            // Each operation derives its own idempotency key, which is the same in a retry of the
-            // batch.
-            let mut cx = self.cx;
-            cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
-            let written = |((written, provenance), scope): (WriteOutcome, DurabilityScope)| {
-                if written.is_ok() {
-                    replicas.fetch_min(self.count_replicas(&id, provenance.as_ref()), Relaxed);
-                }
-                (written.map(BatchOutput::Written).map_err(Into::into), scope)
-            };
-            let checked = match &operation {
-                BatchOperation::Get => self.check(Verb::Read, &id),
-                BatchOperation::Change(change) => self.check_change(&id, change),
-                BatchOperation::MoveAndExpire(..) => self.check_expiring_move(&id),
-                BatchOperation::MoveOrCreate(_, expiry) => self.check_upsert(&id, *expiry),
-            };
-            if let Err(denied) = checked {
-                done.push((index, Err(denied), DurabilityScope::Local));
-                continue;
-            }
-            let ended = match operation {
-                BatchOperation::Get => {
-                    let read = self.get_one(&id, mode, budget).await;
-                    read.map(|(object, scope)| (Ok(BatchOutput::Read(object)), scope))
-                }
-                BatchOperation::Change(change) => {
-                    let is_conditional = !change.is_unconditional() && !change.is_move();
-                    let mode = if is_conditional { self.conditional_mode(mode) } else { mode };
-                    self.change(cx, Tier::Group, &id, change, mode).await.map(written)
-                }
-                BatchOperation::MoveAndExpire(spot, expires_at) => {
-                    Box::pin(self.move_and_expire(cx, &id, spot, expires_at)).await.map(written)
-                }
-                BatchOperation::MoveOrCreate(spot, expiry) => {
-                    Box::pin(self.upsert(cx, &id, spot, expiry, mode)).await.map(written)
-                }
-            };
             let (result, scope) =
-                ended.unwrap_or_else(|error| (Err(error), DurabilityScope::Local));
+                self.run_operation(&id, (index, operation), mode, budget, replicas).await;
             done.push((index, result, scope));
         }
         done
+    }
+
+    async fn run_operation(
+        &self,
+        id: &ObjectId,
+        (index, operation): (usize, BatchOperation),
+        mode: Option<StorageMode>,
+        budget: &ResponseBudget,
+        replicas: &AtomicU32,
+    ) -> (Result<BatchOutput, ServiceError>, DurabilityScope) {
+        // Each operation derives its own idempotency key, which is the same in a retry of the
+        // batch.
+        let mut cx = self.cx;
+        cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
+        let written = |((written, provenance), scope): (WriteOutcome, DurabilityScope)| {
+            if written.is_ok() {
+                replicas.fetch_min(self.count_replicas(id, provenance.as_ref()), Relaxed);
+            }
+            (written.map(BatchOutput::Written).map_err(Into::into), scope)
+        };
+        let checked = match &operation {
+            BatchOperation::Get => self.check(Verb::Read, id),
+            BatchOperation::Change(change) => self.check_change(id, change),
+            BatchOperation::MoveAndExpire(..) => self.check_expiring_move(id),
+            BatchOperation::MoveOrCreate(_, expiry) => self.check_upsert(id, *expiry),
+        };
+        if let Err(denied) = checked {
+            return (Err(denied), DurabilityScope::Local);
+        }
+        let ended = match operation {
+            BatchOperation::Get => {
+                let read = self.get_one(id, mode, budget).await;
+                read.map(|(object, scope)| (Ok(BatchOutput::Read(object)), scope))
+            }
+            BatchOperation::Change(change) => {
+                let is_conditional = !change.is_unconditional() && !change.is_move();
+                let mode = if is_conditional { self.conditional_mode(mode) } else { mode };
+                self.change(cx, Tier::Group, id, change, mode).await.map(written)
+            }
+            BatchOperation::MoveAndExpire(spot, expires_at) => {
+                Box::pin(self.move_and_expire(cx, id, spot, expires_at)).await.map(written)
+            }
+            BatchOperation::MoveOrCreate(spot, expiry) => {
+                Box::pin(self.upsert(cx, id, spot, expiry, mode)).await.map(written)
+            }
+        };
+        ended.unwrap_or_else(|error| (Err(error), DurabilityScope::Local))
     }
 
     /// Reads the values of the objects in order, until the next one would not fit into a response.

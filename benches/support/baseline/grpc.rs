@@ -8,11 +8,11 @@ use nomad::proto::{
         AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
         DeleteObjectRequest, DeleteObjectResponse, GetObjectRequest, GetObjectResponse,
         HealthCheckResponse, IncrementRequest, IncrementResponse, ListObjectsRequest,
-        ListObjectsResponse, PatchRequest, PatchResponse, PutObjectRequest, PutObjectResponse,
-        RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse,
-        TransactionRequest, TransactionResponse, UpdateObjectRequest, UpdateObjectResponse,
-        UpsertObjectRequest, UpsertObjectResponse,
-        group_storage_service_server::GroupStorageService,
+        ListObjectsResponse, PatchRequest, PatchResponse, PipelineRequest, PipelineResponse,
+        PutObjectRequest, PutObjectResponse, RemovePeerGroupLedgerRequest,
+        RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse, TransactionRequest,
+        TransactionResponse, UpdateObjectRequest, UpdateObjectResponse, UpsertObjectRequest,
+        UpsertObjectResponse, group_storage_service_server::GroupStorageService,
     },
     models::GameObjectGrpc,
 };
@@ -149,6 +149,15 @@ impl<T: Objects> GroupStorageService for Service<T> {
         _: Request<RemovePeerGroupLedgerRequest>,
     ) -> RpcResult<RemovePeerGroupLedgerResponse> {
         Err(Status::unimplemented("the baseline has no ledger"))
+    }
+
+    type pipelineStream = Empty<Result<PipelineResponse, Status>>;
+
+    async fn pipeline(
+        &self,
+        _: Request<tonic::Streaming<PipelineRequest>>,
+    ) -> RpcResult<Self::pipelineStream> {
+        Err(Status::unimplemented("the baseline has no pipeline"))
     }
 
     async fn health_check(&self, _: Request<()>) -> RpcResult<HealthCheckResponse> {

@@ -65,7 +65,7 @@ pub(super) fn decode_operation(
     }
 }
 
-fn to_proto(result: OperationResult) -> BatchResult {
+pub(super) fn to_proto(result: OperationResult) -> BatchResult {
     let OperationResult { status, version, object, number, error, durability } = result;
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),

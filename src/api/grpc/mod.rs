@@ -26,6 +26,8 @@ mod list;
 mod metadata;
 mod object;
 mod peers;
+mod pipeline;
+mod pipeline_operation;
 mod reflection;
 mod route;
 mod spatial;
@@ -55,7 +57,7 @@ use tonic_reflection::pb::{
 use self::{
     call::CallSlot,
     health::HealthService,
-    route::{LINK, PEER, Route, STORAGE, STREAM_POSITIONS, Server, WATCH},
+    route::{LINK, PEER, PIPELINE, Route, STORAGE, STREAM_POSITIONS, Server, WATCH},
 };
 use super::{
     access::{RequestHead, bearer::Fallback},
@@ -354,7 +356,7 @@ impl Edge for GrpcEdge {
     }
 
     fn is_session(&self, path: &str) -> bool {
-        [WATCH, STREAM_POSITIONS].contains(&path)
+        [WATCH, STREAM_POSITIONS, PIPELINE].contains(&path)
     }
 
     fn is_link(&self, path: &str) -> bool {

@@ -53,7 +53,7 @@ pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
 }
 
 /// The routes of the storage listener, most frequent first.
-pub static STORAGE: [Route; 29] = [
+pub static STORAGE: [Route; 30] = [
     route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/update", Server::GroupStorage),
@@ -72,6 +72,7 @@ pub static STORAGE: [Route; 29] = [
     route("/nomad.spatial.v1.SpatialService/Within", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/SetPosition", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/GetWorld", Server::Spatial),
+    route(PIPELINE, Server::GroupStorage),
     route(WATCH, Server::SpatialSession),
     route(STREAM_POSITIONS, Server::SpatialSession),
     route("/grpc.groupstorage.GroupStorageService/list", Server::GroupStorage),
@@ -90,6 +91,7 @@ pub static STORAGE: [Route; 29] = [
 
 /// The paths that open a session.
 pub const WATCH: &str = "/nomad.spatial.v1.SpatialService/Watch";
+pub const PIPELINE: &str = "/grpc.groupstorage.GroupStorageService/pipeline";
 pub const STREAM_POSITIONS: &str = "/nomad.spatial.v1.SpatialService/StreamPositions";
 
 /// The path that opens a link between two nodes.

@@ -1,12 +1,12 @@
 //! `GroupStorageService` and `PeerStorageService`. Their message types are distinct but have the
 //! same fields; only the tier differs.
 
-use tonic::Request;
+use tonic::{Request, Streaming};
 
 use super::{
     Services, batch,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    control, edits, list, object, transaction,
+    control, edits, list, object, pipeline, transaction,
 };
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{
@@ -58,6 +58,15 @@ unary_service! {
         ) -> GrpcResult<Self::listStream> {
             let (ctx, request) = GrpcCall::take(request)?;
             list::pages(ctx, request).await
+        }
+
+        type pipelineStream = MessageStream<group::PipelineResponse>;
+
+        async fn pipeline(
+            &self,
+            request: Request<Streaming<group::PipelineRequest>>,
+        ) -> GrpcResult<Self::pipelineStream> {
+            pipeline::open(request)
         }
 
         async fn health_check(&self, request: Request<()>) -> GrpcResult<HealthCheckResponse> {

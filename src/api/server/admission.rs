@@ -254,6 +254,13 @@ impl Permit {
         self.client.bytes.fetch_add(bytes, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
     }
+
+    /// Returns bytes that were [held](Self::hold), before the permit is dropped.
+    pub fn release(&self, bytes: u64) {
+        self.client.admission.bytes.fetch_sub(bytes, Relaxed);
+        self.client.bytes.fetch_sub(bytes, Relaxed);
+        self.bytes.fetch_sub(bytes, Relaxed);
+    }
 }
 
 impl Drop for Permit {

@@ -32,7 +32,7 @@ fn is_link(route: &Route) -> bool {
 
 /// A session needs a listener; its malformed messages are tested in `crate::watch`.
 fn is_session(route: &Route) -> bool {
-    route.server == Server::SpatialSession
+    route.server == Server::SpatialSession || route.path == crate::grpc::route::PIPELINE
 }
 
 async fn refused(edge: &GrpcEdge, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Status {

@@ -166,8 +166,12 @@ async fn undecodable_message_ends_stream_as_client_error() {
     let fixture = Fixture::start().await;
     let endpoint = Endpoint::from_shared(format!("http://{}", fixture.storage)).unwrap();
     let mut client = Grpc::new(endpoint.connect().await.unwrap());
-    for method in ["Watch", "StreamPositions"] {
-        let path = format!("/nomad.spatial.v1.SpatialService/{method}").parse().unwrap();
+    for method in [
+        "/nomad.spatial.v1.SpatialService/Watch",
+        "/nomad.spatial.v1.SpatialService/StreamPositions",
+        "/grpc.groupstorage.GroupStorageService/pipeline",
+    ] {
+        let path = method.parse().unwrap();
         let request = tonic::Request::new(stream::iter([Foreign { text: "\x0a\x09".into() }]));
         let codec = tonic_prost::ProstCodec::<Foreign, ()>::default();
         client.ready().await.unwrap();

@@ -3,6 +3,7 @@
 mod earth;
 mod grpc;
 mod limits;
+mod pipeline;
 mod security;
 mod sse;
 mod websocket;

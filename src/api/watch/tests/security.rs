@@ -22,13 +22,13 @@ const PLAYER: &str = "read,move:player:{sub} read:item:*";
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// A node behind a proxy that ends TLS.
-struct Secure {
-    fixture: Fixture,
+pub(super) struct Secure {
+    pub fixture: Fixture,
     key: NetworkKey,
 }
 
 impl Secure {
-    async fn start() -> Self {
+    pub async fn start() -> Self {
         let key = NetworkKey::generate("test").unwrap();
         let fixture = Fixture::with(|config| {
             config.security.network_key = Some(key.to_pem().into());
@@ -40,7 +40,7 @@ impl Secure {
         secure
     }
 
-    fn token(&self, subject: &str, grants: &str, lifetime: Duration) -> String {
+    pub fn token(&self, subject: &str, grants: &str, lifetime: Duration) -> String {
         token_at(&self.fixture.node, &self.key, (subject, grants), lifetime)
     }
 
@@ -55,7 +55,7 @@ impl Secure {
             .await;
     }
 
-    async fn revoke(&self, subject: &str) {
+    pub async fn revoke(&self, subject: &str) {
         let (json, body) = (("content-type", "application/json"), json!({"subject": subject}));
         self.as_admin("POST /nomad/v1/revocations", json, &body.to_string()).await;
     }
@@ -84,7 +84,7 @@ impl Secure {
     }
 }
 
-fn streaming<M>(token: &str) -> (mpsc::Sender<M>, tonic::Request<ReceiverStream<M>>) {
+pub(super) fn streaming<M>(token: &str) -> (mpsc::Sender<M>, tonic::Request<ReceiverStream<M>>) {
     let (sender, receiver) = mpsc::channel(1);
     let mut request = tonic::Request::new(ReceiverStream::new(receiver));
     request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());

@@ -19,9 +19,9 @@ use nomad_proto::groupstorage::{
     AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
     DeleteObjectResponse, GetObjectResponse, HealthCheckResponse, IncrementRequest,
     IncrementResponse, ListObjectsRequest, ListObjectsResponse, PatchRequest, PatchResponse,
-    PutObjectResponse, RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest,
-    TouchResponse, TransactionRequest, TransactionResponse, UpdateObjectResponse,
-    UpsertObjectRequest, UpsertObjectResponse,
+    PipelineRequest, PipelineResponse, PutObjectResponse, RemovePeerGroupLedgerRequest,
+    RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse, TransactionRequest,
+    TransactionResponse, UpdateObjectResponse, UpsertObjectRequest, UpsertObjectResponse,
     group_storage_service_server::{GroupStorageService, GroupStorageServiceServer},
 };
 
@@ -122,6 +122,15 @@ impl GroupStorageService for MapService {
         &self,
         _: Request<RemovePeerGroupLedgerRequest>,
     ) -> GrpcResult<RemovePeerGroupLedgerResponse> {
+        Err(Status::unimplemented("not under test"))
+    }
+
+    type pipelineStream = ReceiverStream<Result<PipelineResponse, Status>>;
+
+    async fn pipeline(
+        &self,
+        _: Request<tonic::Streaming<PipelineRequest>>,
+    ) -> GrpcResult<Self::pipelineStream> {
         Err(Status::unimplemented("not under test"))
     }
 
