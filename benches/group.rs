@@ -17,10 +17,12 @@ use clap::Parser;
 use peers::{
     Programs,
     etcd::Etcd,
+    growth::{self, Growth},
     nats::Nats,
     nodes::Nodes,
     recovery::{self, Recovery, Replacement, recover},
     redis::Redis,
+    round_trips::{self, RoundTrips},
     rows::{Row, RowResult, Stats, Subject, Systems, count_allocations, measure, rows},
     subdir,
 };
@@ -47,9 +49,10 @@ const GUARANTEES: [(&str, &str); 5] = [
 ];
 
 /// The heading of each table, and the prefix of its rows.
-const HEADINGS: [(&str, &str); 3] = [
+const HEADINGS: [(&str, &str); 4] = [
     ("safe, next to etcd", "safe-"),
     ("fast, next to a single node", "fast-"),
+    ("on a pipeline, next to Redis", "pipeline-"),
     ("with TLS and tokens, next to an open group", "secure-"),
 ];
 
@@ -98,6 +101,8 @@ struct Report {
     spread: bool,
     missing: Vec<&'static str>,
     rows: Vec<RowResult>,
+    round_trips: Vec<RoundTrips>,
+    growth: Vec<Growth>,
     recoveries: Vec<Recovery>,
     failures: Vec<String>,
 }
@@ -115,7 +120,12 @@ async fn bench(flags: Flags) -> Result<()> {
     let rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
     let mut replacements = flags.replacements();
     replacements.retain(|replacement| replacement.name().contains(only));
-    ensure!(!rows.is_empty() || !replacements.is_empty(), "no row's name contains {only:?}");
+    let [has_round_trips, has_growth] =
+        [round_trips::NAME, growth::NAME].map(|it| it.contains(only));
+    ensure!(
+        has_round_trips || has_growth || !rows.is_empty() || !replacements.is_empty(),
+        "no row's name contains {only:?}"
+    );
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
@@ -123,12 +133,30 @@ async fn bench(flags: Flags) -> Result<()> {
         spread: flags.spread,
         missing: Vec::new(),
         rows: Vec::new(),
+        round_trips: Vec::new(),
+        growth: Vec::new(),
         recoveries: Vec::new(),
         failures: Vec::new(),
     };
     let dir = flags.common.make_dir()?;
     if !rows.is_empty() {
         compare(&rows, &flags, dir.path(), &mut report).await?;
+    }
+    if has_round_trips {
+        let (name, programs) = (round_trips::NAME, Programs::in_dir(&flags.common.peers));
+        eprintln!("measuring {name} ...");
+        match round_trips::measure(&programs, &dir.path().join(name), flags.duration()).await {
+            Ok(rows) => report.round_trips = rows,
+            Err(error) => record_failure(&mut report.failures, name, &error),
+        }
+    }
+    if has_growth {
+        eprintln!("measuring {} ...", growth::NAME);
+        let objects = flags.common.objects(1_000_000, 10_000);
+        match growth::measure(dir.path(), objects, flags.rounds(), flags.duration()).await {
+            Ok(rows) => report.growth = rows,
+            Err(error) => record_failure(&mut report.failures, growth::NAME, &error),
+        }
     }
     for replacement in replacements {
         let name = replacement.name();
@@ -149,7 +177,8 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
     let (secure, single, etcd, redis, nats) = Default::default();
     let mut systems = Systems { group, secure, single, etcd, redis, nats, spread: flags.spread };
     if is_needed(Subject::Etcd) {
-        systems.etcd = Etcd::start(&programs, dir).await.context("starting etcd")?;
+        systems.etcd =
+            Etcd::start(&programs, dir, Duration::ZERO).await.context("starting etcd")?;
     }
     if is_needed(Subject::Redis) {
         systems.redis = Redis::start(&programs, dir).await.context("starting redis")?;
@@ -218,6 +247,12 @@ fn render_text(report: &Report) -> String {
         if !rows.is_empty() {
             text += &format!("\n{heading}\n\n{}", speed_table(&rows));
         }
+    }
+    if !report.round_trips.is_empty() {
+        text += &round_trips::render(&report.round_trips);
+    }
+    if !report.growth.is_empty() {
+        text += &growth::render(&report.growth);
     }
     if !report.recoveries.is_empty() {
         text += &format!("\na member is replaced\n\n{}", recovery_table(&report.recoveries));

@@ -5,7 +5,7 @@
 //! A put is acknowledged when a majority has it on disk; a range is linearizable unless it is
 //! marked `serializable`.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
@@ -19,7 +19,9 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use super::{
-    Programs, free_ports,
+    Programs,
+    delay::delayed_port,
+    free_ports,
     load::{Client, Kind, Request},
     retry_until_ok, start, subdir,
 };
@@ -135,24 +137,34 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts the servers with their data under `dir`; `None` if etcd is not installed.
-    pub async fn start(programs: &Programs, dir: &Path) -> Result<Option<Self>> {
+    /// Starts the servers with their data under `dir`, and `delay` between them; `None`
+    /// if etcd is not installed.
+    pub async fn start(programs: &Programs, dir: &Path, delay: Duration) -> Result<Option<Self>> {
         let clients = free_ports::<3>()?;
         let peers = free_ports::<3>()?;
-        let members: Vec<_> = peers
+        let advertised = peers.iter().map(|port| delayed_port(*port, delay));
+        let advertised: Vec<_> = advertised.collect::<Result<_, _>>()?;
+        let members: Vec<_> = advertised
             .iter()
             .enumerate()
             .map(|(number, port)| format!("etcd-{number}=http://127.0.0.1:{port}"))
             .collect();
         let mut servers = Vec::new();
-        for (number, (client, peer)) in clients.iter().zip(peers).enumerate() {
+        for (number, ((client, peer), advertised)) in
+            clients.into_iter().zip(peers).zip(advertised).enumerate()
+        {
             let name = format!("etcd-{number}");
             let Some(mut command) = programs.command("etcd") else { return Ok(None) };
-            let (client, peer) =
-                (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+            let [client, peer, advertised] =
+                [client, peer, advertised].map(|port| format!("http://127.0.0.1:{port}"));
             command.args(["--name", &name, "--data-dir", "data"]);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+            command.args([
+                "--listen-peer-urls",
+                &peer,
+                "--initial-advertise-peer-urls",
+                &advertised,
+            ]);
             command.args(["--initial-cluster", &members.join(","), "--logger", "zap"]);
             command.args(["--initial-cluster-state", "new", "--log-level", "error"]);
             command.args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()]);

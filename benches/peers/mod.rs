@@ -2,12 +2,16 @@
 //! processes on 127.0.0.1 with a temporary data directory, and has a client for its native
 //! protocol.
 
+mod delay;
 pub mod etcd;
+pub mod growth;
 pub mod load;
 pub mod nats;
 pub mod nodes;
+mod pipeline;
 pub mod recovery;
 pub mod redis;
+pub mod round_trips;
 pub mod rows;
 
 use std::{

@@ -34,7 +34,9 @@ use tonic::{
 };
 
 use super::{
-    START_TIMEOUT, free_port,
+    START_TIMEOUT,
+    delay::delayed_port,
+    free_port,
     load::{Client, Kind, Request},
     retry_until_ok, start, subdir,
 };
@@ -80,6 +82,8 @@ pub struct Nodes {
     group_size: usize,
     /// Whether the nodes' allocators collect statistics.
     counts_allocations: bool,
+    /// The delay between two nodes, each way.
+    delay: Duration,
     /// The network key in PEM, if the group is secure.
     network_key: Option<String>,
     credentials: Credentials,
@@ -108,6 +112,11 @@ impl Nodes {
         Self { counts_allocations: true, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
     }
 
+    /// Like [`start`](Self::start), with a delay on the links.
+    pub async fn start_delayed(count: usize, dir: &Path, delay: Duration) -> Result<Self> {
+        Self { delay, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
+    }
+
     /// Stops the nodes and returns their total number of allocations.
     pub fn end(self) -> Result<u64> {
         let end = |node: Node| {
@@ -130,6 +139,7 @@ impl Nodes {
             started: 0,
             group_size,
             counts_allocations: false,
+            delay: Duration::ZERO,
             network_key: None,
             credentials: Credentials::default(),
             nodes: Vec::new(),
@@ -159,6 +169,13 @@ impl Nodes {
         command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");
         command.envs(self.network_key.iter().map(|key| ("SECURITY_NETWORKKEY", key)));
+        if !self.delay.is_zero() {
+            let port = free_port()?;
+            let advertised = format!("127.0.0.1:{}", delayed_port(port, self.delay)?);
+            command.env("NODE_PORTS_PEER", port.to_string());
+            command.env("NODE_NETWORKHOSTNAMES_PEERSERVER", &advertised);
+            command.env("NODE_NETWORKHOSTNAMES_SUPERPEERSERVER", &advertised);
+        }
         if self.started == 0 {
             let (_, port) = self.bootstrap.rsplit_once(':').context("no port")?;
             command.args(["--type", "super-peer"]).env("NODE_PORTS_OVERLAY", port);
@@ -271,7 +288,7 @@ fn is_size_metric(name: &str) -> bool {
 /// One worker's client.
 #[derive(Clone)]
 pub struct NodeClient {
-    client: GroupStorageServiceClient<Channel>,
+    pub client: GroupStorageServiceClient<Channel>,
     authorization: Option<MetadataValue<Ascii>>,
     mode: Option<Mode>,
 }
@@ -305,7 +322,7 @@ impl NodeClient {
         Ok(all.iter().cycle().take(count).cloned().collect())
     }
 
-    fn with_mode<T>(&self, message: T) -> Call<T> {
+    pub fn with_mode<T>(&self, message: T) -> Call<T> {
         let mut call = Call::new(message);
         let mode = self.mode.map(|mode| match mode {
             Mode::Fast => MetadataValue::from_static("fast"),

@@ -26,7 +26,7 @@ const WAIT: Duration = Duration::from_secs(5);
 
 /// A primary and its replicas.
 pub struct Redis {
-    _servers: Vec<Process>,
+    servers: Vec<Process>,
     first: u16,
 }
 
@@ -56,7 +56,11 @@ impl Redis {
             expect_prefix(&client.line().await?, ":2")
         })
         .await?;
-        Ok(Some(Self { _servers: servers, first }))
+        Ok(Some(Self { servers, first }))
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.servers.iter().map(Process::pid).collect()
     }
 
     /// Returns `count` clients of the primary, with one connection each as is usual for Redis.

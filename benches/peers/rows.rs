@@ -10,6 +10,7 @@ use super::{
     load::{Client, Kind, Plan, Request, Run, drive, fill},
     nats::{Nats, NatsClient},
     nodes::{Mode, NodeClient, Nodes},
+    pipeline::PipelineClient,
     redis::{Redis, RedisClient},
 };
 use crate::support::{
@@ -49,6 +50,10 @@ pub enum Subject {
     SecureSafe,
     /// The same in fast mode.
     SecureFast,
+    /// Three nomad nodes through one pipeline, safe mode.
+    PipelineSafe,
+    /// The same in fast mode.
+    PipelineFast,
     /// A single nomad node.
     Single,
     Etcd,
@@ -64,6 +69,8 @@ impl Subject {
             Self::Fast => "nomad fast",
             Self::SecureSafe => "secure safe",
             Self::SecureFast => "secure fast",
+            Self::PipelineSafe => "pipeline safe",
+            Self::PipelineFast => "pipeline fast",
             Self::Single => "single node",
             Self::Etcd => "etcd",
             Self::Redis => "redis",
@@ -75,6 +82,7 @@ impl Subject {
 /// A client of any system.
 pub enum AnyClient {
     Node(NodeClient),
+    Pipeline(PipelineClient),
     Etcd(EtcdClient),
     Redis(RedisClient),
     Nats(NatsClient),
@@ -84,6 +92,7 @@ impl Client for AnyClient {
     async fn call(&mut self, request: Request) -> Result<()> {
         match self {
             Self::Node(client) => client.call(request).await,
+            Self::Pipeline(client) => client.call(request).await,
             Self::Etcd(client) => client.call(request).await,
             Self::Redis(client) => client.call(request).await,
             Self::Nats(client) => client.call(request).await,
@@ -95,7 +104,7 @@ impl Systems {
     /// Whether the subject's system is running.
     pub fn has(&self, subject: Subject) -> bool {
         match subject {
-            Subject::Safe | Subject::Fast => true,
+            Subject::Safe | Subject::Fast | Subject::PipelineSafe | Subject::PipelineFast => true,
             Subject::SecureSafe | Subject::SecureFast => self.secure.is_some(),
             Subject::Single => self.single.is_some(),
             Subject::Etcd => self.etcd.is_some(),
@@ -107,23 +116,21 @@ impl Systems {
     /// Returns the group and the mode of a subject that is a nomad group.
     fn group_of(&self, subject: Subject) -> Option<(&Nodes, Mode)> {
         match subject {
-            Subject::Safe => Some((&self.group, Mode::Safe)),
-            Subject::Fast => Some((&self.group, Mode::Fast)),
+            Subject::Safe | Subject::PipelineSafe => Some((&self.group, Mode::Safe)),
+            Subject::Fast | Subject::PipelineFast => Some((&self.group, Mode::Fast)),
             Subject::SecureSafe => Some((self.secure.as_ref()?, Mode::Safe)),
             Subject::SecureFast => Some((self.secure.as_ref()?, Mode::Fast)),
             Subject::Single | Subject::Etcd | Subject::Redis | Subject::Nats => None,
         }
     }
 
-    /// Returns the process ids of a subject or baseline; `None` for a reference system.
+    /// Returns the process ids of a subject or baseline; `None` for NATS.
     fn pids(&self, subject: Subject) -> Option<Vec<u32>> {
         match subject {
-            Subject::Safe | Subject::Fast | Subject::SecureSafe | Subject::SecureFast => {
-                self.group_of(subject).map(|(group, _)| group.pids())
-            }
             Subject::Single => self.single.as_ref().map(|single| vec![single.pid()]),
             Subject::Etcd => self.etcd.as_ref().map(Etcd::pids),
-            Subject::Redis | Subject::Nats => None,
+            Subject::Redis => self.redis.as_ref().map(Redis::pids),
+            _ => self.group_of(subject).map(|(group, _)| group.pids()),
         }
     }
 
@@ -134,6 +141,15 @@ impl Systems {
             Subject::Safe | Subject::Fast | Subject::SecureSafe | Subject::SecureFast => {
                 let (group, mode) = self.group_of(subject).with_context(missing)?;
                 nodes(group.clients(count, mode, self.spread).await?)
+            }
+            Subject::PipelineSafe | Subject::PipelineFast => {
+                let (group, mode) = self.group_of(subject).with_context(missing)?;
+                let node = group.clients(1, mode, false).await?.pop().with_context(missing)?;
+                PipelineClient::open(node, count)
+                    .await?
+                    .into_iter()
+                    .map(AnyClient::Pipeline)
+                    .collect()
             }
             Subject::Single => {
                 let address =
@@ -261,8 +277,29 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
             });
         }
     }
+    rows.extend(pipeline_rows());
     rows.extend(secure_rows(concurrencies));
     rows
+}
+
+/// One pipeline against as many connections to Redis as it has operations in flight.
+fn pipeline_rows() -> [Row; 3] {
+    let loads = [
+        ("safe-create", Subject::PipelineSafe, Kind::Create),
+        ("safe-update", Subject::PipelineSafe, Kind::Update),
+        ("fast-get", Subject::PipelineFast, Kind::Get),
+    ];
+    loads.map(|(load, subject, kind)| Row {
+        name: format!("pipeline-{load}-100B-64"),
+        subject,
+        baseline: Subject::Redis,
+        references: Vec::new(),
+        target: 1.0,
+        aim: None,
+        kind,
+        size_bytes: 100,
+        concurrency: 64,
+    })
 }
 
 /// The cost of security: a group with TLS and tokens against an open one.
@@ -303,7 +340,7 @@ pub struct Stats {
     /// Failed requests in all rounds.
     pub errors: u64,
     pub first_error: Option<String>,
-    /// CPU time; `None` for reference systems.
+    /// CPU time; `None` for NATS.
     pub usage: Option<Usage>,
     runs: Vec<f64>,
 }
