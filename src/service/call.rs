@@ -389,21 +389,21 @@ impl ServiceCall {
             spot.check()?;
             view.load().world.position(spot.at.x, spot.at.y)?;
         }
+        let now = system.clock.wall();
+        // First, because an expiry that a wrong clock has derived from a duration is no client's error.
+        if let Some(fault) = change.expires_at().and_then(|_| system.clock.fault()) {
+            return Err(ServiceError::Clock(fault));
+        }
         match change {
-            Change::Write { content, .. } => {
-                content.check(system.clock.wall(), limits.object_bytes_max)?
-            }
+            Change::Write { content, .. } => content.check(now, limits.object_bytes_max)?,
             Change::Edit(edit) => {
                 edit.max_bytes = limits.object_bytes_max;
                 edit.check()?;
-                ContentError::check_expiry(edit.expiry.flatten(), system.clock.wall())?;
+                ContentError::check_expiry(edit.expiry.flatten(), now)?;
             }
             Change::Delete { .. } | Change::Move { .. } => {}
         }
-        match change.expires_at().and_then(|_| system.clock.fault()) {
-            Some(fault) => Err(ServiceError::Clock(fault)),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Registers a write's idempotency key, if it has one. Refuses a key that another request has
