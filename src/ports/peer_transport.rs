@@ -50,6 +50,8 @@ pub enum Service {
     Revocations = 16,
     /// Revocations, between groups. Open to all nodes of the network.
     RemoteRevocations = 17,
+    /// Restarts of the members' publishers.
+    Publisher = 18,
 }
 
 impl Service {
@@ -73,6 +75,7 @@ impl Service {
             Self::RemoteLive,
             Self::Revocations,
             Self::RemoteRevocations,
+            Self::Publisher,
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }

@@ -10,12 +10,22 @@ mod scans;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::{rpc::group_client::LocalGroup, shared::group_view::GroupView};
+use super::{
+    rpc::{
+        group_client::LocalGroup,
+        handler::{self, PeerMessage},
+    },
+    shared::group_view::GroupView,
+};
 use nomad_core::{
     group::view::{Liveness, View},
     home::{
@@ -31,9 +41,10 @@ use nomad_core::{
     },
 };
 use nomad_ports::{
-    Holders, LocationStore, RegisterClient,
+    Holders, LocationStore, PeerTransport, RegisterClient,
     holders::CheckpointJob,
     object_store::{StoreError, StoreJob},
+    peer_transport::Service,
 };
 use nomad_runtime::{
     ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
@@ -41,12 +52,16 @@ use nomad_runtime::{
     driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
 };
 
+const UPTIME_TIMEOUT: Duration = Duration::from_secs(10);
+
 #[derive(Debug)]
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
     Changed { id: ObjectId, committed: Option<Version> },
     /// Ask: publishes an object now. Replies whether its tombstone may be purged.
     Confirm { id: ObjectId, reply: Reply<bool> },
+    /// Tell: for how long another member's publisher has run.
+    Uptime { from: NodeId, uptime_us: u64 },
     /// Tell: the new set of known nodes.
     PeersChanged(Arc<KnownPeers>),
     /// Tell: a completion, view change or tick.
@@ -58,6 +73,7 @@ impl Traceable for PublisherMsg {
         match self {
             Self::Changed { .. } => "Changed",
             Self::Confirm { .. } => "Confirm",
+            Self::Uptime { .. } => "Uptime",
             Self::PeersChanged(_) => "PeersChanged",
             Self::Driver(driver_message) => driver_message.kind(),
         }
@@ -66,7 +82,7 @@ impl Traceable for PublisherMsg {
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Changed { id, .. } | Self::Confirm { id, .. } => Some(id),
-            Self::PeersChanged(_) => None,
+            Self::Uptime { .. } | Self::PeersChanged(_) => None,
             Self::Driver(driver_message) => driver_message.object(),
         }
     }
@@ -74,6 +90,7 @@ impl Traceable for PublisherMsg {
     fn detail(&self) -> String {
         match self {
             Self::Changed { .. } | Self::Confirm { .. } => self.kind().to_owned(),
+            Self::Uptime { from, uptime_us } => format!("{uptime_us} µs at {from}"),
             Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
             Self::Driver(driver_message) => driver_message.detail(),
         }
@@ -91,6 +108,23 @@ impl DrivenMessage for PublisherMsg {
 
     fn from_driver(driver_message: DriverMessage<PublisherEvent>) -> Self {
         Self::Driver(driver_message)
+    }
+}
+
+impl PeerMessage for PublisherMsg {
+    /// The sender's uptime in microseconds.
+    type Request = u64;
+    type Response = ();
+    const SERVICE: Service = Service::Publisher;
+    const BODY_BYTES_MAX: usize = 16;
+
+    fn timeout(_: &u64) -> Duration {
+        UPTIME_TIMEOUT
+    }
+
+    fn from_request(from: NodeId, uptime_us: u64, reply: Reply<()>) -> Self {
+        reply.send(());
+        Self::Uptime { from, uptime_us }
     }
 }
 
@@ -134,6 +168,7 @@ pub struct PublisherArgs {
     /// The store, including the records that this node has as a holder.
     pub store: Arc<dyn LocationStore>,
     pub holders: Arc<dyn Holders>,
+    pub transport: Arc<dyn PeerTransport>,
     pub registers: Arc<dyn RegisterClient>,
     /// The group, and its credentials for signing.
     pub own: LocalGroup,
@@ -197,6 +232,7 @@ impl Worker for PublisherActor {
                 return Ok(Outcome::Done("started"));
             }
             PublisherMsg::Changed { id, committed } => PublisherEvent::Changed { id, committed },
+            PublisherMsg::Uptime { from, uptime_us } => PublisherEvent::Uptime { from, uptime_us },
             PublisherMsg::PeersChanged(_) => self.outsiders_event(),
             PublisherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
@@ -283,6 +319,13 @@ impl PublisherActor {
                 self.scan(cx, PublisherEvent::Cleaned { next: None }, move |args| {
                     Ok(PublisherEvent::Cleaned { next: args.clean_up(now, after.as_ref())? })
                 });
+            }
+            PublisherEffect::ReportUptime { to, uptime_us } => {
+                // If the link or that publisher fails instead, the member searches anyway.
+                let (transport, trace) = (&self.args.transport, cx.request.trace);
+                let sent =
+                    handler::ask::<PublisherMsg>(transport, to, trace, &uptime_us, UPTIME_TIMEOUT);
+                cx.tasks.spawn(sent.map(drop));
             }
             PublisherEffect::Checkpoint(checkpoint) => {
                 let done = Box::new(|_| {});

@@ -35,6 +35,7 @@ use nomad_core::{
     },
     register::{Ballot, Register, RegisterOp, RegisterOutcome, Value, shard_of},
 };
+use nomad_doubles::MemoryNetwork;
 use nomad_ports::{
     Clock, ObjectStore as _,
     holders::{ClosestNodes, HolderJob, HolderTraffic},
@@ -253,6 +254,7 @@ impl Harness {
         let args = PublisherArgs {
             store: store.clone(),
             holders: network.clone(),
+            transport: MemoryNetwork::new().join(node(1), &founder.this.peer).0,
             registers: registers.clone(),
             own: LocalGroup { view: Arc::clone(&view), log: watch::channel(log).1 },
             mode: OverlayMode::Full,

@@ -17,7 +17,10 @@ use nomad_actors::{
     overlay::{OverlayActor, OverlayArgs},
     publisher::{PublisherActor, PublisherArgs, PublisherStatus},
     revocations::{GroupRevocationsHandler, MemberRevocationsHandler, RevocationPeers},
-    rpc::group_client::{GroupClient, GroupRpcHandler, LocalGroup},
+    rpc::{
+        group_client::{GroupClient, GroupRpcHandler, LocalGroup},
+        handler::RpcHandler,
+    },
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
 use nomad_api::backend::realtime_options;
@@ -149,6 +152,7 @@ impl NetworkActors {
         let args = PublisherArgs {
             store: node.store.clone(),
             holders: node.overlay.clone(),
+            transport: node.links.clone(),
             registers: Arc::clone(&storage.register_client),
             own: own.clone(),
             mode: config.mode,
@@ -157,6 +161,9 @@ impl NetworkActors {
             status: Arc::clone(&self.publisher_status),
         };
         let (publisher, spec) = worker::<PublisherActor>(&node.system, "publisher", NETWORK, args);
+        // The publisher itself ignores nodes that are no members.
+        let handler = RpcHandler::new(node.system.clone(), publisher.clone());
+        node.links.serve(Service::Publisher, Arc::new(handler));
         storage.feed.publisher.bind(publisher, Arc::clone(&node.view));
         spec
     }

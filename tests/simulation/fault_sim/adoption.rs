@@ -1,6 +1,6 @@
 //! A group is restarted, and later declared lost while many other nodes are down.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
@@ -10,14 +10,17 @@ use super::{
     clients::{Clients, Response},
     setup::start_in_order,
 };
-use crate::{World, base_config, network::Conditions, until};
+use crate::{Machine, World, base_config, network::Conditions, until};
 use nomad_core::model::change::Condition;
 use nomad_service::{ErrorKind, ReadOptions, WriteOptions};
 
 const OBJECTS: usize = 60;
 
 /// Returns how many objects were unavailable while their holders were down.
-async fn scenario(world: World) -> Result<usize, String> {
+async fn scenario(
+    world: World,
+    restart: impl AsyncFnOnce(&[Arc<Machine>]),
+) -> Result<usize, String> {
     let mut config = base_config();
     (config.node.max_peers, config.node.group.voronoi_grouping) = (5, true);
     start_in_order(&world, &config, 3, 5).await?;
@@ -35,8 +38,7 @@ async fn scenario(world: World) -> Result<usize, String> {
         assert!(matches!(put.await, Response::Done(_)));
     }
     // The last writes are not published yet, and their author stores only some of them.
-    lost.iter().for_each(|machine| machine.power_off());
-    join_all(lost.iter().map(|machine| machine.start())).await;
+    restart(&lost).await;
     sleep(Duration::from_secs(30)).await;
     lost.iter().for_each(|machine| machine.destroy());
     let stopped: Vec<_> = groups.values().flat_map(|members| &members[3..]).collect();
@@ -59,12 +61,31 @@ async fn scenario(world: World) -> Result<usize, String> {
     let find = async |id: &String| {
         clients.retry(id, |node| async move { node.get(id, ReadOptions::safe()).await }).await
     };
-    try_join_all(ids.iter().map(find)).await?;
+    assert!(try_join_all(ids.iter().map(find)).await?.iter().all(Option::is_some));
     Ok(unavailable)
+}
+
+fn run(restart: impl AsyncFnOnce(&[Arc<Machine>])) -> usize {
+    let conditions = Conditions { base_ms: 1.0, side_ms: 4.0, jitter: 0.5, loss: 0.0 };
+    crate::run(1, conditions, async |world| scenario(world, restart).await).unwrap()
+}
+
+async fn power_cycle(machines: &[Arc<Machine>]) {
+    machines.iter().for_each(|machine| machine.power_off());
+    join_all(machines.iter().map(|machine| machine.start())).await;
 }
 
 #[test]
 fn adoption_waits_for_stopped_holders() {
-    let conditions = Conditions { base_ms: 1.0, side_ms: 4.0, jitter: 0.5, loss: 0.0 };
-    assert!(crate::run(1, conditions, scenario).unwrap() > 0);
+    assert!(run(power_cycle) > 0);
+}
+
+#[test]
+fn changes_are_published_after_unnoticed_restart() {
+    run(async |members| power_cycle(&members[..1]).await);
+    run(async |members| {
+        let killed =
+            members[0].read(|node| node.backend().service.system.registry.kill("publisher"));
+        assert_eq!(killed, Some(true));
+    });
 }

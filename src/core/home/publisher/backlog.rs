@@ -23,7 +23,7 @@ use crate::{
 
 /// How far back to search for a departed member's changes: twice the lag at which a publisher
 /// warns.
-const LOOKBACK_MS: u64 = 2 * super::LAG_US / 1_000;
+pub(super) const LOOKBACK_MS: u64 = 2 * super::LAG_US / 1_000;
 /// Grace period for a departed member's last rounds to become durable here.
 const LAST_ROUNDS_US: u64 = 500_000;
 
@@ -96,23 +96,42 @@ struct Search {
 /// Schedules backlog searches, one of each kind at a time.
 #[derive(Debug, Default)]
 pub(super) struct BacklogSearches {
-    /// Tags of the members that are present.
-    members: BTreeSet<u64>,
+    /// The members that are present, and since when.
+    members: BTreeMap<NodeId, MonotonicUs>,
     /// By sequence number.
     searches: BTreeMap<u64, Search>,
     last_number: u64,
 }
 
 impl BacklogSearches {
-    /// Records the present members, and schedules a search if any has left.
-    pub fn on_members(&mut self, now: MonotonicUs, wall: UnixMs, members: &[NodeId]) {
-        let before =
-            std::mem::replace(&mut self.members, members.iter().map(NodeId::tag).collect());
-        if before.is_subset(&self.members) {
-            return;
+    /// Records the present members, and schedules a search if any has left. Returns the new ones.
+    pub fn on_members(
+        &mut self,
+        now: MonotonicUs,
+        wall: UnixMs,
+        mut members: Vec<NodeId>,
+    ) -> Vec<NodeId> {
+        if self.members.extract_if(.., |node, _| !members.contains(node)).count() > 0 {
+            self.plan_departed(now, wall);
         }
+        members.retain(|node| !self.members.contains_key(node));
+        self.members.extend(members.iter().map(|node| (*node, now)));
+        members
+    }
+
+    /// Schedules a search if a member has seemed present for longer than its publisher has run.
+    pub fn on_uptime(&mut self, now: MonotonicUs, wall: UnixMs, node: NodeId, uptime_us: u64) {
+        if self.members.get(&node).is_some_and(|since| now.since(*since) > uptime_us) {
+            self.members.remove(&node);
+            self.plan_departed(now, wall);
+            self.members.insert(node, now);
+        }
+    }
+
+    /// Schedules a search for the changes of all but the present members.
+    fn plan_departed(&mut self, now: MonotonicUs, wall: UnixMs) {
         let mut since = UnixMs(wall.0.saturating_sub(LOOKBACK_MS));
-        let mut survivors = &before & &self.members;
+        let mut survivors: BTreeSet<_> = self.members.keys().map(NodeId::tag).collect();
         // Absorb a search that has not begun.
         self.searches.retain(|_, search| match search {
             Search {

@@ -85,6 +85,11 @@ pub enum PublisherEvent {
     },
     /// The members that are present, including this node.
     Members(Vec<NodeId>),
+    /// Another member's [`PublisherEffect::ReportUptime`].
+    Uptime {
+        from: NodeId,
+        uptime_us: u64,
+    },
     /// The known nodes outside the group.
     Outsiders(Arc<KnownPeers>),
     /// One page of a [`PublisherEffect::Search`].
@@ -178,6 +183,8 @@ pub enum PublisherEffect {
         /// Exclusive cursor.
         after: Option<ObjectId>,
     },
+    /// Tell a member for how long this publisher has run. It may not have noticed the restart.
+    ReportUptime { to: NodeId, uptime_us: u64 },
     /// Persist this. If it is lost, a restart only repeats more.
     Checkpoint(PublishCheckpoint),
     /// Report that this node has published all its objects since this epoch began.

@@ -26,7 +26,7 @@ pub use self::{
     record::{DrainTask, PublishOutcome, build_record},
 };
 use self::{
-    backlog::BacklogSearches,
+    backlog::{BacklogSearches, LOOKBACK_MS},
     bandwidth::Bandwidth,
     queue::{COALESCE_US, PublishQueue},
     sweep::Sweep,
@@ -197,7 +197,14 @@ impl Publisher {
             PublisherEvent::Group(group) => self.on_group(now, group),
             PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
             PublisherEvent::Members(members) if self.group.is_some() => {
-                self.searches.on_members(at, now.wall, &members);
+                let new = self.searches.on_members(at, now.wall, members);
+                let uptime_us = at.since(self.started.unwrap_or(at));
+                let is_recent = uptime_us < LOOKBACK_MS * 1_000;
+                let others = new.into_iter().filter(|node| is_recent && node.tag() != self.tag);
+                self.out.extend(others.map(|to| PublisherEffect::ReportUptime { to, uptime_us }));
+            }
+            PublisherEvent::Uptime { from, uptime_us } => {
+                self.searches.on_uptime(at, now.wall, from, uptime_us);
             }
             PublisherEvent::Outsiders(nodes) => self.on_outsiders(at, nodes),
             PublisherEvent::Searched { search, ids, next } => {

@@ -110,6 +110,7 @@ impl Harness {
     fn execute(&mut self, effect: PublisherEffect) -> Option<PublisherEvent> {
         match effect {
             PublisherEffect::Publish(batch) => return Some(self.publish(batch)),
+            PublisherEffect::ReportUptime { .. } => {}
             PublisherEffect::List { sweep, after } => {
                 let rest = self.own.iter().filter(|id| Some(*id) > after.as_ref());
                 let ids: Vec<_> = rest.take(100).cloned().collect();
@@ -411,6 +412,12 @@ fn survivors_publish_departed_members_recent_changes() {
     harness.step(members(3));
     harness.run(5 * SECOND);
     assert_eq!(harness.published, [0, 1, 2].map(|n| (id(n), 1)).into());
+    harness.step(PublisherEvent::Uptime { from: node(3), uptime_us: 6 * SECOND });
+    harness.step(PublisherEvent::Uptime { from: node(8), uptime_us: 0 });
+    harness.run(90 * SECOND);
+    assert_eq!(harness.published, [0, 1, 2].map(|n| (id(n), 1)).into());
+    // It restarts again, without appearing to leave.
+    harness.step(PublisherEvent::Uptime { from: node(3), uptime_us: SECOND });
     harness.run(100 * SECOND);
-    assert_eq!(harness.count(), 3);
+    assert_eq!(harness.published, [0, 1, 2].map(|n| (id(n), 2)).into());
 }
