@@ -11,7 +11,9 @@ use super::{
     setup::start_in_order,
 };
 use crate::{Machine, World, base_config, network::Conditions, until};
-use nomad_core::model::change::Condition;
+use nomad_core::{
+    model::change::Condition, network::update::table_id, register::placement::replicas,
+};
 use nomad_service::{ErrorKind, ReadOptions, WriteOptions};
 
 const OBJECTS: usize = 60;
@@ -26,7 +28,13 @@ async fn scenario(
     start_in_order(&world, &config, 3, 5).await?;
     until(SETTLE_TIMEOUT, || world.check_settled()).await?;
     let (clients, mut groups) = (Clients::new(&world), world.groups());
-    let root = world.running()[0].network_table().unwrap().root().to_string();
+    let table = world.running()[0].network_table().unwrap();
+    let root = table.root().to_string();
+    // The first three members of each group keep running. The declaration needs the table's replicas.
+    let root_members = groups.get_mut(&root).unwrap();
+    let root_ids = root_members.iter().filter_map(|machine| machine.id()).collect();
+    let table_replicas = replicas(&table_id(table.network()), &root_ids, 3);
+    root_members.sort_by_key(|machine| !table_replicas.contains(&machine.id().unwrap()));
     let name = groups.keys().find(|name| **name != root).unwrap().clone();
     let lost = groups.remove(&name).unwrap();
 
