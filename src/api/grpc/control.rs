@@ -130,23 +130,26 @@ pub(super) async fn handle_join(
             };
         }
     };
-    let (object_ledger, peer_ledger) = ledgers(call).await;
+    // The join succeeds even without the ledger.
+    let page = call.ledger(None, LEDGER_ENTRIES_MAX).await.ok();
+    let ledger_complete =
+        page.as_ref().is_some_and(|it| it.missing.is_empty() && it.next.is_none());
+    let (object_ledger, peer_ledger) = ledgers(page.unwrap_or_default().items);
     Ok(JoinResponseWithLedger {
         accepted,
         object_ledger: Some(object_ledger),
         peer_ledger: Some(peer_ledger),
+        ledger_complete,
         replication_factor,
         ..JoinResponseWithLedger::default()
     })
 }
 
-/// Returns the first entries of the group's ledger, by object and by peer. On failure both are
-/// empty: the join still succeeds.
-async fn ledgers(call: &mut Call) -> (MultiMapPair, MultiMapPair) {
-    let page = call.ledger(None, LEDGER_ENTRIES_MAX).await.unwrap_or_default();
+/// Returns entries of the ledger, by object and by peer.
+fn ledgers(items: Vec<ObjectReplicas>) -> (MultiMapPair, MultiMapPair) {
     let mut by_object = HashMap::<String, MetaDataCollection>::new();
     let mut by_peer = HashMap::<String, MetaDataCollection>::new();
-    for ObjectReplicas { id, replicas } in page.items {
+    for ObjectReplicas { id, replicas } in items {
         for LedgerReplica { node, expires_at, .. } in replicas {
             let ttl = expires_at.map_or(0, |at| i64::try_from(at.0).unwrap_or(i64::MAX));
             let (object, peer) = (id.to_string(), node.to_string());

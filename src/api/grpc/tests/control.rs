@@ -404,6 +404,7 @@ async fn join_returns_ledgers_or_redirects_to_super_peer() {
     let joined = join().await.unwrap();
     assert!(joined.accepted && joined.reason.is_empty() && joined.super_peer.is_empty());
     assert_eq!(joined.replication_factor, 3);
+    assert!(joined.ledger_complete);
     let by_object = joined.object_ledger.unwrap().key_pair;
     assert_eq!(by_object["held"].values[0].id, NODE);
     assert_eq!(joined.peer_ledger.unwrap().key_pair[NODE].values[0].id, "held");
