@@ -185,10 +185,13 @@ async fn ledger(
     let limit = limit.map_or(LEDGER_ENTRIES_MAX, |limit| limit as usize);
     let page = call.ledger(cursor(request)?.as_deref(), limit).await?;
     let mut entries = BTreeMap::<String, Vec<LedgerEntry>>::new();
+    // Base58 is slow, and there are few members.
+    let mut names = BTreeMap::new();
     for ObjectReplicas { id, replicas } in page.items {
         for holder in replicas {
             let ttl = holder.expires_at.unwrap_or_default().0;
-            let (of, id) = key_and_value(id.to_string(), holder.node.to_string());
+            let name = names.entry(holder.node).or_insert_with(|| holder.node.to_string());
+            let (of, id) = key_and_value(id.to_string(), name.clone());
             entries.entry(of).or_default().push(LedgerEntry { id, ttl });
         }
     }

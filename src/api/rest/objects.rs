@@ -74,10 +74,10 @@ pub async fn object(request: RestRequest) -> Response {
 
 pub async fn dispatch(call: &mut Call, request: &RestRequest) -> RestResult {
     match *request.method() {
-        Method::PUT => put(call, request).await,
-        // Boxed, so that it does not enlarge the future of every read.
+        // Boxed, so that they do not enlarge the future of every read.
+        Method::PUT => Box::pin(put(call, request)).await,
         Method::PATCH => Box::pin(edits::patch(call, request)).await,
-        Method::DELETE => delete(call, request).await,
+        Method::DELETE => Box::pin(delete(call, request)).await,
         _ => get(call, request).await,
     }
 }

@@ -3,6 +3,8 @@
 
 use std::{
     collections::{BTreeMap, BinaryHeap},
+    hint::black_box,
+    iter,
     ops::Bound,
 };
 
@@ -32,6 +34,9 @@ const COUNTED_MAX: usize = 100_000;
 /// Budget of an id-order scan per requested object, before falling back to a search of the whole
 /// area.
 const SCAN_STEPS_MAX: usize = 16;
+
+/// Maximum number of candidates of a nearest search that are loaded together.
+const CANDIDATES_MAX: usize = 32;
 
 /// The age at which a live position that was not persisted counts as lost.
 pub const LIVE_TTL_MS: u64 = 4_000;
@@ -317,6 +322,15 @@ impl PositionIndex {
         self.slots.get(slot as usize)?.as_ref()
     }
 
+    /// Reads the slots and their ids. In so short a loop, the processor waits for all cache misses at once.
+    fn prefetch(&self, slots: &[u32]) {
+        let held = slots.iter().filter_map(|slot| self.slots.get(*slot as usize)?.as_ref());
+        black_box(held.fold(0, |all, held| {
+            let first = held.id.as_str().bytes().next().unwrap_or(0);
+            all ^ u64::from(first) ^ held.extra.as_ref().map_or(held.moved, |it| it.version).time
+        }));
+    }
+
     /// Returns the slots of the ids with a prefix, in id order from `after` on.
     fn with_prefix(&self, prefix: &str, after: Option<&ObjectId>) -> impl Iterator<Item = u32> {
         let after = after.map(ObjectId::as_str).filter(|after| *after >= prefix);
@@ -346,9 +360,16 @@ impl PositionIndex {
             let is_match = query.is_after_cursor(&item) && query.wants(&item, now.0);
             is_match.then(|| (from.distance_squared(item.at), item))
         };
-        let mut prefixed = None;
-        while let Some(leaf) = leaves.next_within(distance_max) {
-            let Some(held) = self.at(leaf.slot) else { continue };
+        let (mut prefixed, mut candidates) = (None, Vec::with_capacity(CANDIDATES_MAX));
+        loop {
+            if candidates.is_empty() {
+                let next = iter::from_fn(|| leaves.next_within(distance_max)).map(|leaf| leaf.slot);
+                candidates.extend(next.take((full - items.len()).min(CANDIDATES_MAX)));
+                candidates.reverse();
+                self.prefetch(&candidates);
+            }
+            let Some(slot) = candidates.pop() else { break };
+            let Some(held) = self.at(slot) else { continue };
             // Once more objects were skipped than have the prefix, examining all of those is cheaper.
             let all = || self.with_prefix(&query.prefix, None);
             if !held.id.as_str().starts_with(&query.prefix)

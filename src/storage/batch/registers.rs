@@ -41,7 +41,8 @@ impl ShardWrites {
 struct Footprint {
     /// Also `None` if the record is corrupt.
     record: Option<RegisterRecord>,
-    has_record: bool,
+    /// `None` if there is no record.
+    record_len: Option<usize>,
     has_object: bool,
     /// Key of its expiry index entry.
     index: Option<Vec<u8>>,
@@ -52,7 +53,7 @@ impl Footprint {
     fn had_position(&self) -> bool {
         match &self.record {
             Some(record) => record.position().is_some(),
-            None => self.has_record,
+            None => self.record_len.is_some(),
         }
     }
 }
@@ -156,19 +157,20 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 
     fn record_footprint(&self, id: &ObjectId, record: &[u8]) -> Result<Footprint, StoreError> {
         let expiring = |at: Option<UnixSecs>| at.map(|at| expiring_key(at, id));
+        let record_len = Some(record.len());
         let Ok(record) = RegisterRecord::decode(id, record) else {
             // The register is corrupt: find the index entry through the object, so that nothing is
             // left behind.
             let object = self.intact_object(id)?;
             let index = expiring(object.and_then(|object| object.expires_at).map(Expiry::whole));
-            return Ok(Footprint { record: None, has_record: true, has_object: true, index });
+            return Ok(Footprint { record: None, record_len, has_object: true, index });
         };
         let index = match &record.value {
             RecordedValue::Live { expires_at, .. } => expiring(*expires_at),
             _ => None,
         };
         let has_object = record.is_live();
-        Ok(Footprint { record: Some(record), has_record: true, has_object, index })
+        Ok(Footprint { record: Some(record), record_len, has_object, index })
     }
 
     fn loose_footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
@@ -179,7 +181,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let at = object.as_ref().and_then(|object| object.expires_at);
         Ok(Footprint {
             record: object.as_ref().map(RegisterRecord::loose),
-            has_record: false,
+            record_len: None,
             has_object: true,
             index: at.map(|at| expiry_key(at.whole(), Tier::Group, id.as_str())),
         })
@@ -299,11 +301,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             }
             _ => {}
         }
-        let record = record.encode()?;
-        match before.has_record {
-            true => self.put(register_key(id), record),
-            false => self.add(register_key(id), record),
-        }
+        self.replace(register_key(id), before.record_len, Some(record.encode()?.into()));
         self.staged.metadata.has_registers = true;
         self.staged.register_writes += 1;
         Ok(())
@@ -314,7 +312,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let is_same = match &before.record {
             Some(record) => record.history.intent().map(|intent| intent.lock) == lock,
             // A corrupt record may have had an intent.
-            None => !before.has_record && lock.is_none(),
+            None => before.record_len.is_none() && lock.is_none(),
         };
         if is_same {
             return;
@@ -331,8 +329,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if before.had_position() {
             self.staged.position_changes.insert(id.clone(), None);
         }
-        if before.has_record {
-            self.remove(register_key(id));
+        if before.record_len.is_some() {
+            self.replace(register_key(id), before.record_len, None);
         }
         if before.has_object {
             self.remove(object_key(Tier::Group, id.as_str()));
