@@ -21,6 +21,7 @@ pub mod grpc;
 mod listing;
 mod live;
 pub mod metrics;
+mod pipeline;
 pub mod request_id;
 pub mod rest;
 #[cfg(test)]

@@ -22,5 +22,5 @@ cd "$work"
 exec "$work/venv/bin/schemathesis" --config-file "$root/tests/clients/schemathesis.toml" \
     run "http://$node/nomad/openapi.json" --url "http://$node" \
     --seed "${NOMAD_SEED:-2006}" --max-examples "${NOMAD_EXAMPLES:-40}" \
-    --exclude-operation-id trace --exclude-operation-id leave --continue-on-failure \
-    --request-timeout 10 --generation-database none "$@"
+    --exclude-operation-id trace --exclude-operation-id leave --exclude-operation-id pipeline \
+    --continue-on-failure --request-timeout 10 --generation-database none "$@"

@@ -16,15 +16,17 @@ use super::{
 };
 use crate::error::{ApiError, ErrorCode};
 
-/// Maximum streams on one node of a subject that has a rate limit.
+/// Maximum streams on one node of a subject that has a rate limit. It may have as many pipelines.
 pub const STREAMS_MAX: usize = 16;
 
 /// Maximum watches on one such stream.
 pub const WATCHES_MAX: usize = 32;
 
-/// The leases by subject. Those of closed streams remain until the next check.
+/// The leases by subject and kind of stream. Those of closed streams remain until the next check.
 #[derive(Default)]
-pub struct Leases(Mutex<HashMap<String, Vec<Weak<Lease>>>>);
+pub struct Leases(Mutex<HashMap<LeaseKey, Vec<Weak<Lease>>>>);
+
+type LeaseKey = (String, &'static str);
 
 impl Leases {
     /// Ends the leases whose credentials are no longer valid.
@@ -68,13 +70,26 @@ impl Caller {
         &self,
         on_end: impl Fn() + Send + Sync + 'static,
     ) -> Result<Option<Arc<Lease>>, ApiError> {
+        self.open_lease_among("streams", Box::new(on_end))
+    }
+
+    /// The same for a pipeline. Clients open these unasked, so they do not count against watches.
+    pub fn open_pipeline_lease(&self) -> Result<Option<Arc<Lease>>, ApiError> {
+        self.open_lease_among("pipelines", Box::new(|| {}))
+    }
+
+    fn open_lease_among(
+        &self,
+        kind: &'static str,
+        on_end: Box<dyn Fn() + Send + Sync>,
+    ) -> Result<Option<Arc<Lease>>, ApiError> {
         let Some(access) = self.access() else { return Ok(None) };
         let mut all = self.guard.leases.0.lock();
-        let own = all.entry(access.subject().to_owned()).or_default();
+        let own = all.entry((access.subject().to_owned(), kind)).or_default();
         if self.is_limited() {
             own.retain(Lease::is_open);
             if own.len() >= STREAMS_MAX {
-                let what = format!("{STREAMS_MAX} streams on this node");
+                let what = format!("{STREAMS_MAX} {kind} on this node");
                 return Err(self.refuse_over_limit(&what));
             }
         }
@@ -82,7 +97,7 @@ impl Caller {
             caller: Mutex::new(self.clone()),
             reason: OnceLock::new(),
             ended: CancellationToken::new(),
-            on_end: Box::new(on_end),
+            on_end,
         });
         own.push(Arc::downgrade(&lease));
         Ok(Some(lease))

@@ -126,6 +126,7 @@ pub static TABLE: &[(Need, &[&str])] = &[
         &[
             "POST /nomad/v1/batch",
             "/grpc.groupstorage.GroupStorageService/batch",
+            "GET /nomad/v1/pipeline",
             "/grpc.groupstorage.GroupStorageService/pipeline",
             "POST /nomad/v1/transaction",
             "/grpc.groupstorage.GroupStorageService/transaction",

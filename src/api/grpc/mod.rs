@@ -27,7 +27,6 @@ mod metadata;
 mod object;
 mod peers;
 mod pipeline;
-mod pipeline_operation;
 mod reflection;
 mod route;
 mod spatial;

@@ -32,10 +32,15 @@ use crate::{
     batch::{self, BatchItem, OperationResult, WarnedItem},
     error::ApiError,
 };
-use nomad_core::model::object::{ObjectId, Version};
+use nomad_core::model::{
+    object::{ObjectId, Version},
+    trace::{IdempotencyKey, TraceId},
+};
 use nomad_service::{BATCH_MAX, BatchOperation};
 
 pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
+
+const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
 
 /// The JSON form of a batch.
 #[derive(Deserialize)]
@@ -154,12 +159,25 @@ pub fn operations<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usi
     from.deserialize_seq(OperationsVisitor::<T, MAX>(PhantomData))
 }
 
+/// Parses a single operation.
+pub fn read_one(text: &str) -> Result<WarnedItem, ApiError> {
+    let operation: RawOperation<'_> = serde_json::from_str(text).map_err(|error| {
+        ApiError::invalid("operation", format!("this is not an operation: {error}. Send {WANTED}"))
+    })?;
+    operation.check_and_read()
+}
+
+/// Returns the key that [`RestRequest::respond`] gives a batch in NDJSON whose body is `line`.
+pub fn key_of_line(request_id: TraceId, line: &str) -> IdempotencyKey {
+    let parts = ["POST /nomad/v1/batch", "", "application/x-ndjson", "", "", line];
+    IdempotencyKey::new(request_id, &parts.map(str::as_bytes))
+}
+
 fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError> {
-    let wanted = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
     if !is_ndjson {
         let document: Document<'_> = serde_json::from_slice(body).map_err(|error| {
             let detail = format!(
-                "the body is not a valid batch: {error}. Send {{\"operations\":[..]}}, each of them {wanted}"
+                "the body is not a valid batch: {error}. Send {{\"operations\":[..]}}, each of them {WANTED}"
             );
             ApiError::invalid("body", detail)
         })?;
@@ -171,7 +189,7 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError>
             batch::check_count(BATCH_MAX + 1)?;
         }
         found.push(serde_json::from_slice(line).map_err(|error| {
-            let detail = format!("line {number} is not an operation: {error}. Send {wanted}");
+            let detail = format!("line {number} is not an operation: {error}. Send {WANTED}");
             ApiError::invalid("body", detail)
         })?);
     }

@@ -38,6 +38,7 @@ mod openapi_parts;
 mod origin;
 #[cfg(feature = "web")]
 mod pages;
+mod pipeline;
 mod positions;
 mod preconditions;
 mod range;
@@ -56,6 +57,7 @@ mod tests;
 mod trace;
 mod transaction;
 mod watch;
+mod websocket;
 mod world;
 
 use std::{convert::Infallible, error::Error, future::Future, net::TcpListener, sync::Arc};
@@ -145,7 +147,7 @@ impl Edge for RestEdge {
     }
 
     fn is_session(&self, path: &str) -> bool {
-        watch::WATCH.matches_path(path)
+        watch::WATCH.matches_path(path) || pipeline::PIPELINE.matches_path(path)
     }
 
     async fn call(&self, mut request: Request<LimitedBody<Incoming>>) -> Response {
@@ -288,6 +290,7 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &nearby::NEARBY, nearby::nearby),
         route(shared, &nearby::WITHIN, nearby::within),
         watch::route(shared),
+        pipeline::route(shared),
         route(shared, &conflicts::CONFLICTS, conflicts::lost),
         route(shared, &conflicts::CONFLICT, conflicts::lost_one),
         route(shared, &conflicts::LOST, conflicts::lost),

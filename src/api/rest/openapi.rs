@@ -17,7 +17,7 @@ use warp::reply::Response;
 
 use super::{
     actors, adopt, batch, compat, conflicts, edits, groups, leave, listing, location, log_level,
-    nearby, objects, positions, repair,
+    nearby, objects, pipeline, positions, repair,
     request::RestRequest,
     response::{self, Problem},
     route::RestRoute,
@@ -44,6 +44,7 @@ pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
         edits::increment, edits::patch, edits::touch, transaction::transaction,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
         nearby::nearby, nearby::within_box, nearby::within, watch::watch, watch::watch_area,
+        pipeline::pipeline,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
         conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
         compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,

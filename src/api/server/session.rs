@@ -149,6 +149,10 @@ pub(crate) struct UpgradedSocket {
 }
 
 impl UpgradedSocket {
+    pub(crate) fn context(&self) -> &SessionContext {
+        &self.session
+    }
+
     /// Returns the connection without the accounting, for input that is discarded.
     pub(crate) fn into_inner(self) -> TokioIo<Upgraded> {
         self.io

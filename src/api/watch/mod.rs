@@ -89,7 +89,7 @@ type QueuedReply = (Reply, OwnedSemaphorePermit);
 pub(crate) fn too_large_error() -> ApiError {
     let detail = format!(
         "a message has more than the {MESSAGE_BYTES_MAX} bytes that a stream allows; send fewer \
-         moves in one batch, or GeoJSON without spaces"
+         moves or operations at once, or GeoJSON without spaces"
     );
     ApiError::new(ErrorCode::TooLarge, detail)
 }

@@ -21,6 +21,7 @@ use super::{
     openapi_parts::{BadInput, Forbidden, MediaType, Missing, TooLarge, Unready},
     request::{RestContext, RestRequest},
     route::{self, BodyKind, RestRoute},
+    websocket::is_requested as is_websocket_requested,
 };
 use crate::{access::bearer::Fallback, area, server::session::SessionContext};
 use nomad_proto::spatial::area::Shape;
@@ -59,7 +60,7 @@ where
     B: Buf,
 {
     let is_post = *request.method() == Method::POST;
-    let is_websocket = websocket::is_requested(request.headers());
+    let is_websocket = is_websocket_requested(request.headers());
     let fallback = match (is_post, is_websocket) {
         (true, _) => Fallback::None,
         (false, true) => Fallback::Subprotocol,
@@ -117,7 +118,7 @@ pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Res
                 // A browser stops reconnecting after a refusal, but not after an `error` event.
                 call.geofence(&area::id("geofence", id)?, None).await?;
             }
-            if websocket::is_requested(request.headers()) {
+            if is_websocket_requested(request.headers()) {
                 return websocket::accept(request, context, start).await;
             }
             let start = start.ok_or_else(query::no_selector_error)?;

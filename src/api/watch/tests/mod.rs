@@ -4,6 +4,7 @@ mod earth;
 mod grpc;
 mod limits;
 mod pipeline;
+mod pipeline_websocket;
 mod security;
 mod sse;
 mod websocket;
@@ -159,7 +160,15 @@ impl Fixture {
         query: &str,
         headers: &[(&'static str, &str)],
     ) -> Result<WebSocket, tungstenite::Error> {
-        let url = format!("ws://{}/nomad/v1/watch?{query}", self.rest);
+        self.try_upgrade(&format!("watch?{query}"), headers).await
+    }
+
+    async fn try_upgrade(
+        &self,
+        target: &str,
+        headers: &[(&'static str, &str)],
+    ) -> Result<WebSocket, tungstenite::Error> {
+        let url = format!("ws://{}/nomad/v1/{target}", self.rest);
         let mut request = url.into_client_request().unwrap();
         for (name, value) in headers {
             request.headers_mut().insert(*name, value.parse().unwrap());
