@@ -54,6 +54,20 @@ pub struct Resend {
     pub previous: Option<u64>,
 }
 
+impl Resend {
+    /// Returns whether a key belongs to the previous request. That one, this one or both may be the
+    /// first part of a batch.
+    pub fn is_previous(self, key: KeyDigest) -> bool {
+        let hash = key.id_hash();
+        self.previous
+            .is_some_and(|it| hash == it || hash == part_hash(it, 0) || it == part_hash(hash, 0))
+    }
+}
+
+fn part_hash(id_hash: u64, index: usize) -> u64 {
+    xxh3_64_with_seed(&(index as u64).to_be_bytes(), id_hash)
+}
+
 impl KeyDigest {
     /// Returns the half that all keys with the same request id share.
     pub fn id_hash(self) -> u64 {
@@ -72,7 +86,7 @@ impl IdempotencyKey {
     /// Derives the key for the part of the request at `index`.
     #[must_use]
     pub fn part(self, index: usize) -> Self {
-        let of_part = |id_hash| xxh3_64_with_seed(&(index as u64).to_be_bytes(), id_hash);
+        let of_part = |id_hash| part_hash(id_hash, index);
         let content = self.digest.0 as u64;
         Self {
             digest: KeyDigest(u128::from(of_part(self.id_hash())) << 64 | u128::from(content)),

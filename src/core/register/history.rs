@@ -196,7 +196,7 @@ impl History {
             if !is_read && record.version.is_some_and(hlc::HybridClock::is_fast) {
                 return false;
             }
-            Some(record.key.id_hash()) == resend.previous
+            resend.is_previous(record.key)
                 || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
         };
         let mut records =
@@ -449,6 +449,28 @@ mod tests {
         assert_eq!(twice, 0);
         assert!(refused > 0 && applied > refused, "{refused} refused, {applied} applied");
         assert!(total(false)[0] > 0, "the model must reach an eviction");
+    }
+
+    #[test]
+    fn previous_request_is_recognized_alone_and_as_a_batch() {
+        use crate::model::{time::UnixMs, trace::Resend};
+
+        let (key, effect) =
+            (|n| IdempotencyKey::new(TraceId(n), &[]), RecordedEffect::new(false, None));
+        let forms: [fn(IdempotencyKey) -> IdempotencyKey; 2] = [|it| it, |it| it.part(0)];
+        for (recorded, resent) in forms.into_iter().flat_map(|one| forms.map(|other| (one, other)))
+        {
+            let mut history = History::default();
+            let record =
+                |n| IdempotencyRecord { key: recorded(key(n)).digest, version: None, effect };
+            history.add_idempotency_records((1..=100).map(record));
+            let is_refused = |previous| {
+                let resend =
+                    Some(Resend { not_before: UnixMs(0), previous: Some(key(previous).id_hash()) });
+                history.may_have_evicted(resent(IdempotencyKey { resend, ..key(101) }), effect)
+            };
+            assert_eq!([1, 100].map(is_refused), [true, false]);
+        }
     }
 
     #[test]
