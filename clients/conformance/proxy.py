@@ -17,6 +17,8 @@ CODES = {
     503: "UNAVAILABLE",
     504: "DEADLINE_EXCEEDED",
 }
+TEXT_FRAME = 0x81
+END = b'{"end":{"code":"UNAVAILABLE","detail":"injected"}}'
 
 
 def forward(exchange):
@@ -75,6 +77,11 @@ class Proxy(ThreadingHTTPServer):
         """The idempotency key and body of each request but the GETs."""
         self.has_sockets = True
         """If false, WebSockets are cut and refused."""
+        self.loses_results = False
+        """If true, a pipeline is cut when its first result arrives."""
+        self.ends_pipelines = False
+        """If true, a pipeline ends as at a node that stops before it has read a message."""
+        self.open_sockets = set()
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
 
     def stop(self):
@@ -90,6 +97,7 @@ class _Exchange(BaseHTTPRequestHandler):
     def handle(self):
         with contextlib.suppress(ConnectionError):
             super().handle()
+        self.server.open_sockets.discard(self)
 
     def log_message(self, *_):
         pass
@@ -123,6 +131,7 @@ class _Exchange(BaseHTTPRequestHandler):
 
     def relay(self):
         self.close_connection = True
+        self.server.open_sockets.add(self)
         with socket.create_connection(("127.0.0.1", self.server.node.port)) as node:
             lines = [self.requestline, *map(": ".join, self.headers.items()), "", ""]
             node.sendall("\r\n".join(lines).encode())
@@ -131,4 +140,9 @@ class _Exchange(BaseHTTPRequestHandler):
                 for source in select.select(other, [], [], 0.01)[0]:
                     if not (data := source.recv(65536)) or not self.server.has_sockets:
                         return
-                    other[source].sendall(data)
+                    if self.server.loses_results and b'{"results"' in data:
+                        return
+                    if self.server.ends_pipelines and source is self.connection:
+                        source.sendall(bytes([TEXT_FRAME, len(END)]) + END)
+                    else:
+                        other[source].sendall(data)

@@ -286,6 +286,12 @@ function batchOperation(operation) {
   }
   return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
 }
+function pipelinedOperation(operation) {
+  const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== void 0;
+  if (hasTtl || condition && !BATCH_CONDITIONS[operation.op]?.includes(condition)) return void 0;
+  if (operation.ifVersion !== void 0 && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return void 0;
+  return JSON.stringify(batchOperation(operation));
+}
 var isWrite = ({ op }) => op !== "get" && op !== "check";
 function batchResend(operations, isSafe) {
   const written = operations.filter(isWrite).map(({ id }) => id);
@@ -692,10 +698,139 @@ var Nodes = class {
   }
 };
 
+// src/pipeline.ts
+var OTHER_CALLS_MIN = 4;
+var OPERATION_CHARS_MAX = 16 * 1024;
+var WAITING_MAX2 = 1e3;
+var MESSAGE_OPERATIONS_MAX = 64;
+var IDLE_MS = 1e3;
+var PAUSE_MS = 1e4;
+function responseOf(result, requestId) {
+  const { status, version, object } = result, position = object?.position;
+  const headers = {
+    "etag": version ?? void 0,
+    "retry-after": "1",
+    "content-type": object?.contentType ?? "application/octet-stream",
+    "nomad-expires": String(object?.ttl ?? 0),
+    "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0
+  };
+  return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
+}
+var Pipeline = class {
+  #origin;
+  #token;
+  #scope;
+  #socket;
+  #waiting = /* @__PURE__ */ new Map();
+  #unsent = /* @__PURE__ */ new Set();
+  #ids = /* @__PURE__ */ new Set();
+  #lastTag = 0;
+  #isOpen = false;
+  /** Set once it takes no more operations: when the next one may be opened. */
+  #replaceAt;
+  constructor(platform, scope, origin, token, openTimeoutMs) {
+    this.#origin = origin;
+    this.#token = token;
+    this.#socket = platform.openSocket(`${origin.replace(/^http/, "ws")}/nomad/v1/pipeline`, ["nomad.pipeline.v1", ...token ? [`bearer.${token}`] : []], {
+      onOpen: () => {
+        this.#isOpen = true;
+        this.#flush();
+      },
+      onMessage: (text) => this.#onMessage(text),
+      onClose: (code, reason) => this.#end(reason || `the WebSocket has closed with code ${code}`)
+    });
+    this.#scope = scope.child();
+    this.#scope.onClose(() => this.#socket.close());
+    void this.#scope.sleep(openTimeoutMs).then(() => this.#isOpen || this.#end());
+    void this.#closeWhenIdle();
+  }
+  /** Whether no other pipeline should be opened for this node and token. */
+  isCurrent(origin, token) {
+    return origin === this.#origin && token === this.#token && (this.#replaceAt?.remainingMs ?? Infinity) > 0;
+  }
+  takes(id, canWait) {
+    return (this.#isOpen || canWait) && !this.#replaceAt && !this.#ids.has(id) && this.#waiting.size < WAITING_MAX2;
+  }
+  /** Sends an operation. If the node turns out not to read it, the exchange continues as `instead`. */
+  execute(id, operation, mode, requestId, instead) {
+    const tag = ++this.#lastTag, text = `${JSON.stringify({ tag, mode, requestId }).slice(0, -1)},"operation":${operation}}`;
+    const waiter = { id, text, isSent: false, resolve: () => {
+    }, reject: () => {
+    } };
+    let request;
+    const response = new Promise((resolve, reject) => {
+      waiter.resolve = (result) => resolve(result ? responseOf(result, requestId) : (request = instead()).response);
+      waiter.reject = reject;
+    });
+    this.#waiting.set(tag, waiter);
+    this.#ids.add(id);
+    if (this.#unsent.add(waiter).size === 1) queueMicrotask(() => this.#flush());
+    return {
+      response,
+      get maybeSent() {
+        return request?.maybeSent ?? waiter.isSent;
+      },
+      abort: () => {
+        this.#replaceAt ??= new Deadline(PAUSE_MS);
+        this.#forget(tag);
+        request?.abort();
+      }
+    };
+  }
+  #forget(tag) {
+    const waiter = this.#waiting.get(tag);
+    if (!waiter) return;
+    this.#waiting.delete(tag);
+    this.#unsent.delete(waiter);
+    this.#ids.delete(waiter.id);
+  }
+  #flush() {
+    if (!this.#isOpen || this.#scope.isClosed) return;
+    const texts = Array.from(this.#unsent, ({ text }) => text);
+    this.#unsent.forEach((waiter) => waiter.isSent = true);
+    this.#unsent.clear();
+    while (texts.length > 0) this.#socket.send(`{"operations":[${texts.splice(0, MESSAGE_OPERATIONS_MAX).join()}]}`);
+  }
+  #onMessage(text) {
+    try {
+      const message = JSON.parse(text);
+      if (message.end) return this.#end();
+      for (const { tag, result } of message.results) {
+        if (typeof result.status !== "number") throw new Error("a result has no status");
+        this.#waiting.get(tag)?.resolve(result);
+        this.#forget(tag);
+      }
+    } catch {
+      this.#end("a message is not nomad's; check the address");
+    }
+  }
+  async #closeWhenIdle() {
+    while (!this.#scope.isClosed) {
+      const tag = this.#lastTag;
+      await this.#scope.sleep(IDLE_MS);
+      if (tag !== this.#lastTag || this.#waiting.size > 0) continue;
+      this.#replaceAt ??= new Deadline(0);
+      this.#scope.close();
+    }
+  }
+  /** Ends the waiting calls. Without a failure, the node has read none of them. */
+  #end(failure) {
+    if (this.#scope.isClosed) return;
+    this.#replaceAt ??= new Deadline(PAUSE_MS);
+    this.#scope.close();
+    for (const [tag, waiter] of this.#waiting) {
+      this.#forget(tag);
+      if (failure && waiter.isSent) waiter.reject(new Error(failure));
+      else waiter.resolve();
+    }
+  }
+};
+
 // src/transport.ts
 var DISCOVERY_INTERVAL_MS = 6e4;
 var DISCOVERY_RETRY_MS = 1e3;
 var LAST_KEYS_MAX = 1024;
+var BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend"];
 var parseJson = ({ body }) => JSON.parse(toText(body));
 function newRequestId() {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
@@ -719,12 +854,16 @@ var Transport = class {
   #discoveryDue;
   #discovery;
   #hasDiscovered = false;
+  #usesPipeline;
+  #pipeline;
+  #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   #lastKeys = /* @__PURE__ */ new Map();
   constructor(addresses, settings, platform) {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
     this.platform = platform;
+    this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5e3);
     this.#timeoutMs = checkDuration("timeoutMs", settings.timeoutMs ?? 15e3);
     this.#resendWindowMs = checkDuration("resendWindowMs", settings.resendWindowMs ?? 5e3, 0);
@@ -740,6 +879,20 @@ var Transport = class {
   /** Executes a call, with as many attempts as its kind and its deadline allow. */
   async call(call, deadline) {
     this.checkOpen();
+    const pipelined = this.#pipelined(call);
+    this.#inFlight++;
+    try {
+      return await this.#attempts(call, deadline, pipelined);
+    } finally {
+      this.#inFlight--;
+    }
+  }
+  #pipelined({ operation, body }) {
+    if (!operation || !this.#usesPipeline || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return void 0;
+    const text = pipelinedOperation(operation);
+    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text } : void 0;
+  }
+  async #attempts(call, deadline, pipelined) {
     await this.discover(deadline);
     const requestId = call.resend && newRequestId();
     const headers = { ...call.headers, ...requestId && { "Nomad-Request-Id": requestId } };
@@ -752,7 +905,7 @@ var Transport = class {
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       if (window && call.resend === "withinWindow") headers["Nomad-Resend"] = [Math.ceil(performance.now() - startedAt), previousKey ?? []].flat().join();
-      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== void 0);
+      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== void 0, pipelined);
       if ("value" in outcome) {
         if (requestId && call.resend !== "never" && call.isApplied?.(outcome.value) !== false) this.#rememberKey(call.id, requestId);
         return outcome.value;
@@ -778,12 +931,13 @@ var Transport = class {
     return new Unavailable("the token callback has not returned in time");
   }
   /** Sends one request to one node. */
-  async attempt(origin, token, call, deadline, wasUncertain = false) {
+  async attempt(origin, token, call, deadline, wasUncertain = false, pipelined) {
     const { method, path, body } = call, headers = { ...call.headers, ...token && { Authorization: `Bearer ${token}` } };
     const fail = (end, reason) => ({ end, error: new Unavailable(`${origin}: ${reason}`, { requestId: call.headers?.["Nomad-Request-Id"] }) });
     const timeoutMs = Math.min(this.attemptTimeoutMs, deadline.remainingMs);
     if (this.scope.isClosed || timeoutMs <= 0) return fail("notExecuted", "the call has ended before its next attempt");
-    const exchange = this.platform.request({ method, url: origin + path, headers, body });
+    const request = { method, url: origin + path, headers, body };
+    const exchange = pipelined ? this.#exchange(origin, token, request, pipelined, timeoutMs) : this.platform.request(request);
     const response = await this.scope.wait(exchange.response.catch(reasonOf), timeoutMs);
     if (typeof response !== "object") {
       exchange.abort();
@@ -792,11 +946,38 @@ var Transport = class {
     }
     try {
       if (response.status < 200 || response.status > 299) return failureOf(response);
-      if (!response.header("nomad-request-id")) throw new Error("it has no Nomad-Request-Id");
+      if (pipelined?.form !== "operation" && !response.header("nomad-request-id")) throw new Error("it has no Nomad-Request-Id");
       return { value: call.decode(response, wasUncertain) };
     } catch {
       return fail("uncertain", `the response, with status ${response.status}, is not nomad's; check the address`);
     }
+  }
+  /** Sends a first attempt on the pipeline, if that takes it, and the retries of such an attempt as a batch. */
+  #exchange(origin, token, request, pipelined, timeoutMs) {
+    const { "Nomad-Mode": mode, "Nomad-Request-Id": requestId } = request.headers;
+    const asRequest = () => {
+      pipelined.form = "request";
+      return this.platform.request(request);
+    };
+    if (pipelined.form === "request") return asRequest();
+    if (pipelined.form === "operation") {
+      const retained = Object.entries(request.headers).filter(([name]) => BATCH_HEADERS.includes(name));
+      const headers = { ...Object.fromEntries(retained), "Content-Type": "application/x-ndjson" };
+      const exchange = this.platform.request({ method: "POST", url: `${origin}/nomad/v1/batch`, headers, body: toBytes(pipelined.text) });
+      exchange.response = exchange.response.then((response) => {
+        if (!response.header("nomad-request-id") && response.status < 300) throw new Error("the response is not nomad's; check the address");
+        return response.status === 200 ? responseOf(parseJson(response), requestId) : response;
+      });
+      return exchange;
+    }
+    try {
+      if (!this.#pipeline?.isCurrent(origin, token)) this.#pipeline = new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2);
+    } catch {
+      return asRequest();
+    }
+    if (!this.#pipeline.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
+    pipelined.form = "operation";
+    return this.#pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
   }
   /** Starts a discovery if one is due. Waits only for the first list, and for half of the call's time at most. */
   async discover(deadline) {
@@ -1038,17 +1219,19 @@ var BaseClient = class {
   /** Returns whether the object existed. */
   async delete(id, options = {}) {
     const mode = this.#modeOf(options, conditionOf(options) !== void 0), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
-    return await this.#call({ method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options) }, options, () => true).catch(ifAbsent(false));
+    const request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
+    return await this.#call(request, options, () => true).catch(ifAbsent(false));
   }
   async increment(id, options = {}) {
     const request = jsonRequest("POST", `${objectPath(id)}/increment`, incrementBody(options), ttlHeader(options.ttl));
+    request.operation = { ...options, op: "increment", id };
     const number = await this.#edit(id, request, options, (response) => BigInt(parseJson(response).numberText));
     return typeof options.by === "bigint" ? number : Number(number);
   }
   /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
   async patch(id, patch, options = {}) {
     const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
-    return await this.#edit(id, jsonRequest("PATCH", objectPath(id), patch, headers), options, versionOf);
+    return await this.#edit(id, { ...jsonRequest("PATCH", objectPath(id), patch, headers), operation: { ...options, op: "patch", id, patch } }, options, versionOf);
   }
   /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
   async touch(id, ttl, options = {}) {
@@ -1151,13 +1334,14 @@ var BaseClient = class {
   }
   #get(id, mode, deadline) {
     const decode = (response) => objectOfResponse(id, response);
-    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, decode }, deadline).catch(ifAbsent(void 0));
+    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(void 0));
   }
   #put(id, value, options, expiry2, deadline) {
     const mode = this.#modeOf(options, conditionOf(options) !== void 0), { bytes, contentType } = encodeValue(value, options.contentType);
     const position = options.position && { "Nomad-Position": Object.values(toPoint(options.position)).join() };
     const headers = { "Content-Type": contentType, "Nomad-Mode": mode, ...expiry2, ...position, ...conditionHeaders(options) };
-    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, resend: resendOf(mode, options), decode: versionOf }, deadline);
+    const operation = Object.keys(expiry2).length > 0 ? void 0 : { ...options, op: "put", id, value: bytes, contentType };
+    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
   }
   #edit(id, request, options, decode) {
     const headers = { ...request.headers, "Nomad-Mode": "safe", ...conditionHeaders(options) };

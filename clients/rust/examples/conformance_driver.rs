@@ -23,6 +23,7 @@ struct Request {
     attempt_timeout_ms: Option<u64>,
     resend_window_ms: Option<u64>,
     discover: Option<bool>,
+    pipeline: Option<bool>,
     ca_file: Option<String>,
     token_file: Option<String>,
     id: String,
@@ -122,6 +123,7 @@ impl Request {
             })
             .optional(self.resend_window_ms, |it, ms| it.resend_window(Duration::from_millis(ms)))
             .optional(self.discover, |it, discover| it.discover(discover))
+            .optional(self.pipeline, |it, pipeline| it.pipeline(pipeline))
             .optional(ca, |it, pem| it.ca(pem))
             .optional(self.token_file.clone(), |it, path| {
                 it.token_callback(move || {

@@ -69,6 +69,8 @@ pub(crate) struct Attempt {
     pub node: Arc<Node>,
     pub authorization: Option<HeaderValue>,
     pub limit: Duration,
+    /// What `limit` would be without the call's deadline.
+    pub limit_max: Duration,
     started: Instant,
 }
 
@@ -127,7 +129,13 @@ impl Attempts {
             return Err(self.end(ErrorDetail::new("the resend window has ended")));
         }
         let limit = attempt_timeout.min(until(self.deadline));
-        Ok(Attempt { node: shared.nodes.current(), authorization, limit, started: now() })
+        Ok(Attempt {
+            node: shared.nodes.current(),
+            authorization,
+            limit,
+            limit_max: attempt_timeout,
+            started: now(),
+        })
     }
 
     /// Waits until the next attempt is due, or returns the error that ends the call.

@@ -99,7 +99,7 @@ fn is_write(operation: &&Operation<Verb>) -> bool {
 }
 
 /// A batch has fewer conditions than a transaction, and would ignore some of the others.
-fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
+pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
     let is_supported = match (&operation.verb, &operation.condition) {
         (Verb::Check, _) | (Verb::Get, Some(_)) => false,
         (_, None | Some(Condition::Version(_))) => true,
@@ -151,7 +151,7 @@ fn request(path: &str, operations: &[Operation<Verb>]) -> Result<Request, Error>
     Ok(Request::new(Method::POST, path).json(&wire::NewTransaction { operations }))
 }
 
-fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
+pub(crate) fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
     let Operation { id, verb, condition, ttl, .. } = operation;
     condition.iter().try_for_each(Condition::check)?;
     let (version, must_exist, must_not_exist) = match condition {

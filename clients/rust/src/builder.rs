@@ -39,6 +39,7 @@ impl ClientBuilder {
             attempt_timeout: Duration::from_secs(5),
             resend_window: Duration::from_secs(5),
             discover: true,
+            pipeline: true,
         };
         Self { addresses, settings, token: None, ca: None }
     }
@@ -73,6 +74,12 @@ impl ClientBuilder {
     /// Whether to use the other nodes too, as by default. Turn it off behind a proxy.
     pub fn discover(mut self, discover: bool) -> Self {
         self.settings.discover = discover;
+        self
+    }
+
+    /// Whether concurrent calls share a WebSocket, as by default.
+    pub fn pipeline(mut self, pipeline: bool) -> Self {
+        self.settings.pipeline = pipeline;
         self
     }
 

@@ -23,13 +23,16 @@ pub enum Mode {
 }
 
 impl Mode {
-    pub(crate) fn add_to(self, request: Request) -> Request {
-        let name = match self {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
             Self::Safe => "safe",
             Self::Fast => "fast",
             Self::Live => "live",
-        };
-        request.header(MODE, HeaderValue::from_static(name))
+        }
+    }
+
+    pub(crate) fn add_to(self, request: Request) -> Request {
+        request.header(MODE, HeaderValue::from_static(self.name()))
     }
 }
 

@@ -10,8 +10,10 @@ use tokio::time::Instant;
 use crate::{
     ClientBuilder, Error, Mode,
     attempts::{Attempts, Key, Resend},
-    clock::now,
+    clock::{now, until},
     nodes::Nodes,
+    pipeline::OTHER_CALLS_MIN,
+    pipelined::{Pipelined, response_of},
     token::Token,
     transport::{Failure, Request, Response},
 };
@@ -28,6 +30,7 @@ pub(crate) struct Settings {
     pub attempt_timeout: Duration,
     pub resend_window: Duration,
     pub discover: bool,
+    pub pipeline: bool,
 }
 
 pub(crate) struct Shared {
@@ -37,6 +40,8 @@ pub(crate) struct Shared {
     /// By id, the key of the last successful write. An object that still remembers it has forgotten
     /// no later one.
     last_keys: Mutex<LruCache<String, Key>>,
+    /// Each call in flight holds a clone.
+    calls: Arc<()>,
 }
 
 /// A client of a network. Clones share their connections, which close when the last clone and its
@@ -47,7 +52,7 @@ pub struct Client(pub(crate) Arc<Shared>);
 impl Client {
     pub(crate) fn of(settings: Settings, nodes: Nodes, token: Token) -> Self {
         let last_keys = Mutex::new(LruCache::new(LAST_KEYS_MAX));
-        Self(Arc::new(Shared { settings, nodes, token, last_keys }))
+        Self(Arc::new(Shared { settings, nodes, token, last_keys, calls: Arc::default() }))
     }
 
     /// A client with the default settings. It sends nothing yet.
@@ -104,12 +109,14 @@ impl Client {
         deadline: Instant,
         decode: impl Fn(Response, bool) -> Result<T, Failure>,
     ) -> Result<(T, Option<Key>), Error> {
-        let (mut attempts, mut previous_key) = (Attempts::new(self, resend, deadline), None);
-        if let Some(key) = attempts.key {
-            request = request.header(REQUEST_ID, header_value(key.to_string())?);
-            previous_key = self.0.last_keys.lock().get(id).copied();
-        }
-        let mut first_sent = None;
+        let is_concurrent = Arc::strong_count(&self.0.calls) > OTHER_CALLS_MIN;
+        let _in_flight = Arc::clone(&self.0.calls);
+        let operation =
+            request.operation.take().filter(|_| is_concurrent && self.0.settings.pipeline);
+        let mut pipelined = operation.and_then(|it| Pipelined::of(*it));
+        let mut attempts = Attempts::new(self, resend, deadline);
+        let previous_key = attempts.key.and_then(|_| self.0.last_keys.lock().get(id).copied());
+        let (mut first_sent, mut is_batch) = (None, false);
         loop {
             let attempt = attempts.begin().await?;
             request = request.authorization(attempt.authorization.clone());
@@ -118,7 +125,20 @@ impl Client {
                 let previous = previous_key.map(|key| format!(",{key}")).unwrap_or_default();
                 request = request.header(RESEND, header_value(format!("{age_ms}{previous}"))?);
             }
-            let response = attempt.node.transport.send(&request, attempt.limit).await;
+            let response = if let Some(operation) = pipelined.take()
+                && let Some(result) =
+                    attempt.node.pipeline.execute(&attempt, &operation, attempts.key).await
+            {
+                (request, is_batch) = (operation.into_retry(), true);
+                result.and_then(response_of)
+            } else {
+                if let Some(key) = attempts.key {
+                    request = request.header(REQUEST_ID, header_value(key.to_string())?);
+                }
+                let limit = attempt.limit.min(until(deadline));
+                let response = attempt.node.transport.send(&request, limit).await;
+                if is_batch { response.and_then(|it| response_of(it.json()?)) } else { response }
+            };
             let failure = match response.and_then(|it| decode(it, attempts.is_uncertain())) {
                 Ok(result) => {
                     return Ok((result, attempts.key.filter(|_| resend != Resend::Never)));

@@ -46,6 +46,8 @@ mod nodes;
 mod object;
 mod objects;
 pub mod op;
+mod pipeline;
+mod pipelined;
 mod positions;
 mod query;
 mod session;

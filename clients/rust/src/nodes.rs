@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     Error,
     clock::{after, now, until},
+    pipeline::PipelineSlot,
     transport::{Connector, Failure, Request, Tls, Transport},
     wire::Groups,
 };
@@ -59,6 +60,7 @@ impl Address {
 pub(crate) struct Node {
     address: Address,
     pub transport: Transport,
+    pub pipeline: PipelineSlot,
 }
 
 pub(crate) struct Nodes {
@@ -145,6 +147,10 @@ impl Nodes {
         let config = self.tls.clone().filter(|_| address.is_tls);
         let tls = config.map(|config| Tls { config, server_name: address.host.clone() });
         let connector = Connector::new(format!("{}:{}", address.host, address.port), tls);
-        Node { address: address.clone(), transport: Transport::new(connector, "") }
+        Node {
+            address: address.clone(),
+            transport: Transport::new(connector, ""),
+            pipeline: PipelineSlot::default(),
+        }
     }
 }

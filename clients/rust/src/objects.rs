@@ -12,7 +12,9 @@ use crate::{
     client::header_value,
     clock::{slack, unix_secs},
     object::version,
-    op::{self, Condition, Delete, Increment, Operation, Patch, Put, Touch, ttl_secs},
+    op::{
+        self, AnyOperation, Condition, Delete, Increment, Operation, Patch, Put, Touch, ttl_secs,
+    },
     transport::{Backoff, Failure, Request, Response, encode},
     wire,
 };
@@ -101,7 +103,7 @@ impl Client {
         mode: Mode,
         deadline: Instant,
     ) -> Result<Option<Object>, Error> {
-        let request = mode.add_to(request(Method::GET, id, "")?);
+        let request = mode.add_to(request(Method::GET, id, "")?).or_operation(op::get(id), mode);
         match self.read(request, deadline, |response| Object::read(id, response)).await {
             Err(Error::NotFound(_)) => Ok(None),
             result => result.map(Some),
@@ -176,6 +178,21 @@ impl<V: Sync> Operation<V, Target> {
         self.target.client.execute(request, &self.id, resend, deadline, |it| decode(&it)).await
     }
 
+    /// Like [`Self::send`], for a call that may use the pipeline.
+    async fn send_or_pipeline<T>(
+        &self,
+        request: Request,
+        mode: Mode,
+        decode: fn(&Response) -> Result<T, Failure>,
+    ) -> Result<T, Error>
+    where
+        V: Clone,
+        Operation<V>: Into<AnyOperation>,
+    {
+        let request = request.or_operation(self.clone().with_target(()), mode);
+        self.send(request, mode, self.target.deadline(), decode).await
+    }
+
     fn write_mode(&self) -> Mode {
         self.target.mode(self.condition.is_some())
     }
@@ -194,7 +211,7 @@ impl Operation<Put, Target> {
     }
 
     async fn run(self) -> Result<String, Error> {
-        self.send(self.request()?, self.write_mode(), self.target.deadline(), version).await
+        self.send_or_pipeline(self.request()?, self.write_mode(), version).await
     }
 }
 
@@ -202,7 +219,7 @@ impl Operation<Delete, Target> {
     async fn run(self) -> Result<bool, Error> {
         let request = request(Method::DELETE, &self.id, "")?;
         let decode = |response: &Response| response.require(DURABILITY).map(|_| true);
-        match self.send(request, self.write_mode(), self.target.deadline(), decode).await {
+        match self.send_or_pipeline(request, self.write_mode(), decode).await {
             Err(Error::NotFound(_)) => Ok(false),
             result => result,
         }
@@ -213,14 +230,14 @@ impl Operation<Increment, Target> {
     async fn run(self) -> Result<i64, Error> {
         let request = request(Method::POST, &self.id, "/increment")?.json(&self.verb.0);
         let decode = |response: &Response| Ok(response.json::<wire::Incremented>()?.number);
-        self.send(request, Mode::Safe, self.target.deadline(), decode).await
+        self.send_or_pipeline(request, Mode::Safe, decode).await
     }
 }
 
 impl Operation<Patch, Target> {
     async fn run(self) -> Result<String, Error> {
         let request = request(Method::PATCH, &self.id, "")?.json(&self.verb.0);
-        self.send(request, Mode::Safe, self.target.deadline(), version).await
+        self.send_or_pipeline(request, Mode::Safe, version).await
     }
 }
 

@@ -55,29 +55,38 @@ pub(crate) struct Socket {
     pub attempt: Attempt,
 }
 
+/// Opens the WebSocket at `/nomad/v1/{name}`.
+pub(crate) async fn connect(
+    attempt: &Attempt,
+    name: &str,
+    limit: Duration,
+) -> Result<WebSocketStream<ClientStream>, Failure> {
+    let connector = attempt.node.transport.connector();
+    let handshake = async {
+        let url = format!("ws://{}/nomad/v1/{name}", connector.authority());
+        let mut request = url.into_client_request().map_err(Failure::broken)?;
+        let authorization = attempt.authorization.clone();
+        request.headers_mut().extend(authorization.map(|it| (header::AUTHORIZATION, it)));
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BYTES)
+            .max_message_size(Some(RESPONSE_BYTES_MAX))
+            .max_frame_size(Some(RESPONSE_BYTES_MAX));
+        let stream = connector.connect().await.map_err(Failure::broken)?;
+        match client_async_with_config(request, stream, Some(config)).await {
+            Ok((stream, _)) => Ok(stream),
+            Err(tungstenite::Error::Http(response)) => {
+                let body = response.body().as_deref().unwrap_or_default();
+                Err(Refusal::read(response.status(), response.headers(), body).into())
+            }
+            Err(error) => Err(Failure::broken(error)),
+        }
+    };
+    within(limit, handshake).await
+}
+
 impl Socket {
     pub async fn open(client: &Client, attempt: &Attempt) -> Result<Self, Failure> {
-        let connector = attempt.node.transport.connector();
-        let handshake = async {
-            let url = format!("ws://{}/nomad/v1/watch", connector.authority());
-            let mut request = url.into_client_request().map_err(Failure::broken)?;
-            let authorization = attempt.authorization.clone();
-            request.headers_mut().extend(authorization.map(|it| (header::AUTHORIZATION, it)));
-            let config = WebSocketConfig::default()
-                .read_buffer_size(READ_BYTES)
-                .max_message_size(Some(RESPONSE_BYTES_MAX))
-                .max_frame_size(Some(RESPONSE_BYTES_MAX));
-            let stream = connector.connect().await.map_err(Failure::broken)?;
-            match client_async_with_config(request, stream, Some(config)).await {
-                Ok((stream, _)) => Ok(stream),
-                Err(tungstenite::Error::Http(response)) => {
-                    let body = response.body().as_deref().unwrap_or_default();
-                    Err(Refusal::read(response.status(), response.headers(), body).into())
-                }
-                Err(error) => Err(Failure::broken(error)),
-            }
-        };
-        let stream = within(attempt.limit, handshake).await?;
+        let stream = connect(attempt, "watch", attempt.limit).await?;
         Ok(Self { stream, client: client.clone(), attempt: attempt.clone() })
     }
 

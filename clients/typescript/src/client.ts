@@ -102,7 +102,8 @@ export class BaseClient {
   /** Returns whether the object existed. */
   async delete(id: string, options: IfVersion & ModeOptions = {}): Promise<boolean> {
     const mode = this.#modeOf(options, conditionOf(options) !== undefined), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
-    return await this.#call({ method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options) }, options, () => true).catch(ifAbsent(false));
+    const request: Request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
+    return await this.#call(request, options, () => true).catch(ifAbsent(false));
   }
 
   /** Adds to an integer, which starts at 0, and returns the result. Above 2^53, only a `bigint` is exact. */
@@ -110,6 +111,7 @@ export class BaseClient {
   increment(id: string, options?: IncrementOptions & CallOptions & { by?: number }): Promise<number>;
   async increment(id: string, options: IncrementOptions & CallOptions = {}): Promise<number | bigint> {
     const request = jsonRequest("POST", `${objectPath(id)}/increment`, incrementBody(options), ttlHeader(options.ttl));
+    request.operation = { ...options, op: "increment", id };
     const number = await this.#edit(id, request, options, (response) => BigInt(parseJson<Schemas["Incremented"]>(response).numberText));
     return typeof options.by === "bigint" ? number : Number(number);
   }
@@ -117,7 +119,7 @@ export class BaseClient {
   /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
   async patch(id: string, patch: Value, options: IfVersion & CallOptions & { ttl?: number } = {}): Promise<string> {
     const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
-    return await this.#edit(id, jsonRequest("PATCH", objectPath(id), patch, headers), options, versionOf);
+    return await this.#edit(id, { ...jsonRequest("PATCH", objectPath(id), patch, headers), operation: { ...options, op: "patch", id, patch } }, options, versionOf);
   }
 
   /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
@@ -238,14 +240,15 @@ export class BaseClient {
 
   #get(id: string, mode: Mode, deadline: Deadline): Promise<StoredObject | undefined> {
     const decode = (response: HttpResponse) => objectOfResponse(id, response);
-    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, decode }, deadline).catch(ifAbsent(undefined));
+    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(undefined));
   }
 
   #put(id: string, value: Value, options: PutOptions & ModeOptions, expiry: Headers, deadline: Deadline): Promise<string> {
     const mode = this.#modeOf(options, conditionOf(options) !== undefined), { bytes, contentType } = encodeValue(value, options.contentType);
     const position = options.position && { "Nomad-Position": Object.values(toPoint(options.position)).join() };
     const headers = { "Content-Type": contentType, "Nomad-Mode": mode, ...expiry, ...position, ...conditionHeaders(options) };
-    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, resend: resendOf(mode, options), decode: versionOf }, deadline);
+    const operation: Operation | undefined = Object.keys(expiry).length > 0 ? undefined : { ...options, op: "put", id, value: bytes, contentType };
+    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
   }
 
   #edit<T>(id: string, request: Request, options: Condition & CallOptions, decode: Call<T>["decode"]): Promise<T> {

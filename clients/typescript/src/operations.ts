@@ -127,6 +127,14 @@ export function batchOperation(operation: Operation): Schemas["TransactionOperat
   return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
 }
 
+/** Returns a call as an operation of a batch in JSON, if that means the same. */
+export function pipelinedOperation(operation: Operation): string | undefined {
+  const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== undefined;
+  if (hasTtl || (condition && !BATCH_CONDITIONS[operation.op]?.includes(condition))) return undefined;
+  if (operation.ifVersion !== undefined && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return undefined;
+  return JSON.stringify(batchOperation(operation));
+}
+
 export const isWrite = ({ op }: Operation): boolean => op !== "get" && op !== "check";
 
 export function batchResend(operations: readonly Operation[], isSafe: boolean): Resend | undefined {

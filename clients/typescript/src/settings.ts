@@ -13,6 +13,8 @@ export interface Settings {
   resendWindowMs?: number;
   /** Whether to use the network's other nodes too; default true. Turn it off behind a proxy. */
   discover?: boolean;
+  /** Whether concurrent calls share a WebSocket; default true. */
+  pipeline?: boolean;
   /** A bearer token, or a callback that returns one and is called again when a node refuses it. */
   token?: string | (() => string | Promise<string>);
   /** The authority to trust, in PEM. A browser ignores it. */

@@ -5,15 +5,18 @@ import {
   Invalid, NotDone, type Problem, Unauthenticated, Unavailable, isUncertainStatus, outcomeUnknown, problemError, reasonOf,
 } from "./errors.js";
 import { Nodes } from "./nodes.js";
-import type { HttpResponse, Platform } from "./platform.js";
+import { type Operation, pipelinedOperation } from "./operations.js";
+import { OPERATION_CHARS_MAX, OTHER_CALLS_MIN, Pipeline, responseOf } from "./pipeline.js";
+import type { Exchange, HttpRequest, HttpResponse, Platform } from "./platform.js";
 import { Deadline, Scope, backoffMs } from "./scope.js";
 import { type CallOptions, type Settings, checkDuration } from "./settings.js";
-import { toText } from "./values.js";
+import { toBytes, toText } from "./values.js";
 import type { components } from "./wire.js";
 
 const DISCOVERY_INTERVAL_MS = 60_000;
 const DISCOVERY_RETRY_MS = 1000;
 const LAST_KEYS_MAX = 1024;
+const BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend"];
 
 /** How long a write may be resent after an uncertain attempt. */
 export type Resend = "untilDeadline" | "withinWindow" | "never";
@@ -27,10 +30,20 @@ export interface Call<T> {
   resend?: Resend;
   /** The object that a write changes, or the first of several. */
   id?: string;
+  /** The same call in the form that a pipeline takes. */
+  operation?: Operation;
   /** Whether all of a write has succeeded; by default, it has if its response says so. */
   isApplied?: (value: T) => boolean;
   /** Decodes a successful response. If it throws, the response is not nomad's. */
   decode: (response: HttpResponse, wasUncertain: boolean) => T;
+}
+
+/** A call that may use the pipeline. */
+interface Pipelined {
+  id: string;
+  text: string;
+  /** The form of its first attempt. A node recognizes a retry only in the same form. */
+  form?: "operation" | "request";
 }
 
 interface Failure {
@@ -66,6 +79,9 @@ export class Transport {
   #discoveryDue: Deadline;
   #discovery: Promise<void> | undefined;
   #hasDiscovered = false;
+  readonly #usesPipeline: boolean;
+  #pipeline: Pipeline | undefined;
+  #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   readonly #lastKeys = new Map<string | undefined, string>();
 
@@ -73,6 +89,7 @@ export class Transport {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
     this.platform = platform;
+    this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5000);
     this.#timeoutMs = checkDuration("timeoutMs", settings.timeoutMs ?? 15_000);
     this.#resendWindowMs = checkDuration("resendWindowMs", settings.resendWindowMs ?? 5000, 0);
@@ -91,6 +108,22 @@ export class Transport {
   /** Executes a call, with as many attempts as its kind and its deadline allow. */
   async call<T>(call: Call<T>, deadline: Deadline): Promise<T> {
     this.checkOpen();
+    const pipelined = this.#pipelined(call);
+    this.#inFlight++;
+    try {
+      return await this.#attempts(call, deadline, pipelined);
+    } finally {
+      this.#inFlight--;
+    }
+  }
+
+  #pipelined<T>({ operation, body }: Call<T>): Pipelined | undefined {
+    if (!operation || !this.#usesPipeline || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return undefined;
+    const text = pipelinedOperation(operation);
+    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text } : undefined;
+  }
+
+  async #attempts<T>(call: Call<T>, deadline: Deadline, pipelined?: Pipelined): Promise<T> {
     await this.discover(deadline);
     const requestId = call.resend && newRequestId();
     const headers: Record<string, string> = { ...call.headers, ...requestId && { "Nomad-Request-Id": requestId } };
@@ -105,7 +138,7 @@ export class Transport {
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       // The object can then tell whether it may have forgotten the key. A version makes that needless.
       if (window && call.resend === "withinWindow") headers["Nomad-Resend"] = [Math.ceil(performance.now() - startedAt), previousKey ?? []].flat().join();
-      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== undefined);
+      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== undefined, pipelined);
       if ("value" in outcome) {
         if (requestId && call.resend !== "never" && call.isApplied?.(outcome.value) !== false) this.#rememberKey(call.id, requestId);
         return outcome.value;
@@ -134,14 +167,15 @@ export class Transport {
   }
 
   /** Sends one request to one node. */
-  async attempt<T>(origin: string, token: string, call: Call<T>, deadline: Deadline, wasUncertain = false): Promise<{ value: T } | Failure> {
+  async attempt<T>(origin: string, token: string, call: Call<T>, deadline: Deadline, wasUncertain = false, pipelined?: Pipelined): Promise<{ value: T } | Failure> {
     const { method, path, body } = call, headers = { ...call.headers, ...token && { Authorization: `Bearer ${token}` } };
     const fail = (end: Failure["end"], reason: string): Failure => (
       { end, error: new Unavailable(`${origin}: ${reason}`, { requestId: call.headers?.["Nomad-Request-Id"] }) }
     );
     const timeoutMs = Math.min(this.attemptTimeoutMs, deadline.remainingMs);
     if (this.scope.isClosed || timeoutMs <= 0) return fail("notExecuted", "the call has ended before its next attempt");
-    const exchange = this.platform.request({ method, url: origin + path, headers, body });
+    const request = { method, url: origin + path, headers, body };
+    const exchange = pipelined ? this.#exchange(origin, token, request, pipelined, timeoutMs) : this.platform.request(request);
     const response = await this.scope.wait(exchange.response.catch(reasonOf), timeoutMs);
     if (typeof response !== "object") {
       exchange.abort();
@@ -150,11 +184,40 @@ export class Transport {
     }
     try {
       if (response.status < 200 || response.status > 299) return failureOf(response);
-      if (!response.header("nomad-request-id")) throw new Error("it has no Nomad-Request-Id");
+      if (pipelined?.form !== "operation" && !response.header("nomad-request-id")) throw new Error("it has no Nomad-Request-Id");
       return { value: call.decode(response, wasUncertain) };
     } catch {
       return fail("uncertain", `the response, with status ${response.status}, is not nomad's; check the address`);
     }
+  }
+
+  /** Sends a first attempt on the pipeline, if that takes it, and the retries of such an attempt as a batch. */
+  #exchange(origin: string, token: string, request: HttpRequest, pipelined: Pipelined, timeoutMs: number): Exchange {
+    const { "Nomad-Mode": mode, "Nomad-Request-Id": requestId } = request.headers;
+    const asRequest = () => {
+      pipelined.form = "request";
+      return this.platform.request(request);
+    };
+    if (pipelined.form === "request") return asRequest();
+    if (pipelined.form === "operation") {
+      const retained = Object.entries(request.headers).filter(([name]) => BATCH_HEADERS.includes(name));
+      const headers = { ...Object.fromEntries(retained), "Content-Type": "application/x-ndjson" };
+      const exchange = this.platform.request({ method: "POST", url: `${origin}/nomad/v1/batch`, headers, body: toBytes(pipelined.text) });
+      exchange.response = exchange.response.then((response) => {
+        if (!response.header("nomad-request-id") && response.status < 300) throw new Error("the response is not nomad's; check the address");
+        return response.status === 200 ? responseOf(parseJson(response), requestId) : response;
+      });
+      return exchange;
+    }
+    try {
+      if (!this.#pipeline?.isCurrent(origin, token)) this.#pipeline = new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2);
+    } catch {
+      // The page may not open WebSockets, or the token cannot be a subprotocol.
+      return asRequest();
+    }
+    if (!this.#pipeline.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
+    pipelined.form = "operation";
+    return this.#pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
   }
 
   /** Starts a discovery if one is due. Waits only for the first list, and for half of the call's time at most. */

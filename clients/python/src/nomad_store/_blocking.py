@@ -176,6 +176,7 @@ class Client:
         attempt_timeout: float = 5.0,
         resend_window: float = 5.0,
         discover: bool = True,
+        pipeline: bool = True,
         token: str | Callable[[], str] | None = None,
         ca: Authority | None = None,
     ) -> None:
@@ -186,6 +187,7 @@ class Client:
             attempt_timeout=attempt_timeout,
             resend_window=resend_window,
             discover=discover,
+            pipeline=pipeline,
             token=functools.partial(asyncio.to_thread, token) if callable(token) else token,
             ca=ca,
         )

@@ -27,7 +27,17 @@ from ._model import (
     to_json,
 )
 from ._nodes import Nodes, backoff
-from ._operations import Operation, Result, decode_results, has_condition
+from ._operations import (
+    Delete,
+    Get,
+    Increment,
+    Operation,
+    Patch,
+    Put,
+    Result,
+    decode_results,
+    has_condition,
+)
 from ._positions import AsyncPositionStream
 from ._requests import JSON, condition, expiry, object_path, with_query, write
 from ._stream import Stream
@@ -52,6 +62,7 @@ class AsyncClient:
         attempt_timeout: float = 5.0,
         resend_window: float = 5.0,
         discover: bool = True,
+        pipeline: bool = True,
         token: TokenSource | None = None,
         ca: Authority | None = None,
     ) -> None:
@@ -65,6 +76,7 @@ class AsyncClient:
             attempt_timeout=attempt_timeout,
             resend_window=resend_window,
             discover=discover,
+            pipeline=pipeline,
             token=token,
             ca=ca,
         )
@@ -85,8 +97,9 @@ class AsyncClient:
         self, id: str, *, mode: Mode | None = None, timeout: float | None = None
     ) -> Object | None:
         """Returns the object, or None if it is absent."""
+        request = Request("GET", object_path(id), Resend.READ, {"nomad-mode": mode or self._mode})
         try:
-            response = await self._read(object_path(id), mode, timeout)
+            response = await self._send(request, timeout, Get(id))
         except NotFound:
             return None
         headers, position = response.headers, None
@@ -119,7 +132,17 @@ class AsyncClient:
             headers["nomad-position"] = ",".join(map(str, encode_point(position).values()))
         mode = mode or ("safe" if required else self._mode)
         request = write("PUT", id, "", mode, headers, body)
-        return (await self._send(request, timeout)).version
+        operation = Put(
+            id,
+            body,
+            content_type=headers["content-type"],
+            ttl=ttl,
+            position=position,
+            if_version=if_version,
+            must_exist=must_exist,
+            must_not_exist=must_not_exist,
+        )
+        return (await self._send(request, timeout, operation)).version
 
     async def delete(
         self,
@@ -132,8 +155,9 @@ class AsyncClient:
         """Returns whether the object existed."""
         required = condition(if_version)
         mode = mode or ("safe" if required else self._mode)
+        request = write("DELETE", id, "", mode, required)
         try:
-            await self._send(write("DELETE", id, "", mode, required), timeout)
+            await self._send(request, timeout, Delete(id, if_version=if_version))
         except NotFound:
             return False
         return True
@@ -155,7 +179,17 @@ class AsyncClient:
         edit: _wire.NewIncrement = {"by": by, "pointer": pointer, "min": min, "max": max}
         headers = {**JSON, **condition(if_version, must_exist), **expiry(ttl)}
         request = write("POST", id, "/increment", "safe", headers, to_json(edit))
-        result: _wire.Incremented = (await self._send(request, timeout)).json()
+        operation = Increment(
+            id,
+            by,
+            pointer=pointer,
+            min=min,
+            max=max,
+            ttl=ttl,
+            if_version=if_version,
+            must_exist=must_exist,
+        )
+        result: _wire.Incremented = (await self._send(request, timeout, operation)).json()
         return result["number"]
 
     async def patch(
@@ -171,7 +205,8 @@ class AsyncClient:
         media_type = {"content-type": "application/merge-patch+json"}
         headers = {**media_type, **condition(if_version), **expiry(ttl)}
         request = write("PATCH", id, "", "safe", headers, to_json(merge_patch))
-        return (await self._send(request, timeout)).version
+        operation = Patch(id, merge_patch, ttl=ttl, if_version=if_version)
+        return (await self._send(request, timeout, operation)).version
 
     async def touch(
         self, id: str, ttl: int, *, if_version: str | None = None, timeout: float | None = None
@@ -355,8 +390,10 @@ class AsyncClient:
         """Returns a stream for the live moves of objects that move many times a second."""
         return AsyncPositionStream(self._transport, self._streams)
 
-    async def _send(self, request: Request, timeout: float | None) -> Response:
-        return await self._transport.send(request, self._transport.deadline(timeout))
+    async def _send(
+        self, request: Request, timeout: float | None, operation: Operation | None = None
+    ) -> Response:
+        return await self._transport.send(request, self._transport.deadline(timeout), operation)
 
     async def _read(
         self, target: str, mode: Mode | None, timeout: float | None, body: bytes | None = None

@@ -2,28 +2,21 @@
 
 import asyncio
 import json
-import logging
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Generator
 from typing import Any, NotRequired, Self, TypedDict
 
-from websockets.asyncio.client import ClientConnection, connect
+from websockets.asyncio.client import ClientConnection
 from websockets.exceptions import ConnectionClosed, InvalidStatus, WebSocketException
 from websockets.frames import CloseCode
 from websockets.protocol import State
 
 from . import _wire
-from ._credentials import authorization
 from ._errors import Invalid, NomadError, Unauthenticated, Unavailable, recast
 from ._nodes import backoff
 from ._transport import Failure, Transport, describe
-
-MESSAGE_BYTES_MAX = 16 << 20
-
-# At level DEBUG, websockets logs the handshake with its token.
-_LOGGER = logging.getLogger("nomad_store.websocket")
-_LOGGER.setLevel(logging.INFO)
+from ._websocket import open_websocket
 
 
 class Refusal(TypedDict):
@@ -42,11 +35,6 @@ class Message(TypedDict):
 
     events: NotRequired[list[_wire.WatchEvent]]
     acks: NotRequired[list[Ack]]
-
-
-class _ConnectWithoutRedirects(connect):
-    def process_redirect(self, exc: Exception) -> Exception:
-        return exc
 
 
 class Socket:
@@ -72,17 +60,10 @@ class Socket:
         await transport.discover(deadline)
         self._node = node = transport.nodes.current
         self._token = await transport.token(deadline)
+        timeout = min(transport.attempt_timeout, deadline - time.monotonic())
         try:
-            self._connection = await _ConnectWithoutRedirects(
-                f"ws{node.removeprefix('http')}/nomad/v1/watch",
-                additional_headers=authorization(self._token),
-                ssl=transport.tls if node.startswith("https:") else None,
-                open_timeout=min(transport.attempt_timeout, deadline - time.monotonic()),
-                max_size=MESSAGE_BYTES_MAX,
-                compression=None,
-                ping_interval=None,
-                proxy=None,
-                logger=_LOGGER,
+            self._connection = await open_websocket(
+                node, "/watch", self._token, transport.tls, timeout
             )
         except InvalidStatus as refused:
             response = refused.response

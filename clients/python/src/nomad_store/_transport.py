@@ -1,6 +1,7 @@
 """Sends requests: discovery, failover, deadlines and the retry rules of clients/README.md."""
 
 import asyncio
+import base64
 import enum
 import json
 import math
@@ -10,7 +11,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import httpx
@@ -29,6 +30,8 @@ from ._errors import (
     unknown,
 )
 from ._nodes import Nodes, backoff
+from ._operations import Operation
+from ._pipeline import OPERATION_BYTES_MAX, OTHER_CALLS_MIN, Pipelined, Pipelines
 
 CALLS_MAX = 64
 """Calls in flight. Further ones wait for their turn, until their deadline."""
@@ -57,13 +60,19 @@ class Request:
     body: bytes | None = None
     id: str = ""
     """The object that a write is about, or its first one."""
+    is_operation: bool = False
+    """Whether it is a batch of one operation, whose result stands for the response."""
+
+    def as_retry_of(self, operation: Pipelined) -> "Request":
+        headers = {"content-type": "application/x-ndjson", "nomad-mode": operation.mode}
+        return Request("POST", "/batch", self.resend, headers, operation.text, self.id, True)
 
 
 @dataclass(frozen=True)
 class Response:
-    headers: httpx.Headers
+    headers: Mapping[str, str]
     body: bytes
-    was_resent: bool
+    was_resent: bool = False
     """Whether an earlier attempt may have been executed too."""
 
     def json(self) -> Any:
@@ -101,6 +110,22 @@ class Failure(Exception):
         return cls(error, int(retry_after) if status == 429 and retry_after.isdecimal() else 0)
 
 
+def response_of(node: str, result: _wire.ShownResult) -> Response:
+    """Returns the response that an operation would have had as a request, or raises its failure."""
+    headers, found = {"etag": result.get("version") or ""}, result.get("object")
+    if result["status"] >= 300:
+        raise Failure.of_response(node, result["status"], "1", json.dumps(result).encode())
+    if found is None:
+        return Response(headers, json.dumps(result).encode())
+    headers["content-type"] = found.get("contentType") or "application/octet-stream"
+    headers["nomad-expires"] = str(found["ttl"])
+    if position := found.get("position"):
+        headers["nomad-position"] = ",".join(
+            str(position.get(it)) for it in "xyz" if it in position
+        )
+    return Response(headers, base64.b64decode(found["value"]))
+
+
 def describe(node: str, error: BaseException) -> str:
     if isinstance(error, TimeoutError):
         return f"{node} has not responded in time"
@@ -122,6 +147,7 @@ class Transport:
         attempt_timeout: float,
         resend_window: float,
         discover: bool,
+        pipeline: bool,
         token: TokenSource | None,
         ca: Authority | None,
     ) -> None:
@@ -142,6 +168,9 @@ class Transport:
         self.last_keys: OrderedDict[str, str] = OrderedDict()
         """The key of the last successful write of each recently written id."""
         self._calls = asyncio.Semaphore(CALLS_MAX)
+        self._in_flight = 0
+        self._uses_pipeline = pipeline
+        self._pipelines = Pipelines(self.tls, attempt_timeout / 2)
         limits = httpx.Limits(max_connections=None, keepalive_expiry=30)
         self._http = httpx.AsyncClient(
             verify=self.tls, timeout=None, limits=limits, trust_env=False
@@ -156,24 +185,35 @@ class Transport:
 
     async def close(self) -> None:
         await self._http.aclose()
+        await self._pipelines.close()
 
-    async def send(self, request: Request, deadline: float) -> Response:
+    async def send(
+        self, request: Request, deadline: float, operation: Operation | None = None
+    ) -> Response:
+        """`operation` is the same call in the form that a pipeline takes."""
         for name, value in request.headers.items():
             if not (value.isascii() and value.isprintable() and value == value.strip()):
                 raise Invalid(f"the {name} {value!r:.80} is not printable, trimmed ASCII")
         if time.monotonic() >= deadline:
             raise Unavailable("the deadline has passed before the request was sent")
+        pipelined, is_small = None, len(request.body or b"") <= OPERATION_BYTES_MAX
+        if operation and is_small and self._uses_pipeline and self._in_flight >= OTHER_CALLS_MIN:
+            pipelined = Pipelined.of(operation, request.headers["nomad-mode"])
         try:
             async with asyncio.timeout(deadline - time.monotonic()):
                 await self._calls.acquire()
         except TimeoutError:
             raise Unavailable(f"{CALLS_MAX} other calls were in flight throughout") from None
+        self._in_flight += 1
         try:
-            return await self._send_with_retries(request, deadline)
+            return await self._send_with_retries(request, pipelined, deadline)
         finally:
+            self._in_flight -= 1
             self._calls.release()
 
-    async def _send_with_retries(self, request: Request, deadline: float) -> Response:
+    async def _send_with_retries(
+        self, request: Request, pipelined: Pipelined | None, deadline: float
+    ) -> Response:
         key = None if request.resend is Resend.READ else secrets.token_hex(16)
         window = {Resend.WITHIN_WINDOW: self._resend_window, Resend.NEVER: 0}
         is_uncertain, has_new_token, attempts, last_start = False, False, 0, deadline
@@ -188,10 +228,19 @@ class Transport:
                 headers = authorization(token) | ({REQUEST_ID: key} if key else {})
                 if is_uncertain and request.resend is Resend.WITHIN_WINDOW:
                     headers |= announce_resend(time.monotonic() - first_start, previous_key)
-                response = await self._attempt(node, request, headers, deadline)
+                response = None
+                if pipelined and attempts == 1:
+                    try:
+                        response = await self._attempt_on_pipeline(
+                            node, token, pipelined, key, deadline
+                        )
+                    except Failure:
+                        request = request.as_retry_of(pipelined)
+                        raise
+                response = response or await self._attempt(node, request, headers, deadline)
                 if key is not None and request.resend is not Resend.NEVER:
                     self._remember(request.id, key)
-                return Response(response.headers, response.content, is_uncertain)
+                return replace(response, was_resent=True) if is_uncertain else response
             except Failure as failure:
                 error, delay = failure.error, max(failure.retry_after, backoff(attempts))
             error.request_id = error.request_id or key
@@ -239,9 +288,26 @@ class Transport:
         except NomadError as error:
             raise Failure(error) from None
 
+    async def _attempt_on_pipeline(
+        self, node: str, token: str | None, operation: Pipelined, key: str | None, deadline: float
+    ) -> Response | None:
+        """Returns None if the call has to be a request."""
+        pipeline = self._pipelines.choose(node, token, operation.id)
+        timeout = min(self.attempt_timeout, deadline - time.monotonic())
+        if pipeline is None or (not pipeline.is_open and timeout < self.attempt_timeout):
+            return None
+        try:
+            result = await pipeline.execute(operation, key, timeout)
+            if result is None:
+                self.check_open()
+                return None
+        except NomadError as error:
+            raise Failure(error) from None
+        return response_of(node, result)
+
     async def _attempt(
         self, node: str, request: Request, headers: Mapping[str, str], deadline: float
-    ) -> httpx.Response:
+    ) -> Response:
         is_sent = False
 
         async def trace(step: str, _: object) -> None:
@@ -263,7 +329,10 @@ class Transport:
             kind = OutcomeUnknown if is_sent else Unavailable
             raise Failure(kind(describe(node, error))) from None
         if response.is_success and REQUEST_ID in response.headers:
-            return response
+            if not request.is_operation:
+                return Response(response.headers, response.content)
+            with suppress(ValueError, LookupError):
+                return response_of(node, response.json())
         retry_after = response.headers.get("retry-after", "")
         raise Failure.of_response(node, response.status_code, retry_after, response.content)
 

@@ -7,6 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
+use crate::{Mode, op::AnyOperation};
 
 /// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
 /// path.
@@ -39,12 +40,20 @@ pub struct Request {
     path: String,
     headers: HeaderMap,
     body: Bytes,
+    /// The same call in the form that a pipeline takes.
+    pub(crate) operation: Option<Box<(AnyOperation, Mode)>>,
 }
 
 impl Request {
     /// `path` must already be [encoded](encode).
     pub fn new(method: Method, path: impl Into<String>) -> Self {
-        Self { method, path: path.into(), headers: HeaderMap::new(), body: Bytes::new() }
+        Self {
+            method,
+            path: path.into(),
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            operation: None,
+        }
     }
 
     /// The path with the query string.
@@ -68,6 +77,10 @@ impl Request {
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
+    }
+
+    pub(crate) fn or_operation(self, operation: impl Into<AnyOperation>, mode: Mode) -> Self {
+        Self { operation: Some(Box::new((operation.into(), mode))), ..self }
     }
 
     pub(crate) fn json(self, body: &impl Serialize) -> Self {

@@ -1,0 +1,119 @@
+"""Concurrent calls share a pipeline, and behave as they do alone."""
+
+import re
+
+import pytest
+
+from drivers import COMMANDS
+from nodes import eventually
+
+OTHER_CALLS_MIN = 4
+
+
+# The threads of python_sync start their calls in no fixed order.
+@pytest.fixture(params=[name for name in COMMANDS if name != "python_sync"])
+def client(request, begin_scenario, proxy):
+    driver = begin_scenario(request.param)
+    driver.connect(proxy.address, discover=False)
+    return driver
+
+
+def concurrently(client, requests):
+    others = [{"op": "get", "id": client.id("other")}] * OTHER_CALLS_MIN
+    return client.parallel(requests=others + requests)[OTHER_CALLS_MIN:]
+
+
+def increments(client, count=10):
+    return [{"op": "increment", "id": client.id(f"n{n}")} for n in range(count)]
+
+
+def pipelined(node):
+    pattern = rb'^nomad_requests_total\{[^}]*"PipelineOperation"[^}]*\} (\d+)'
+    return sum(map(int, re.findall(pattern, node.get("/metrics"), re.MULTILINE)))
+
+
+def without_versions(response):
+    if "error" in response:
+        return response["error"]["kind"], response["error"].get("code")
+    result = response.get("ok")
+    if isinstance(result, dict):
+        return {**result, "id": None, "version": len(result["version"])}
+    return len(result) if isinstance(result, str) else result
+
+
+def test_pipelined_calls_have_the_results_of_requests(client, proxy):
+    stale = f"{1:016x}-{1:016x}"
+    calls = [
+        {"op": "get"},
+        {"op": "put", "value": "é", "contentType": "text/csv", "position": [3, 4.5, 0]},
+        {"op": "put", "value": ""},
+        {"op": "put", "value": "x", "mustNotExist": True},
+        {"op": "put", "value": "x", "ifVersion": stale},
+        {"op": "put", "value": "x", "position": [99, 99]},
+        {"op": "delete"},
+        {"op": "delete", "ifVersion": stale},
+        {"op": "increment", "pointer": "/n", "by": 2},
+        {"op": "increment", "pointer": "/n", "max": 1},
+        {"op": "patch", "patch": {"n": None, "m": 1}},
+    ]
+
+    def outcomes(name, run):
+        requests = [{**it, "id": client.id(f"{name}{n}")} for n, it in enumerate(calls * 2)]
+        stored = {"value": "eyJuIjoxfQ==", "ttl": 4_000_000_000, "position": {"x": 1, "y": 2}}
+        existing = requests[: len(calls)]
+        proxy.node.write("batch", [{"put": {"id": it["id"], **stored}} for it in existing])
+        responses = run(requests) + run([{"op": "get", "id": it["id"]} for it in requests])
+        return [without_versions(it) for it in responses]
+
+    before = pipelined(proxy.node)
+    alone = outcomes("alone", lambda requests: [client.request(**it) for it in requests])
+    assert pipelined(proxy.node) == before
+    assert outcomes("together", lambda requests: concurrently(client, requests)) == alone
+    assert pipelined(proxy.node) == before + len(alone)
+    eventually(lambda: proxy.open_sockets, set())
+    assert concurrently(client, increments(client, 1)) == [{"ok": 1}]
+    assert pipelined(proxy.node) == before + len(alone) + 1
+
+
+def test_calls_that_a_pipeline_would_change_or_delay_are_requests(client, proxy):
+    options = [{"ttl": 100}, {"mustExist": True}, {"ifVersion": "1"}, {"value": "x" * 20_000}]
+    puts = [
+        {"op": "put", "id": client.id(str(n)), "value": "", **it} for n, it in enumerate(options)
+    ]
+    responses = concurrently(client, puts + increments(client, 1) * 3)
+    assert sorted(it["ok"] for it in responses[-3:]) == [1, 2, 3]
+    assert len(proxy.writes) == len(puts) + 2
+
+
+def test_lost_results_are_resent_and_apply_once(client, proxy):
+    proxy.loses_results = True
+    assert concurrently(client, increments(client)) == [{"ok": 1}] * 10
+    assert any(body.startswith(b'{"increment"') for _, body in proxy.writes)
+    assert [client.get(id=it["id"])["value"] for it in increments(client)] == ["1"] * 10
+
+
+def test_lost_result_of_a_fast_write_is_unknown(client, proxy):
+    client.connect(proxy.address, discover=False, mode="fast")
+    proxy.loses_results = True
+    [response] = concurrently(client, [{"op": "put", "id": client.id("a"), "value": "x"}])
+    assert (response["error"]["kind"], proxy.writes) == ("OutcomeUnknown", [])
+
+
+@pytest.mark.parametrize("fault", [{"has_sockets": False}, {"ends_pipelines": True}], ids=str)
+def test_writes_that_the_node_has_not_read_become_requests(client, proxy, fault):
+    client.connect(proxy.address, discover=False, resendWindowMs=0)
+    vars(proxy).update(fault)
+    assert concurrently(client, increments(client)) == [{"ok": 1}] * 10
+    assert len(proxy.writes) == 10
+
+
+def test_setting_turns_the_pipeline_off(client, proxy):
+    client.connect(proxy.address, discover=False, pipeline=False)
+    assert concurrently(client, increments(client)) == [{"ok": 1}] * 10
+    assert len(proxy.writes) == 10
+
+
+def test_calls_near_their_deadline_do_not_wait_for_a_handshake(client, proxy):
+    client.connect(proxy.address, discover=False, attemptTimeoutMs=100_000)
+    assert concurrently(client, increments(client, 1)) == [{"ok": 1}]
+    assert len(proxy.writes) == 1

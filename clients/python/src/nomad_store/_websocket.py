@@ -1,0 +1,36 @@
+"""Opens a WebSocket."""
+
+import logging
+import ssl
+
+from websockets.asyncio.client import ClientConnection, connect
+
+from ._credentials import authorization
+
+MESSAGE_BYTES_MAX = 128 << 20
+"""The largest object in base64, and some more."""
+
+# At level DEBUG, websockets logs the handshake with its token.
+_LOGGER = logging.getLogger("nomad_store.websocket")
+_LOGGER.setLevel(logging.INFO)
+
+
+class _ConnectWithoutRedirects(connect):
+    def process_redirect(self, exc: Exception) -> Exception:
+        return exc
+
+
+async def open_websocket(
+    node: str, path: str, token: str | None, tls: ssl.SSLContext, timeout: float
+) -> ClientConnection:
+    return await _ConnectWithoutRedirects(
+        f"ws{node.removeprefix('http')}/nomad/v1{path}",
+        additional_headers=authorization(token),
+        ssl=tls if node.startswith("https:") else None,
+        open_timeout=timeout,
+        max_size=MESSAGE_BYTES_MAX,
+        compression=None,
+        ping_interval=None,
+        proxy=None,
+        logger=_LOGGER,
+    )
