@@ -43,7 +43,7 @@ use super::{
     starts::{BootAcks, BootEvent},
 };
 use nomad_core::{
-    group::table::GroupIncarnation,
+    group::table::{Configuration, GroupIncarnation},
     model::{
         change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
     },
@@ -101,6 +101,8 @@ pub enum WriterCompletion {
     Persisted(ShardCommit),
     /// The reconfiguration plan for this shard is ready.
     Planned(Box<ReconfigurationPlan>),
+    /// The objects to rescan in this epoch.
+    Listed(u64, Vec<ObjectId>),
     /// This many objects of a former group were put into the outbox.
     Salvaged(usize),
     /// The store refused a commit and applied none of it.
@@ -130,6 +132,7 @@ impl Traceable for WriterCompletion {
             Self::Persisted(ShardCommit::Reconfiguration(..)) => "Reconfiguration",
             Self::Persisted(ShardCommit::Wipe) => "Wipe",
             Self::Planned(_) => "Planned",
+            Self::Listed(..) => "Listed",
             Self::Salvaged(_) => "Salvaged",
             Self::Refused(..) => "Refused",
             Self::Failed { kind, .. } => kind,
@@ -139,10 +142,8 @@ impl Traceable for WriterCompletion {
     fn detail(&self) -> String {
         match self {
             Self::Persisted(_) => self.kind().to_owned(),
-            Self::Planned(plan) => {
-                let ReconfigurationPlan { purge, rescan, .. } = &**plan;
-                format!("{} to purge, {} to rescan", purge.len(), rescan.len())
-            }
+            Self::Planned(plan) => format!("{} to purge", plan.purge.len()),
+            Self::Listed(_, ids) => format!("{} to rescan", ids.len()),
             Self::Salvaged(count) => format!("{count} objects"),
             Self::Refused(_, error) | Self::Failed { error, .. } => error.to_string(),
         }
@@ -154,8 +155,8 @@ impl Traceable for WriterCompletion {
 pub enum ShardCommit {
     /// A persist effect of the state machine.
     Ticket(Ticket),
-    /// The installation of a configuration: its epoch and the objects to rescan.
-    Reconfiguration(u64, Vec<ObjectId>),
+    /// The installation of a configuration.
+    Reconfiguration(Box<Configuration>),
     /// The removal of all registers of a former membership.
     Wipe,
 }
@@ -167,7 +168,6 @@ pub struct ReconfigurationPlan {
     state: ShardState,
     /// Registers of which this node is no longer a replica.
     purge: Vec<ObjectId>,
-    rescan: Vec<ObjectId>,
     /// The number of rescanned objects that lost the majority of their old replicas, and the first
     /// few ids (rule 14).
     forced: (u64, Vec<ObjectId>),
@@ -402,6 +402,9 @@ impl Worker for ReplicaWriter {
                     Ok(DriverEvent::Completed(WriterCompletion::Planned(plan))) => {
                         self.on_planned(cx, plan)
                     }
+                    Ok(DriverEvent::Completed(WriterCompletion::Listed(epoch, ids))) => {
+                        self.step(cx, RegisterEvent::RescanListed { epoch, ids })
+                    }
                     Ok(DriverEvent::Completed(WriterCompletion::Salvaged(count))) => {
                         self.on_salvaged(cx, count)
                     }
@@ -624,8 +627,8 @@ impl ReplicaWriter {
                 self.step(cx, RegisterEvent::Persisted { ticket });
                 self.plan_when_idle(cx);
             }
-            ShardCommit::Reconfiguration(epoch, rescan) => {
-                self.on_configuration_installed(cx, epoch, rescan)
+            ShardCommit::Reconfiguration(configuration) => {
+                self.on_configuration_installed(cx, *configuration)
             }
             ShardCommit::Wipe => self.on_wiped(cx),
         }

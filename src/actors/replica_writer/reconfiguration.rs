@@ -259,7 +259,7 @@ impl ReplicaWriter {
     }
 
     pub(super) fn on_planned(&mut self, cx: &WriterCx<'_>, planned: Box<ReconfigurationPlan>) {
-        let ReconfigurationPlan { state, purge, rescan, forced: (forced, first) } = *planned;
+        let ReconfigurationPlan { state, purge, forced: (forced, first) } = *planned;
         if forced > 0 {
             let objects = first.iter().map(ObjectId::as_str).collect::<Vec<_>>().join(" ");
             warn!(
@@ -272,17 +272,29 @@ impl ReplicaWriter {
             self.args.stats.add_forced(self.args.shard, forced);
         }
         let writes = purge.into_iter().map(|id| (id, None)).collect();
-        let commit = ShardCommit::Reconfiguration(state.configuration.epoch, rescan);
+        let commit = ShardCommit::Reconfiguration(Box::new(state.configuration.clone()));
         self.persist(cx, commit, Vec::new(), Some(state), writes);
     }
 
     pub(super) fn on_configuration_installed(
         &mut self,
         cx: &WriterCx<'_>,
-        epoch: u64,
-        rescan: Vec<ObjectId>,
+        configuration: Configuration,
     ) {
-        self.step(cx, RegisterEvent::ConfigurationInstalled { epoch, rescan });
+        let epoch = configuration.epoch;
+        self.step(cx, RegisterEvent::ConfigurationInstalled { epoch });
+        let is_current = self.driver.machine().as_ref().and_then(Registers::epoch) == Some(epoch);
+        if is_current && configuration.is_joint() {
+            let this = self.args.view.load().this.node;
+            let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
+            let guard = self.completion_guard(cx, "Listed");
+            cx.tasks.spawn_blocking(move || {
+                let ids = ids_with(RegisterFate::Rescanned, &*store, shard, this, &configuration);
+                guard.complete(WriterCompletion::from_result("Listed", ids, |ids| {
+                    WriterCompletion::Listed(epoch, rescan_order(this, ids, &configuration))
+                }));
+            });
+        }
         // Further configurations may have been committed in the meantime.
         self.on_view_changed(cx);
     }
@@ -302,16 +314,38 @@ fn latest_configuration(table: &GroupTable) -> Vec<Configuration> {
     vec![table.configuration().clone()]
 }
 
+/// The shard serves no request meanwhile, so its registers are read only if that is necessary.
 fn plan_reconfiguration(
     store: &dyn ObjectStore,
     shard: u8,
     this: NodeId,
     state: ShardState,
 ) -> Result<ReconfigurationPlan, StoreError> {
-    let configuration = state.configuration.clone();
-    let (mut purge, mut rescan) = (Vec::new(), Vec::new());
-    let mut forced = (0, Vec::new());
-    let mut after = None;
+    let configuration = &state.configuration;
+    let Configuration { members, replication_factor, .. } = configuration;
+    let holds_all = members.contains(&this) && members.len() <= *replication_factor as usize;
+    let (mut purge, mut forced) = (Vec::new(), Vec::new());
+    if configuration.is_forced() {
+        forced = ids_with(RegisterFate::Rescanned, store, shard, this, configuration)?;
+        forced.retain(|id| is_forced(id, configuration));
+    }
+    if !configuration.is_joint() && !holds_all {
+        purge = ids_with(RegisterFate::Gone, store, shard, this, configuration)?;
+    }
+    let count = forced.len() as u64;
+    forced.truncate(LOGGED_IDS_MAX);
+    Ok(ReconfigurationPlan { state, purge, forced: (count, forced) })
+}
+
+/// Lists the registers of a shard on which a configuration has this effect.
+fn ids_with(
+    wanted: RegisterFate,
+    store: &dyn ObjectStore,
+    shard: u8,
+    this: NodeId,
+    configuration: &Configuration,
+) -> Result<Vec<ObjectId>, StoreError> {
+    let (mut ids, mut after) = (Vec::new(), None);
     loop {
         let page = store.registers(shard, after.as_ref(), PAGE_SIZE)?;
         let is_last = page.len() < PAGE_SIZE;
@@ -319,23 +353,12 @@ fn plan_reconfiguration(
         for head in page {
             // A corrupt register may have held an accepted value.
             let is_accepted = head.accepted != Ballot::NONE || head.is_damaged;
-            match fate(&head.id, is_accepted, &configuration, this) {
-                RegisterFate::Gone => purge.push(head.id),
-                RegisterFate::Rescanned => {
-                    if is_forced(&head.id, &configuration) {
-                        forced.0 += 1;
-                        if forced.1.len() < LOGGED_IDS_MAX {
-                            forced.1.push(head.id.clone());
-                        }
-                    }
-                    rescan.push(head.id);
-                }
-                RegisterFate::Stays => {}
+            if fate(&head.id, is_accepted, configuration, this) == wanted {
+                ids.push(head.id);
             }
         }
         if is_last {
-            let rescan = rescan_order(this, rescan, &configuration);
-            return Ok(ReconfigurationPlan { state, purge, rescan, forced });
+            return Ok(ids);
         }
     }
 }

@@ -16,6 +16,9 @@ use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::
 
 /// Maximum value bytes in a batch. A single value may exceed it.
 const BATCH_BYTES_MAX: usize = 512 << 10;
+/// The least time between the starts of two batches, for each object of the first. A batch reads the
+/// store in the steps that also serve clients, so without pauses it would starve them.
+const OBJECT_INTERVAL_US: u64 = 500;
 /// Number of resends after which a batch stops waiting for a replica that it does not need.
 const RESENDS_MAX: u32 = 2;
 
@@ -49,6 +52,7 @@ pub(super) struct BulkCopy {
     number: u64,
     /// Replicas that have not responded to the resends. No batch waits for them until they do.
     silent: BTreeSet<NodeId>,
+    next_batch_at: MonotonicUs,
 }
 
 #[derive(Debug)]
@@ -75,7 +79,11 @@ struct Item {
 
 impl BulkCopy {
     pub fn new(random: u64) -> Self {
-        Self { batch: None, number: random, silent: BTreeSet::new() }
+        Self { batch: None, number: random, silent: BTreeSet::new(), next_batch_at: MonotonicUs(0) }
+    }
+
+    pub fn is_ready(&self, now: MonotonicUs) -> bool {
+        self.batch.is_none() && self.next_batch_at <= now
     }
 
     /// Returns the number of objects in the running batch.
@@ -118,7 +126,8 @@ impl Registers {
     /// Starts the next batch, unless one is running or rounds are waiting to start. Returns whether it
     /// has taken any object.
     pub(super) fn begin_bulk_batch(&mut self, step: StepContext<'_>) -> bool {
-        let is_due = self.rescan.as_ref().is_some_and(|it| it.is_ready_for_batch());
+        let is_due =
+            self.rescan.as_ref().is_some_and(|it| it.is_ready_for_batch(step.now.monotonic));
         if !is_due || !self.reconfiguration.is_open() || !self.is_eligible_for_all() {
             return false;
         }
@@ -137,6 +146,11 @@ impl Registers {
                 break;
             }
             items.push(item);
+        }
+        if let Some(rescan) = self.rescan.as_mut().filter(|it| !it.unstarted.is_empty()) {
+            let at = step.now.monotonic.plus_us(items.len() as u64 * OBJECT_INTERVAL_US);
+            rescan.bulk.next_batch_at = at;
+            self.timers.insert((at, Timer::NextBatch));
         }
         self.send_batch(step, Batch::new(items, false, |it| it.set.all().without(it.same)));
         true

@@ -66,10 +66,14 @@ pub enum RegisterEvent {
     /// A [`RegisterEffect::InstallConfiguration`] is durable.
     ConfigurationInstalled {
         epoch: u64,
-        /// In a joint configuration: the objects that have an accepted ballot and satisfy
+    },
+    /// Follows the installation of a joint configuration. Rounds run meanwhile.
+    RescanListed {
+        epoch: u64,
+        /// Read after the installation: the objects that have an accepted ballot and satisfy
         /// [`is_rescanned`](super::is_rescanned), preferably in
         /// [`rescan_order`](super::rescan_order).
-        rescan: Vec<ObjectId>,
+        ids: Vec<ObjectId>,
     },
     /// The members that have acknowledged this node's boot. Sent only for a boot that could have
     /// lost state and so needs acknowledgements to take part (rule 18): before any other event, and

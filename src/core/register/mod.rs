@@ -165,6 +165,8 @@ enum Timer {
     Query(ObjectId),
     /// The resend of a bulk copy's requests.
     BulkCopy,
+    /// The earliest start of its next batch.
+    NextBatch,
 }
 
 /// The inputs shared by all parts of a step.

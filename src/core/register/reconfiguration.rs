@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     group::table::{CHAIN_MAX, Configuration},
-    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
+    model::{node_id::NodeId, trace::TraceContext},
 };
 
 #[derive(Debug, Default)]
@@ -198,12 +198,7 @@ impl Registers {
     }
 
     /// Handles a configuration that has become durable.
-    pub(super) fn on_installed(
-        &mut self,
-        step: StepContext<'_>,
-        epoch: u64,
-        rescan: Vec<ObjectId>,
-    ) {
+    pub(super) fn on_installed(&mut self, step: StepContext<'_>, epoch: u64) {
         let Some(state) = &self.state else { return };
         if self.reconfiguration.stage != Stage::Installing || state.configuration.epoch != epoch {
             return;
@@ -212,15 +207,11 @@ impl Registers {
         self.promises.on_persisted(state.ceiling);
         self.promises.enter_epoch();
         self.reconfiguration.stage = Stage::Open;
-        let is_joint = state.configuration.is_joint();
         self.check_boot_acks();
         let is_last = !self.reconfiguration.known.contains_key(&(epoch + 1));
         if !is_last {
-            // The next one follows at once, so start nothing. A rescan would be obsolete.
+            // The next one follows at once, so start nothing.
             return;
-        }
-        if is_joint {
-            self.begin_rescan(epoch, rescan);
         }
         self.restart_all(step);
         let buffered = std::mem::take(&mut self.reconfiguration.buffered);

@@ -9,7 +9,7 @@ use super::{
     bulk_copy::BulkCopy,
     round::{QueuedTask, RoundTask},
 };
-use crate::model::object::ObjectId;
+use crate::model::{object::ObjectId, time::MonotonicUs};
 
 /// Maximum number of resends to a reachable replica that does not respond.
 const JOINER_RESENDS_MAX: u32 = 2;
@@ -35,13 +35,17 @@ impl ShardRescan {
     }
 
     /// Returns whether the bulk copy can take more objects.
-    pub fn is_ready_for_batch(&self) -> bool {
-        !self.unstarted.is_empty() && self.bulk.running() == 0 && self.for_rounds.is_empty()
+    pub fn is_ready_for_batch(&self, now: MonotonicUs) -> bool {
+        !self.unstarted.is_empty() && self.bulk.is_ready(now) && self.for_rounds.is_empty()
     }
 }
 
 impl Registers {
     pub(super) fn begin_rescan(&mut self, epoch: u64, ids: Vec<ObjectId>) {
+        // A later configuration makes the list obsolete.
+        if self.epoch() != Some(epoch) || !self.is_joint() || !self.reconfiguration.is_open() {
+            return;
+        }
         let faults = self.options.faults();
         let mut remaining = if faults.no_rescan { Vec::new() } else { ids };
         remaining.reverse();

@@ -69,9 +69,8 @@ impl StateMachine for Registers {
                 self.undo_refused(step);
             }
             RegisterEvent::Configured { chain } => self.on_configured(chain),
-            RegisterEvent::ConfigurationInstalled { epoch, rescan } => {
-                self.on_installed(step, epoch, rescan)
-            }
+            RegisterEvent::ConfigurationInstalled { epoch } => self.on_installed(step, epoch),
+            RegisterEvent::RescanListed { epoch, ids } => self.begin_rescan(epoch, ids),
             RegisterEvent::BootAcknowledged { nodes } => self.on_boot_acknowledged(step, nodes),
             RegisterEvent::ResponsesInvalidated { node } => {
                 self.on_responses_invalidated(step, node)
@@ -356,6 +355,8 @@ impl Registers {
                 Timer::Round(id) => self.on_round_due(step, &id),
                 Timer::Query(id) => self.on_query_due(step, &id),
                 Timer::BulkCopy => self.on_bulk_due(step),
+                // The step ends with `begin_bulk_batch`.
+                Timer::NextBatch => {}
             }
         }
     }

@@ -44,6 +44,11 @@ fn joiner_gets_decided_values_without_rounds() {
     let (before, sent) = (prepares(&scenario), scenario.sent);
     join(&mut scenario);
     scenario.deliver_all();
+    assert!(scenario.actors[3].disk.len() <= 3 * 128, "each member pauses after a batch");
+    for _ in 0..8 {
+        ALL.into_iter().for_each(|n| scenario.advance(n, 64_000));
+        scenario.deliver_all();
+    }
     assert_eq!((scenario.rescanned.len(), prepares(&scenario)), (4, before));
     assert!(scenario.sent - sent < 200, "{} messages", scenario.sent - sent);
     let [first, .., joiner] = &scenario.actors[..] else { unreachable!() };
@@ -52,6 +57,23 @@ fn joiner_gets_decided_values_without_rounds() {
         let original = &first.disk[id];
         assert_eq!((copy.accepted, &copy.value), (original.accepted, &original.value));
     }
+}
+
+#[test]
+fn writes_succeed_before_the_rescan_is_listed_and_only_its_own_list_ends_it() {
+    let mut scenario = before_join();
+    let configuration = |it: &Scenario| it.actors[0].state.clone().unwrap().configuration;
+    let (earlier, before) = (configuration(&scenario), scenario.held(0).map(|it| it.version()));
+    scenario.delays_rescan_lists = true;
+    join(&mut scenario);
+    scenario.client(0, put(2));
+    scenario.list_rescan(0, &earlier);
+    scenario.deliver_all();
+    assert!(scenario.held(3).map(|it| it.version()) > before && scenario.rescanned.is_empty());
+    let joint = configuration(&scenario);
+    ALL.into_iter().for_each(|n| scenario.list_rescan(n, &joint));
+    scenario.deliver_all();
+    assert_eq!((scenario.rescanned.len(), scenario.verdict()), (4, Verdict::Linearizable));
 }
 
 #[test]

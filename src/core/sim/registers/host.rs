@@ -279,14 +279,17 @@ impl World {
         }
         self.oracle.on_persisted(&job);
         machine.apply(&job, no_purge, self.bugs.boots);
-        let event = match job {
-            Job::Persist(ticket, ..) => RegisterEvent::Persisted { ticket },
+        match job {
+            Job::Persist(ticket, ..) => self.step(n, RegisterEvent::Persisted { ticket }),
             Job::InstallConfiguration(state) => {
-                let rescan = machine.to_rescan(&state.configuration);
-                RegisterEvent::ConfigurationInstalled { epoch: state.configuration.epoch, rescan }
+                let (epoch, ids) =
+                    (state.configuration.epoch, machine.to_rescan(&state.configuration));
+                self.step(n, RegisterEvent::ConfigurationInstalled { epoch });
+                if state.configuration.is_joint() {
+                    self.step(n, RegisterEvent::RescanListed { epoch, ids });
+                }
             }
-        };
-        self.step(n, event);
+        }
     }
 
     fn enqueue_job(&mut self, n: usize, job: Job) {

@@ -120,6 +120,8 @@ pub struct Scenario {
     /// Planted runtime bug: a node does not delete the registers of which it is no longer a
     /// replica.
     pub no_purge: bool,
+    /// Whether the test calls [`Self::list_rescan`] itself.
+    pub delays_rescan_lists: bool,
     options: RegisterOptions,
     next_op: OpId,
     history: History,
@@ -187,6 +189,7 @@ impl Scenario {
             wall_s: 1_000,
             ahead_s: BTreeMap::new(),
             no_purge: false,
+            delays_rescan_lists: false,
             options,
             next_op: 0,
             history: History::default(),
@@ -244,6 +247,13 @@ impl Scenario {
         self.step(n, RegisterEvent::Configured { chain: self.chain.clone() });
     }
 
+    pub fn list_rescan(&mut self, n: usize, configuration: &Configuration) {
+        let held = self.actors[n].disk.iter().filter(|(_, held)| held.accepted > Ballot::NONE);
+        let ids =
+            held.map(|(id, _)| id.clone()).filter(|id| is_rescanned(id, configuration)).collect();
+        self.step(n, RegisterEvent::RescanListed { epoch: configuration.epoch, ids });
+    }
+
     pub fn step(&mut self, n: usize, event: RegisterEvent) {
         let ahead_s = self.ahead_s.get(&n).copied().unwrap_or_default();
         let now = Now {
@@ -299,16 +309,11 @@ impl Scenario {
                 if !configuration.is_joint() && !self.no_purge {
                     actor.disk.retain(|id, _| is_replica(node(n), id, &configuration));
                 }
-                let held = actor.disk.iter().filter(|(_, held)| held.accepted > Ballot::NONE);
-                let held = held.map(|(id, _)| id.clone());
-                let is_joint = configuration.is_joint();
-                let rescan =
-                    held.filter(|id| is_joint && is_rescanned(id, &configuration)).collect();
                 actor.state = Some(state);
-                self.step(
-                    n,
-                    RegisterEvent::ConfigurationInstalled { epoch: configuration.epoch, rescan },
-                );
+                self.step(n, RegisterEvent::ConfigurationInstalled { epoch: configuration.epoch });
+                if configuration.is_joint() && !self.delays_rescan_lists {
+                    self.list_rescan(n, &configuration);
+                }
             }
             RegisterEffect::Send { to, message, .. } => {
                 self.sent += 1;

@@ -141,7 +141,7 @@ impl World {
             RegisterEffect::InstallConfiguration { state } => {
                 let epoch = state.configuration.epoch;
                 self.nodes[n].state = Some(state);
-                RegisterEvent::ConfigurationInstalled { epoch, rescan: Vec::new() }
+                RegisterEvent::ConfigurationInstalled { epoch }
             }
             RegisterEffect::Persist { ticket, state, writes, .. } => {
                 self.nodes[n].state = state.or(self.nodes[n].state.take());
