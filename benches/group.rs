@@ -10,7 +10,11 @@ mod peers;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
@@ -31,7 +35,7 @@ use support::{
     args::{RowArgs, record_failure},
     processor::Usage,
     server::{Kind, Server},
-    stats::{pass_label, short, table},
+    stats::{Spread, pass_label, short, table},
 };
 
 const SIZES: [usize; 2] = [100, 1024];
@@ -66,6 +70,12 @@ struct Flags {
     /// the first (etcd: the leader).
     #[arg(long)]
     spread: bool,
+    /// An older `nomad` binary. The safe and fast rows measure it instead of Redis and NATS.
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
+    /// Write a plot of the ratios to this SVG file.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
 }
 
 impl Flags {
@@ -86,9 +96,17 @@ impl Flags {
     }
 
     fn replacements(&self) -> Vec<Replacement> {
-        let few = Replacement { objects: 1_000, is_notified: true, seconds_max: 2.0 };
+        let few =
+            Replacement { objects: 1_000, is_notified: true, is_join: false, seconds_max: 2.0 };
         let objects = self.common.objects(20_000, 1_000);
-        vec![few, Replacement { objects, is_notified: false, seconds_max: 60.0 }]
+        let timeout =
+            Replacement { objects, is_notified: false, is_join: false, seconds_max: 60.0 };
+        let objects = self.common.objects(200_000, 2_000);
+        vec![
+            few,
+            timeout,
+            Replacement { objects, is_notified: false, is_join: true, seconds_max: 20.0 },
+        ]
     }
 }
 
@@ -117,7 +135,10 @@ fn main() -> ExitCode {
 
 async fn bench(flags: Flags) -> Result<()> {
     let (all, only) = (rows(flags.concurrencies()), &flags.common.only);
-    let rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
+    let mut rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
+    if flags.before.is_some() {
+        rows.iter_mut().for_each(Row::compare_with_before);
+    }
     let mut replacements = flags.replacements();
     replacements.retain(|replacement| replacement.name().contains(only));
     let [has_round_trips, has_growth] =
@@ -166,7 +187,9 @@ async fn bench(flags: Flags) -> Result<()> {
             Err(error) => record_failure(&mut report.failures, &name, &error),
         }
     }
-    flags.common.print(&report, render_text, &report.failures)
+    flags.common.print(&report, render_text, &report.failures)?;
+    let Some(file) = &flags.plot else { return Ok(()) };
+    std::fs::write(file, peers::plot::svg(&report.rows)).with_context(|| file.display().to_string())
 }
 
 /// Starts once each system that the rows need, and measures all rows on them.
@@ -174,8 +197,13 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
     let programs = Programs::in_dir(&flags.common.peers);
     let is_needed = |subject| rows.iter().any(|row| row.needs(subject));
     let group = Nodes::start(3, dir).await.context("starting a group")?;
-    let (secure, single, etcd, redis, nats) = Default::default();
-    let mut systems = Systems { group, secure, single, etcd, redis, nats, spread: flags.spread };
+    let (secure, before, single, etcd, redis, nats) = Default::default();
+    let mut systems =
+        Systems { group, secure, before, single, etcd, redis, nats, spread: flags.spread };
+    if let Some(binary) = &flags.before {
+        let before = Nodes::start_binary(3, &subdir(dir, "before")?, binary).await;
+        systems.before = Some(before.context("starting the older binary")?);
+    }
     if is_needed(Subject::Etcd) {
         systems.etcd =
             Etcd::start(&programs, dir, Duration::ZERO).await.context("starting etcd")?;
@@ -275,6 +303,7 @@ fn speed_table(rows: &[&RowResult]) -> String {
         "target",
         "aim",
         "",
+        "to before",
         "redis/s",
         "nats/s",
         "p50 µs",
@@ -314,6 +343,7 @@ fn row_cells(row: &RowResult) -> Vec<String> {
         format!("{:.2}", row.target),
         row.aim.map_or_else(dash, |aim| format!("{aim:.2}")),
         row.pass.map_or_else(dash, |pass| pass_label(pass).to_owned()),
+        row.before_ratio.map_or_else(dash, Spread::ratio_text),
         show(of(Subject::Redis), |it| it.per_second.median),
         show(of(Subject::Nats), |it| it.per_second.median),
         show(own, |it| it.p50_us.median),

@@ -8,7 +8,7 @@
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
 
-use std::{process::ExitCode, time::Duration};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
@@ -20,7 +20,7 @@ use support::{
     baseline::Baseline,
     counters::Counters,
     processor::{Meter, Usage},
-    server::{Kind, Server},
+    server::{Kind, NodeOptions, Server},
     stats::{Spread, pass_label, short, table},
 };
 
@@ -37,6 +37,9 @@ struct Flags {
     /// Only the rows whose name contains this.
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
+    /// An older `nomad` binary, which each row measures too.
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
     /// Three rounds of one second: a smoke test, not a result.
     #[arg(long)]
     quick: bool,
@@ -138,6 +141,8 @@ struct RowResult {
     ratio: f64,
     /// Spread of the per-round ratios.
     ratio_spread: Spread,
+    /// The throughput relative to the older binary's, round by round.
+    before_ratio: Option<Spread>,
     target: f64,
     pass: bool,
     subject: Stats,
@@ -206,7 +211,15 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     let kinds = [Some(node), Some(Kind::Baseline(row.baseline)), row.beside.map(Kind::Baseline)];
     let mut subjects = Vec::new();
     for kind in kinds.into_iter().flatten() {
-        subjects.push(prepare(row, kind, flags).await?);
+        subjects.push(prepare(row, Server::start(kind, &flags.common.scratch)?, flags).await?);
+    }
+    if let Some(binary) = &flags.before {
+        let binary = Some(binary.canonicalize().with_context(|| binary.display().to_string())?);
+        let server = Server::start_node_with(
+            NodeOptions { binary, is_earth: false },
+            &flags.common.scratch,
+        )?;
+        subjects.push(prepare(row, server, flags).await?);
     }
     for round in 0..flags.rounds() {
         // Alternate the order: A B B A A B ...
@@ -228,6 +241,9 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     for subject in &mut subjects {
         stats.push(subject.stats(row).await?);
     }
+    let before = stats.pop_if(|_| flags.before.is_some());
+    let before_ratio =
+        stats.first().zip(before).map(|(own, it)| Spread::of_ratios(&own.runs, &it.runs));
     if row.mix.get > 0 {
         for (stats, subject) in stats.iter_mut().zip(&subjects) {
             stats.allocations_per_get = Some(count_allocations(row, subject, flags).await?);
@@ -235,7 +251,8 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     }
     let mut stats = stats.into_iter();
     let (subject, baseline) = (stats.next(), stats.next());
-    Ok(result(row, subject.context("no subject")?, baseline.context("no baseline")?, stats.next()))
+    let (subject, baseline) = subject.zip(baseline).context("no baseline")?;
+    Ok(RowResult { before_ratio, ..result(row, subject, baseline, stats.next()) })
 }
 
 /// Counts allocations per get, in separate processes because counting slows the server.
@@ -256,9 +273,9 @@ fn stores_objects(kind: Kind) -> bool {
     !matches!(kind, Kind::Baseline(Baseline::BareWarp | Baseline::BareTonic))
 }
 
-/// Starts a server for a row and fills it when the row reads.
-async fn prepare(row: &Row, kind: Kind, flags: &Flags) -> Result<Subject> {
-    let mut server = Server::start(kind, &flags.common.scratch)?;
+/// Fills a server if the row reads.
+async fn prepare(row: &Row, mut server: Server, flags: &Flags) -> Result<Subject> {
+    let kind = server.kind();
     let target = if row.is_rest { server.rest_target()? } else { server.grpc_target()? };
     let plan = BenchPlan {
         mix: row.mix,
@@ -303,12 +320,21 @@ impl Subject {
 fn result(row: &Row, subject: Stats, baseline: Stats, beside: Option<Stats>) -> RowResult {
     let ratio_of = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
     let ratio = ratio_of(subject.per_second.median, baseline.per_second.median);
-    let pairs = subject.runs.iter().zip(&baseline.runs);
-    let ratio_spread = Spread::of(pairs.map(|(a, b)| ratio_of(*a, *b)));
+    let ratio_spread = Spread::of_ratios(&subject.runs, &baseline.runs);
     let is_clean = subject.errors == 0 && baseline.errors == 0;
     let pass = ratio >= row.target && is_clean;
     let (name, target) = (row.name.clone(), row.target);
-    RowResult { name, ratio, ratio_spread, target, pass, subject, baseline, beside }
+    RowResult {
+        name,
+        ratio,
+        ratio_spread,
+        before_ratio: None,
+        target,
+        pass,
+        subject,
+        baseline,
+        beside,
+    }
 }
 
 fn text(report: &RatioReport) -> String {
@@ -325,6 +351,7 @@ fn text(report: &RatioReport) -> String {
         "rounds",
         "target",
         "",
+        "to before",
         "p99 µs",
         "of baseline",
         "fsyncs/put",
@@ -350,6 +377,7 @@ fn text(report: &RatioReport) -> String {
             format!("{:.2}-{:.2}", row.ratio_spread.min, row.ratio_spread.max),
             format!("{:.2}", row.target),
             pass_label(row.pass).to_owned(),
+            row.before_ratio.map_or_else(|| "-".to_owned(), Spread::ratio_text),
             format!("{:.0}", node.p99_us.median),
             format!("{:.0}", baseline.p99_us.median),
             count(node.fsyncs_per_put),

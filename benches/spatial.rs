@@ -100,8 +100,8 @@ const ROWS: [Row; 6] = [
     Row { name: "nearest-64", kind: Kind::Nearest, connections: 64, target: 1.0, aim: Some(1.5) },
     Row { name: "radius-1", kind: Kind::Radius, connections: 1, target: 0.6, aim: None },
     Row { name: "radius-64", kind: Kind::Radius, connections: 64, target: 1.0, aim: Some(1.5) },
-    Row { name: "move-1", kind: Kind::Move, connections: 1, target: 0.5, aim: None },
-    Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.4, aim: Some(0.6) },
+    Row { name: "move-1", kind: Kind::Move, connections: 1, target: 0.8, aim: None },
+    Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.6, aim: None },
 ];
 
 /// The measurements of one system.

@@ -9,6 +9,7 @@ pub mod load;
 pub mod nats;
 pub mod nodes;
 mod pipeline;
+pub mod plot;
 pub mod recovery;
 pub mod redis;
 pub mod round_trips;

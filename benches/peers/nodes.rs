@@ -74,6 +74,7 @@ pub struct Node {
 
 /// A group of nodes.
 pub struct Nodes {
+    binary: PathBuf,
     dir: PathBuf,
     network: String,
     bootstrap: String,
@@ -117,6 +118,12 @@ impl Nodes {
         Self { delay, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
     }
 
+    /// Like [`start`](Self::start), with another binary.
+    pub async fn start_binary(count: usize, dir: &Path, binary: &Path) -> Result<Self> {
+        let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
+        Self { binary, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
+    }
+
     /// Stops the nodes and returns their total number of allocations.
     pub fn end(self) -> Result<u64> {
         let end = |node: Node| {
@@ -133,6 +140,7 @@ impl Nodes {
     /// Returns a network without nodes. Those that are added form groups of `group_size`.
     pub fn empty(group_size: usize, dir: &Path) -> Result<Self> {
         Ok(Self {
+            binary: node_binary().into(),
             dir: dir.to_owned(),
             network: format!("bench-{}-{}", std::process::id(), free_port()?),
             bootstrap: format!("127.0.0.1:{}", free_port()?),
@@ -158,7 +166,7 @@ impl Nodes {
     pub fn add(&mut self) -> Result<()> {
         let name = format!("node-{}", self.started);
         let dir = subdir(&self.dir, &name)?;
-        let mut command = Command::new(node_binary());
+        let mut command = Command::new(&self.binary);
         command.arg("start").arg("--data-dir").arg("data");
         // Keep the caller's environment from configuring the node.
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));

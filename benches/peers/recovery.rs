@@ -40,6 +40,8 @@ pub struct Replacement {
     /// Whether the old member is removed explicitly. Otherwise the group waits for `REMOVE_AFTER`.
     #[serde(rename = "isTold")]
     pub is_notified: bool,
+    /// Whether no member is lost: a third one joins a group of two.
+    pub is_join: bool,
     /// Target time from the failure to full replication.
     pub seconds_max: f64,
 }
@@ -47,6 +49,9 @@ pub struct Replacement {
 impl Replacement {
     /// The row name.
     pub fn name(self) -> String {
+        if self.is_join {
+            return format!("join-{}", self.objects);
+        }
         format!(
             "recovery-{}-{}",
             self.objects,
@@ -56,7 +61,7 @@ impl Replacement {
 
     /// How long the group waits for the old member.
     pub fn wait_seconds(self) -> f64 {
-        if self.is_notified { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
+        if self.is_notified || self.is_join { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
     }
 }
 
@@ -112,11 +117,11 @@ impl Load {
     }
 }
 
-/// Fills a group of three, kills one member permanently, adds a new one, and waits for full
+/// Fills a group, kills one member unless the row is a join, adds a new one, and waits for full
 /// replication.
 pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     let objects = replacement.objects;
-    let mut group = Nodes::start(3, dir).await?;
+    let mut group = Nodes::start(REPLICAS - usize::from(replacement.is_join), dir).await?;
     let fillers = group.clients(64, Mode::Safe, true).await?;
     fill(fillers, SIZE_BYTES, objects).await.context("filling the group")?;
     let clients = |count| group.clients(count, Mode::Safe, false);
@@ -128,9 +133,11 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     }
     load.errors = 0;
     let lost = now();
-    let old = group.kill_permanently(2)?;
-    if replacement.is_notified {
-        group.remove(old).await?;
+    if !replacement.is_join {
+        let old = group.kill_permanently(2)?;
+        if replacement.is_notified {
+            group.remove(old).await?;
+        }
     }
     let mut group = tokio::task::spawn_blocking(move || group.add().map(|()| group)).await??;
     let new = group.nodes.pop().context("no new node")?;
@@ -139,7 +146,10 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     loop {
         during.push(load.sample().await?);
         let from = rng.random_range(0..objects);
-        if ledger_is_complete(&rest, from, &new.id).await?
+        // Reading the ledger pauses the load, so it waits until the group has finished its change.
+        let status: Value = serde_json::from_str(&counters::get(&rest, "/nomad/v1/status").await?)?;
+        if status.get("change").is_none_or(Value::is_null)
+            && ledger_is_complete(&rest, from, &new.id).await?
             && whole_ledger_is_complete(&rest, objects, &new.id).await?
         {
             break;

@@ -30,6 +30,8 @@ pub struct Systems {
     pub group: Nodes,
     /// A group with TLS and tokens.
     pub secure: Option<Nodes>,
+    /// A group of an older binary.
+    pub before: Option<Nodes>,
     pub single: Option<Server>,
     pub etcd: Option<Etcd>,
     pub redis: Option<Redis>,
@@ -54,6 +56,10 @@ pub enum Subject {
     PipelineSafe,
     /// The same in fast mode.
     PipelineFast,
+    /// Three nodes of an older binary, safe mode.
+    BeforeSafe,
+    /// The same in fast mode.
+    BeforeFast,
     /// A single nomad node.
     Single,
     Etcd,
@@ -71,6 +77,8 @@ impl Subject {
             Self::SecureFast => "secure fast",
             Self::PipelineSafe => "pipeline safe",
             Self::PipelineFast => "pipeline fast",
+            Self::BeforeSafe => "before safe",
+            Self::BeforeFast => "before fast",
             Self::Single => "single node",
             Self::Etcd => "etcd",
             Self::Redis => "redis",
@@ -106,6 +114,7 @@ impl Systems {
         match subject {
             Subject::Safe | Subject::Fast | Subject::PipelineSafe | Subject::PipelineFast => true,
             Subject::SecureSafe | Subject::SecureFast => self.secure.is_some(),
+            Subject::BeforeSafe | Subject::BeforeFast => self.before.is_some(),
             Subject::Single => self.single.is_some(),
             Subject::Etcd => self.etcd.is_some(),
             Subject::Redis => self.redis.is_some(),
@@ -120,6 +129,8 @@ impl Systems {
             Subject::Fast | Subject::PipelineFast => Some((&self.group, Mode::Fast)),
             Subject::SecureSafe => Some((self.secure.as_ref()?, Mode::Safe)),
             Subject::SecureFast => Some((self.secure.as_ref()?, Mode::Fast)),
+            Subject::BeforeSafe => Some((self.before.as_ref()?, Mode::Safe)),
+            Subject::BeforeFast => Some((self.before.as_ref()?, Mode::Fast)),
             Subject::Single | Subject::Etcd | Subject::Redis | Subject::Nats => None,
         }
     }
@@ -138,7 +149,12 @@ impl Systems {
         let missing = || format!("{} is not running", subject.name());
         let nodes = |clients: Vec<NodeClient>| clients.into_iter().map(AnyClient::Node).collect();
         Ok(match subject {
-            Subject::Safe | Subject::Fast | Subject::SecureSafe | Subject::SecureFast => {
+            Subject::Safe
+            | Subject::Fast
+            | Subject::SecureSafe
+            | Subject::SecureFast
+            | Subject::BeforeSafe
+            | Subject::BeforeFast => {
                 let (group, mode) = self.group_of(subject).with_context(missing)?;
                 nodes(group.clients(count, mode, self.spread).await?)
             }
@@ -176,7 +192,7 @@ impl Systems {
     /// Prefills every system with the keys that are read and updated.
     pub async fn fill(&self, sizes: &[usize], keys: u64) -> Result<()> {
         use Subject::*;
-        let all = [Safe, SecureSafe, Single, Etcd, Redis, Nats];
+        let all = [Safe, SecureSafe, BeforeSafe, Single, Etcd, Redis, Nats];
         for subject in all.into_iter().filter(|subject| self.has(*subject)) {
             for size in sizes {
                 let clients = self.clients(subject, FILLERS).await?;
@@ -211,6 +227,16 @@ impl Row {
     /// Whether the row measures a subject.
     pub fn needs(&self, subject: Subject) -> bool {
         self.subject == subject || self.baseline == subject || self.references.contains(&subject)
+    }
+
+    /// Replaces the references with an older binary, if every release can run the row.
+    pub fn compare_with_before(&mut self) {
+        self.references = match (self.subject, self.kind) {
+            (_, Kind::Increment | Kind::Transaction) => return,
+            (Subject::Safe, _) => vec![Subject::BeforeSafe],
+            (Subject::Fast, _) => vec![Subject::BeforeFast],
+            _ => return,
+        };
     }
 
     /// Whether the row runs on prefilled systems.
@@ -385,6 +411,8 @@ pub struct RowResult {
     pub ratio: Option<f64>,
     /// Spread of the per-round ratios.
     pub ratio_spread: Spread,
+    /// The throughput relative to the older binary's, round by round.
+    pub before_ratio: Option<Spread>,
     /// The minimum ratio to pass.
     pub target: f64,
     /// The stretch goal for the ratio.
@@ -494,7 +522,9 @@ fn row_result(row: &Row, stats: Vec<Stats>, cost: Cost) -> RowResult {
     let clean = pair.is_some_and(|(a, b)| a.errors + b.errors == 0);
     let pass = ratio.map(|ratio| clean && ratio >= row.target);
     let (name, target, aim) = (row.name.clone(), row.target, row.aim);
-    RowResult { name, ratio, ratio_spread, target, aim, pass, cost, stats }
+    let before = of(row.subject).zip(of(Subject::BeforeSafe).or(of(Subject::BeforeFast)));
+    let before_ratio = before.map(|(own, before)| Spread::of_ratios(&own.runs, &before.runs));
+    RowResult { name, ratio, ratio_spread, before_ratio, target, aim, pass, cost, stats }
 }
 
 /// Counter deltas of the nodes while a row's subject was measured.

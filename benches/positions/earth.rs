@@ -133,7 +133,7 @@ fn ratios(runs: &[RunResult], others: &[RunResult]) -> Spread {
 /// Formats the rows as a table; empty if there are none.
 pub fn text(rows: &[EarthRow]) -> String {
     let Some(EarthRow { rounds, duration_ms, .. }) = rows.first() else { return String::new() };
-    let ratio = |Spread { median, min, max }| format!("{median:.2} ({min:.2}-{max:.2})");
+    let ratio = Spread::ratio_text;
     let head = ["row", "earth/s", "plane/s", "ratio", "target", "", "hits", "plane/before"];
     let mut cells = vec![head.map(str::to_owned).to_vec()];
     cells.extend(rows.iter().map(|row| {

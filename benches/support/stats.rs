@@ -12,6 +12,20 @@ pub struct Spread {
 }
 
 impl Spread {
+    /// The spread of the ratios of two systems, round by round.
+    pub fn of_ratios(runs: &[f64], others: &[f64]) -> Self {
+        Self::of(
+            runs.iter()
+                .zip(others)
+                .map(|(run, other)| if *other > 0.0 { run / other } else { 0.0 }),
+        )
+    }
+
+    /// Formats a ratio with its range.
+    pub fn ratio_text(self) -> String {
+        format!("{:.2} ({:.2}-{:.2})", self.median, self.min, self.max)
+    }
+
     /// All fields are zero if `values` is empty.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Spread {
         let mut sorted: Vec<f64> = values.into_iter().collect();
