@@ -263,7 +263,8 @@ impl RepairSweeper {
     }
 
     fn step(&mut self, cx: &SweeperCx<'_>, event: RepairEvent) {
-        for effect in self.driver.step(cx, event, &()) {
+        let lease = self.args.view.load().lease;
+        for effect in self.driver.step(cx, event, &lease) {
             self.execute(cx, effect);
         }
         self.args.status_cell.set(self.driver.machine().status());

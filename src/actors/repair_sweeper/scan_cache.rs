@@ -6,15 +6,14 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{RepairCompletion, RepairSweeper, SweeperCx, store_reads};
 use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs},
-    repair::{RegisterScan, RepairEvent, RepairResponse, RepairScope, digest::Sum},
+    repair::{
+        RegisterScan, RepairEvent, RepairResponse, RepairScope, SCAN_AGE_US_MAX, digest::Sum,
+    },
     state_machine::{NoResponse, Ticket},
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::Reply;
 
-/// Maximum age of a scan that is reused despite writes. This is safe because each difference is
-/// rechecked before its repair, and a change of the members' liveness ends the reuse.
-const MAX_AGE_US: u64 = 5_000_000;
 /// Maximum waiters for a scan.
 const WAITING_MAX: usize = 256;
 
@@ -77,7 +76,7 @@ impl RepairSweeper {
         let now = cx.system.clock.monotonic();
         let written = writes(&*self.args.store);
         let is_reusable = |last: &&CompletedScan| {
-            let is_fresh = last.writes == written || now.since(last.started_at) < MAX_AGE_US;
+            let is_fresh = last.writes == written || now.since(last.started_at) < SCAN_AGE_US_MAX;
             self.scans.is_valid(last, &scope, &alive) && last.scan.is_ok() && is_fresh
         };
         if let Some(last) = self.scans.last.as_ref().filter(is_reusable) {

@@ -26,6 +26,6 @@ pub use message::{
 };
 pub use scan::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
 pub use scheduler::RepairStatus;
-pub use sweeper::{Expired, RepairEffect, RepairEvent, RepairOptions, Sweeper};
+pub use sweeper::{Expired, RepairEffect, RepairEvent, RepairOptions, SCAN_AGE_US_MAX, Sweeper};
 
 use crate::state_machine::{NoResponse, Now, Ticket};

@@ -26,7 +26,7 @@ const ROUND_BYTES: u64 = 256;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepairStatus {
     /// Whether this node is known to be up to date: all members are alive, each has been compared
-    /// with since it was last unreachable, and no difference remains.
+    /// with since it was last unreachable or this node had no lease, and no difference remains.
     pub is_current: bool,
     /// Start of the current busy period; `None` = idle.
     pub running_since: Option<UnixMs>,

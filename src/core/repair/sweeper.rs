@@ -25,6 +25,10 @@ use crate::{
 /// once.
 const STAGGER_US: u64 = 30_000_000;
 
+/// Maximum age of a scan that is reused despite writes. This is safe because each difference is
+/// rechecked before its repair, and a change of the members' liveness ends the reuse.
+pub const SCAN_AGE_US_MAX: u64 = 5_000_000;
+
 /// Intervals and limits of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RepairOptions {
@@ -143,6 +147,8 @@ pub struct Sweeper {
     pub(super) gc: TombstoneGc,
     pub(super) scheduler: RepairScheduler,
     pub(super) status: RepairStatus,
+    lease: Option<MonotonicUs>,
+    has_lease: bool,
     last_ticket: Ticket,
     pub(super) out: Vec<RepairEffect>,
 }
@@ -150,9 +156,16 @@ pub struct Sweeper {
 impl StateMachine for Sweeper {
     type Event = RepairEvent;
     type Effect = RepairEffect;
-    type Env<'a> = ();
+    /// The end of this node's lease; `None` = unlimited.
+    type Env<'a> = Option<MonotonicUs>;
 
-    fn step(&mut self, now: Now, event: RepairEvent, (): &()) -> Vec<RepairEffect> {
+    fn step(
+        &mut self,
+        now: Now,
+        event: RepairEvent,
+        lease: &Option<MonotonicUs>,
+    ) -> Vec<RepairEffect> {
+        self.follow_lease(now.monotonic, *lease);
         match event {
             RepairEvent::ViewChanged(view) => self.on_view(now, view),
             RepairEvent::Scanned(ticket, scan) => self.on_scanned(now, ticket, scan),
@@ -198,6 +211,8 @@ impl Sweeper {
             gc: TombstoneGc::new(now.plus_us(options.gc_interval_us)),
             scheduler: RepairScheduler::new(options, now),
             status: RepairStatus { retained_tombstones: 0, gc_blocked_by: None, ..before },
+            lease: None,
+            has_lease: true,
             last_ticket: Ticket::default(),
             out: Vec::new(),
         }
@@ -208,8 +223,9 @@ impl Sweeper {
         let found = self.comparison.as_ref().map_or(0, Comparison::candidates);
         let requested =
             self.due.iter().filter(|(node, due)| due.is_requested && self.alive.contains(node));
-        let is_known =
-            |(node, due): (&NodeId, &PeerSchedule)| due.is_known && self.alive.contains(node);
+        let is_known = |(node, due): (&NodeId, &PeerSchedule)| {
+            self.has_lease && due.is_known && self.alive.contains(node)
+        };
         RepairStatus {
             is_current: self.scope.is_some()
                 && self.due.iter().all(is_known)
@@ -237,6 +253,21 @@ impl Sweeper {
         }
         self.expiry.expedite(now);
         self.gc.expedite(now);
+    }
+
+    /// Without a lease, a replica drops all writes although every member may be alive (rule 14). So its
+    /// comparisons are repeated, once no member reuses a scan from before those writes.
+    fn follow_lease(&mut self, now: MonotonicUs, lease: Option<MonotonicUs>) {
+        let is_valid = |lease: Option<MonotonicUs>| lease.is_none_or(|until| now < until);
+        let has_gap = is_valid(lease) && !is_valid(self.lease);
+        (self.lease, self.has_lease) = (lease, is_valid(lease));
+        if has_gap && (self.comparison.is_some() || self.due.values().any(|due| due.is_known)) {
+            self.comparison = None;
+            let at = now.plus_us(SCAN_AGE_US_MAX);
+            for due in self.due.values_mut() {
+                *due = PeerSchedule { at, since: at, is_known: false, ..*due };
+            }
+        }
     }
 
     fn on_view(&mut self, now: Now, view: Option<(RepairScope, BTreeSet<NodeId>)>) {

@@ -148,7 +148,7 @@ impl Net {
         if matches!(event, RepairEvent::Ended(..)) {
             self.in_flight -= 1;
         }
-        let effects = self.members.get_mut(&node).unwrap().sweeper.step(self.now, event, &());
+        let effects = self.members.get_mut(&node).unwrap().sweeper.step(self.now, event, &None);
         for effect in effects {
             self.execute(node, effect);
         }
@@ -593,6 +593,24 @@ fn status_reports_whether_replicas_are_current() {
     assert_eq!(are_current(&net), [true; 2]);
 }
 
+/// Found by seed 14890214132923717756 of the whole-node simulation.
+#[test]
+fn replica_without_a_lease_is_not_current_until_it_has_compared_again() {
+    let mut net = Net::new(9, 3);
+    net.run(60 * S);
+    assert!(net.status(3).is_current);
+    let (now, compared) = (net.now, net.status(3).compared);
+    let sweeper = &mut net.members.get_mut(&node(3)).unwrap().sweeper;
+    assert_eq!(sweeper.step(now, RepairEvent::Tick, &Some(now.monotonic)), []);
+    assert!(!net.status(3).is_current);
+    for other in [1, 2] {
+        net.step(node(3), RepairEvent::Matched(node(other), now.monotonic));
+    }
+    assert!(!net.status(3).is_current, "the lease is back, but the others may have used old scans");
+    net.run(10 * S);
+    assert_eq!((net.status(3).is_current, net.status(3).compared), (true, compared + 2));
+}
+
 #[test]
 fn one_comparison_makes_both_members_current() {
     let mut net = Net::new(9, 3);
@@ -621,7 +639,7 @@ fn epoch_change_cancels_queued_purges() {
     later.monotonic.0 += options().gc_interval_us;
     let alive: BTreeSet<_> = scope.members.clone();
     sweeper.due.clear();
-    let effects = sweeper.step(later, RepairEvent::Tick, &());
+    let effects = sweeper.step(later, RepairEvent::Tick, &None);
     let scanned = effects.iter().find_map(|effect| match effect {
         RepairEffect::Scan { ticket, .. } => Some(*ticket),
         _ => None,
@@ -629,7 +647,7 @@ fn epoch_change_cancels_queued_purges() {
     let candidates = (0..20)
         .map(|n| GcCandidate { id: id(&format!("o{n}")), version: Version { time: 5, node: 1 } });
     let scan = RegisterScan { gc_candidates: candidates.collect(), ..RegisterScan::default() };
-    let asked = sweeper.step(later, RepairEvent::Scanned(scanned.unwrap(), Ok(scan)), &());
+    let asked = sweeper.step(later, RepairEvent::Scanned(scanned.unwrap(), Ok(scan)), &None);
     let promised = Version { time: 9, node: 0 };
     let mut effects = Vec::new();
     for effect in asked {
@@ -638,10 +656,10 @@ fn epoch_change_cancels_queued_purges() {
                 .step(
                     later,
                     RepairEvent::Response(ticket, Ok(RepairResponse::Watermark(promised))),
-                    &(),
+                    &None,
                 ),
             RepairEffect::Watermark { ticket } => {
-                sweeper.step(later, RepairEvent::Watermark(ticket, Ok(promised)), &())
+                sweeper.step(later, RepairEvent::Watermark(ticket, Ok(promised)), &None)
             }
             _ => continue,
         };
@@ -657,7 +675,7 @@ fn epoch_change_cancels_queued_purges() {
     sweeper.step(
         later,
         RepairEvent::ViewChanged(Some((RepairScope { epoch: 2, ..scope }, alive))),
-        &(),
+        &None,
     );
     let mut next = Vec::new();
     for effect in effects {
@@ -665,7 +683,7 @@ fn epoch_change_cancels_queued_purges() {
             next.extend(sweeper.step(
                 later,
                 RepairEvent::Ended(ticket, RegisterOutcome::Done),
-                &(),
+                &None,
             ));
         }
     }
@@ -711,14 +729,14 @@ fn invalid_responses_only_interrupt_comparison() {
         let mut now = net.now;
         now.monotonic.0 += 2 * S;
         let sweeper = &mut net.members.get_mut(&node(1)).unwrap().sweeper;
-        let effects = sweeper.step(now, RepairEvent::Tick, &());
+        let effects = sweeper.step(now, RepairEvent::Tick, &None);
         let Some(RepairEffect::Scan { ticket, scope, alive }) = effects.last().cloned() else {
             panic!("{effects:?}")
         };
         let scan = RegisterScan::run(&scope, &alive, |shard, after, limit| {
             read(&Store::new(), shard, after, limit)
         });
-        let effects = sweeper.step(now, RepairEvent::Scanned(ticket, scan), &());
+        let effects = sweeper.step(now, RepairEvent::Scanned(ticket, scan), &None);
         let ask = |effects: &[RepairEffect]| {
             effects.iter().find_map(|effect| match effect {
                 RepairEffect::Ask { ticket, .. } => Some(*ticket),
@@ -726,9 +744,9 @@ fn invalid_responses_only_interrupt_comparison() {
             })
         };
         let effects =
-            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(first)), &());
+            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(first)), &None);
         if let Some(second) = second {
-            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(second)), &());
+            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(second)), &None);
         }
         let status = sweeper.status();
         assert_eq!((status.interrupted, status.comparing, status.left), (1, None, 0));
