@@ -493,10 +493,13 @@ pub async fn measure(
 }
 
 /// Counts allocations per get, in a separate group because counting slows the nodes. `None` if the
-/// row has no gets, or is about security.
+/// row is not one of plain gets by 16 clients.
 pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>> {
     const KEYS: u64 = 100;
-    if row.kind != Kind::Get || !matches!(row.subject, Subject::Safe | Subject::Fast) {
+    if row.kind != Kind::Get
+        || row.concurrency != 16
+        || !matches!(row.subject, Subject::Safe | Subject::Fast)
+    {
         return Ok(None);
     }
     let mode = if row.subject == Subject::Fast { Mode::Fast } else { Mode::Safe };
