@@ -275,6 +275,12 @@ impl World {
                 if let (Some(before), Some(after)) = (before, register) {
                     assert!(before.promised <= after.promised, "{id} promises less than before");
                 }
+                if let (Some(Register { value: Value::Tombstone(it), .. }), None) =
+                    (before, register)
+                {
+                    let last = self.oracle.dropped.entry(id.clone()).or_default();
+                    *last = it.version.max(*last);
+                }
             }
         }
         self.oracle.on_persisted(&job);

@@ -36,6 +36,8 @@ pub struct Oracle {
     /// Fast writes whose only disk was lost. They may or may not have been merged.
     pub maybe_lost: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
     pub purges: BTreeMap<ObjectId, Version>,
+    /// The newest tombstone that a replica has dropped. Its purge may time out before it reports that.
+    pub dropped: BTreeMap<ObjectId, Version>,
     /// Objects whose newest value was lost with the majority of their replicas. No guarantee
     /// applies to them.
     pub broken: BTreeSet<ObjectId>,
@@ -291,7 +293,7 @@ impl Oracle {
             // A tombstone may have been purged without a report.
             return Ok(());
         }
-        let last = found.version().max(self.purges.get(id).copied());
+        let last = found.version().max(self.purges.get(id).max(self.dropped.get(id)).copied());
         if last >= Some(*newest) {
             return Ok(());
         }

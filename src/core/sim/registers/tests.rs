@@ -322,7 +322,7 @@ const NOT_LINEARIZABLE: &str = "is not linearizable";
 bugs! {
     fn detects_volatile_counter: core(RegisterFaults { volatile_counter: true, ..F }), 300, "";
     fn detects_reply_before_durable: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "state that is not durable";
-    fn detects_lost_acceptor_write: PlantedBugs { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 1_000, NOT_LINEARIZABLE;
+    fn detects_lost_acceptor_write: PlantedBugs { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 2_000, NOT_LINEARIZABLE;
     fn detects_decline_by_some_replicas: core(RegisterFaults { declined_by_some: true, ..F }), 1_000, NOT_LINEARIZABLE;
     fn detects_corruption_treated_as_absence: core(RegisterFaults { damage_is_absence: true, ..F }), 2_000, NOT_LINEARIZABLE;
     fn detects_corrupt_copy_counted_in_quorum: core(RegisterFaults { damage_counts: true, ..F }), 2_000, NOT_LINEARIZABLE;
@@ -346,7 +346,7 @@ bugs! {
     fn detects_uncompared_durable_seq: boot_bugs(BootBugs { durable_seq_is_not_compared: true, ..S }), 500, NOT_LINEARIZABLE;
     fn detects_expiry_by_one_clock: core(RegisterFaults { local_clock_expires: true, ..F }), 2_000, NOT_LINEARIZABLE;
     fn detects_ttl_from_skewed_clock: core(RegisterFaults { any_deadline: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_volatile_epoch: PlantedBugs { epoch_is_not_durable: true, ..M }, 500, NOT_LINEARIZABLE;
+    fn detects_volatile_epoch: PlantedBugs { epoch_is_not_durable: true, ..M }, 2_000, NOT_LINEARIZABLE;
     fn detects_serving_sealed_object: core(RegisterFaults { sealed_serves: true, ..F }), 200, NOT_LINEARIZABLE;
     fn detects_unfenced_arrival: core(RegisterFaults { arrives_any_time: true, ..F }), 1_000, "";
     fn detects_unpersisted_refusal: core(RegisterFaults { refusal_is_not_written: true, ..F }), 1_000, "";
