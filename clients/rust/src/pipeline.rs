@@ -135,8 +135,8 @@ impl Pipeline {
         sender: oneshot::Sender<Outcome>,
     ) -> Option<Registration<'a>> {
         let mut state = self.state.lock();
-        let has_room = state.replace_at.is_none() && state.ids.len() < WAITING_MAX;
-        if !has_room || !state.ids.insert(operation.id.clone()) {
+        let has_capacity = state.replace_at.is_none() && state.ids.len() < WAITING_MAX;
+        if !has_capacity || !state.ids.insert(operation.id.clone()) {
             return None;
         }
         state.last_tag += 1;

@@ -37,7 +37,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 55] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 56] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -62,6 +62,7 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 55] = [
     &super::nearby::NEARBY,
     &super::nearby::WITHIN,
     &super::watch::WATCH,
+    &super::pipeline::PIPELINE,
     &super::conflicts::CONFLICTS,
     &super::conflicts::CONFLICT,
     &super::conflicts::LOST,
