@@ -171,20 +171,30 @@ class Transport:
         self._in_flight = 0
         self._uses_pipeline = pipeline
         self._pipelines = Pipelines(self.tls, attempt_timeout / 2)
-        limits = httpx.Limits(max_connections=None, keepalive_expiry=30)
-        self._http = httpx.AsyncClient(
-            verify=self.tls, timeout=None, limits=limits, trust_env=False
-        )
+        self._is_closed = False
+        # A pool serves one request at a time: httpx's cost grows with the square of a pool's size.
+        self._pools: list[httpx.AsyncClient] = []
+        self._idle_pools: list[httpx.AsyncClient] = []
+
+    def _take_pool(self) -> httpx.AsyncClient:
+        if self._idle_pools:
+            return self._idle_pools.pop()
+        limits = httpx.Limits(keepalive_expiry=30)
+        pool = httpx.AsyncClient(verify=self.tls, timeout=None, limits=limits, trust_env=False)
+        self._pools.append(pool)
+        return pool
 
     def deadline(self, timeout: float | None = None) -> float:
         return time.monotonic() + (self._timeout if timeout is None else timeout)
 
     def check_open(self) -> None:
-        if self._http.is_closed:
+        if self._is_closed:
             raise Invalid("the client is closed; create a new one")
 
     async def close(self) -> None:
-        await self._http.aclose()
+        self._is_closed = True
+        for pool in self._pools:
+            await pool.aclose()
         await self._pipelines.close()
 
     async def send(
@@ -298,17 +308,16 @@ class Transport:
             return None
         try:
             result = await pipeline.execute(operation, key, timeout)
-            if result is None:
-                self.check_open()
-                return None
         except NomadError as error:
             raise Failure(error) from None
-        return response_of(node, result)
+        return None if result is None else response_of(node, result)
 
     async def _attempt(
         self, node: str, request: Request, headers: Mapping[str, str], deadline: float
     ) -> Response:
-        is_sent = False
+        if self._is_closed:
+            raise Failure(Invalid("the client is closed; create a new one"))
+        is_sent, pool = False, self._take_pool()
 
         async def trace(step: str, _: object) -> None:
             nonlocal is_sent
@@ -316,7 +325,7 @@ class Transport:
 
         try:
             async with asyncio.timeout(min(self.attempt_timeout, deadline - time.monotonic())):
-                response = await self._http.request(
+                response = await pool.request(
                     request.method,
                     f"{node}/nomad/v1{request.target}",
                     headers={**request.headers, **headers},
@@ -328,6 +337,8 @@ class Transport:
         except (httpx.HTTPError, OSError) as error:
             kind = OutcomeUnknown if is_sent else Unavailable
             raise Failure(kind(describe(node, error))) from None
+        finally:
+            self._idle_pools.append(pool)
         if response.is_success and REQUEST_ID in response.headers:
             if not request.is_operation:
                 return Response(response.headers, response.content)
