@@ -142,15 +142,17 @@ async fn labs_are_isolated_and_cleaned_up() {
     }
     assert!(!reaches(&hosts[0], &other).await && !reaches(&other, &hosts[0]).await);
     hosts[0].name_server(hosts[0].address);
+    // Other tests create namespaces meanwhile.
+    let prefixes = [&here, &there].map(|lab| lab.prefix().to_owned());
     let left = || {
         let of = |dir: &str| std::fs::read_dir(dir).into_iter().flatten().flatten();
-        let prefix = format!("nomad-{}-", std::process::id());
+        let is_own = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
         let names = of("/run/netns").chain(of("/etc/netns")).map(|entry| entry.file_name());
-        names.filter(|name| name.to_string_lossy().starts_with(&prefix)).count()
+        names.filter(|name| is_own(&name.to_string_lossy())).count()
     };
     let before = left();
     drop((here, there));
-    assert!(before >= left() + 6, "{before} namespaces before, {} after", left());
+    assert!(before >= 6 && left() == 0, "{before} namespaces before, {} after", left());
 }
 
 /// The system resolver understands the name server, and its records can change.

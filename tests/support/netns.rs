@@ -55,6 +55,11 @@ impl Lab {
         None
     }
 
+    /// Returns the start of the names of this lab's namespaces.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// Whether `ip` is there, and the kernel lets this user make a namespace, a bridge and a cable.
     fn probe(&self) -> Result<(), String> {
         try_ip("-V").map_err(|error| format!("{error} (install iproute2)"))?;
