@@ -2,16 +2,9 @@
 //! and resolves the intents that its other operations meet. It also sweeps the intents in the local
 //! replicas.
 
-use std::{
-    collections::hash_map::Entry,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 
@@ -117,48 +110,11 @@ pub trait ObjectAccess: TransactionEnv + Send + Sync + 'static {
     fn save_rolled_back(&self, id: ObjectId, locked: LockedObject) -> BoxFuture<'static, bool>;
 }
 
-/// The objects whose replicas may still lack a value that this node has reported as committed.
-#[derive(Debug, Default)]
-pub struct UnappliedObjects {
-    /// Spares most reads the lock.
-    has_any: AtomicBool,
-    /// The number of transactions per object.
-    counts: Mutex<FxHashMap<ObjectId, u32>>,
-}
-
-impl UnappliedObjects {
-    pub fn contains(&self, id: &ObjectId) -> bool {
-        self.has_any.load(SeqCst) && self.counts.lock().contains_key(id)
-    }
-
-    fn update(&self, change: impl FnOnce(&mut FxHashMap<ObjectId, u32>)) {
-        let mut counts = self.counts.lock();
-        change(&mut counts);
-        self.has_any.store(!counts.is_empty(), SeqCst);
-    }
-
-    fn add(&self, ids: Vec<ObjectId>) {
-        self.update(|counts| ids.into_iter().for_each(|id| *counts.entry(id).or_default() += 1));
-    }
-
-    fn remove(&self, ids: Vec<ObjectId>) {
-        self.update(|counts| {
-            for id in ids {
-                match counts.entry(id) {
-                    Entry::Occupied(count) if *count.get() == 1 => drop(count.remove()),
-                    entry => drop(entry.and_modify(|count| *count -= 1)),
-                }
-            }
-        });
-    }
-}
-
 #[derive(Clone)]
 pub struct TransactionsArgs {
     pub objects: Arc<dyn ObjectAccess>,
     pub store: Arc<dyn ObjectStore>,
     pub router: ShardRouter,
-    pub unapplied: Arc<UnappliedObjects>,
     pub status_cell: Arc<StatusCell<TransactionStats>>,
 }
 
@@ -181,7 +137,6 @@ impl Worker for TransactionsActor {
     type Args = TransactionsArgs;
 
     fn start(args: &TransactionsArgs, cx: &TransactionsCx<'_>) -> Result<Self, String> {
-        args.unapplied.update(FxHashMap::clear);
         let options = TransactionOptions::default();
         let mut driver =
             Driver::new(cx, TransactionCoordinator::new(options, args.status_cell.read()));
@@ -294,8 +249,6 @@ impl TransactionsActor {
                     reply.send(outcome);
                 }
             }
-            TransactionEffect::Applying(ids) => self.args.unapplied.add(ids),
-            TransactionEffect::Applied(ids) => self.args.unapplied.remove(ids),
         }
     }
 }

@@ -61,21 +61,24 @@ impl ServiceCall {
         if replicas.is_some() {
             self.register_idempotency_key(self.cx)?;
         }
-        service.writes.await_fast_writes(operations.iter().map(|(id, _)| id)).await;
+        let ids: Vec<_> = operations.iter().map(|(id, _)| id.clone()).collect();
+        service.writes.await_fast_writes(ids.iter()).await;
 
         let start = service.system.clock.monotonic();
         let make = |reply| TransactionsMsg::Begin { operations, reply };
         let asked = service.writes.homes.transactions.ask(self.from, self.cx, make).await;
-        service
-            .latencies
-            .on_write(StorageMode::Safe, service.system.clock.monotonic().since(start));
+        let now = service.system.clock.monotonic();
+        service.latencies.on_write(StorageMode::Safe, now.since(start));
         let result = asked.map_err(ServiceError::of_change)?;
         if matches!(result, Ok(_) | Err(TransactionFailure::Refused { .. })) {
             self.scope = DurabilityScope::Quorum;
         }
         let mut committed = result?;
         self.replicas = replicas;
-        for output in &mut committed.outputs {
+        for (id, output) in ids.into_iter().zip(&mut committed.outputs) {
+            if let OperationOutput::Written(written) = output {
+                service.reads.commits.record(id, *written, now);
+            }
             // The transaction has committed, so a bound that cannot be read hides the position.
             if let OperationOutput::Read(object) = output
                 && self.hide_position(object).await.is_err()

@@ -214,7 +214,6 @@ impl Storage {
             }),
             store: Arc::clone(store),
             router: router.clone(),
-            unapplied: Arc::clone(&homes.unapplied),
             status_cell: Arc::clone(&stats.transactions),
         };
         let transactions_spec =

@@ -71,8 +71,7 @@ impl WritePath {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
         };
-        // A fast write would be evaluated against the value from before this node's transaction.
-        if mode == StorageMode::Safe || is_standalone || self.homes.unapplied.contains(id) {
+        if mode == StorageMode::Safe || is_standalone {
             if change.reads_value() && !change.is_move() && self.has_fast_write(id) {
                 Box::pin(self.await_fast_writes([id].into_iter())).await;
             }
@@ -155,6 +154,21 @@ impl WritePath {
             current => current?,
         };
         let (current_version, is_move) = (current.version(), change.is_move());
+        let now = self.reads.system.clock.monotonic();
+        // A fast write would be evaluated against the value from before this node's transaction.
+        if let Some(write) = self.reads.commits.get(id, now)
+            && !write.is_visible(current_version, current.object().is_some())
+        {
+            let outcome = Box::pin(self.write_safe(from, cx, id, change)).await?;
+            if let Ok(written) = outcome.0 {
+                // The replicas that lag lack this write, too.
+                if !is_move {
+                    self.reads.commits.supersede(id, written);
+                }
+                guard.into_iter().for_each(|guard| guard.complete(written));
+            }
+            return Ok(outcome);
+        }
         let make = |reply| OutboxMsg::Put { id: id.clone(), change, current, reply };
         let ended = self.outbox.ask(from, cx, make).await??;
         if let Ok(written) = &ended

@@ -97,11 +97,6 @@ pub enum TransactionEffect {
     Complete { op: OpId, result: Result<Committed, TransactionFailure> },
     /// Respond to a single operation's caller.
     Resume { op: OpId, outcome: WaitOutcome },
-    /// A transaction is committed, and its values for these objects are being applied. Precedes its
-    /// `Complete`.
-    Applying(Vec<ObjectId>),
-    /// The attempt to apply them has ended.
-    Applied(Vec<ObjectId>),
 }
 
 /// The reason why a transaction has not committed, or is not known to have.

@@ -151,10 +151,6 @@ impl Run {
         self.has_waited && self.transaction.is_none()
     }
 
-    fn written_ids(&self) -> Vec<ObjectId> {
-        self.objects.iter().filter(|it| it.is_written()).map(|it| it.id.clone()).collect()
-    }
-
     /// Returns whether the job has ended.
     pub fn step(&mut self, cx: &mut JobContext<'_>, tag: usize, input: JobInput) -> bool {
         match (input, self.phase) {
@@ -181,10 +177,7 @@ impl Run {
                 WaitOutcome::Retry | WaitOutcome::Read(_) => self.lock(cx, tag),
             },
             (JobInput::Ended(JobEnd::Done), Phase::Release) => self.end_attempt(cx),
-            (JobInput::Ended(JobEnd::Done), Phase::Apply) => {
-                cx.out.push(TransactionEffect::Applied(self.written_ids()));
-                self.phase = Phase::Idle;
-            }
+            (JobInput::Ended(JobEnd::Done), Phase::Apply) => self.phase = Phase::Idle,
             _ => {}
         }
         self.phase == Phase::Idle && self.caller.is_none()
@@ -377,7 +370,6 @@ impl Run {
 
     fn apply(&mut self, cx: &mut JobContext<'_>) {
         let Some(transaction) = self.transaction.clone() else { return };
-        cx.out.push(TransactionEffect::Applying(self.written_ids()));
         self.respond(cx, Ok(Committed { outputs: self.outputs(), is_replayed: false }));
         cx.request(0, JobRequest::Start(Cleanup::apply(transaction, self.secondary_locks())));
         self.phase = Phase::Apply;

@@ -24,13 +24,9 @@ use self::location_cache::LocationCache;
 pub(crate) use self::overlay_read::{Fallback, RemoteRead};
 use super::{Provenance, ServiceError, Source};
 use nomad_actors::{
-    homes::HomesMsg,
-    network_table::NetworkHandle,
-    replica_writer::ShardRouter,
-    rpc::group_client::GroupClient,
-    settler::TransferFn,
-    shared::group_view::GroupView,
-    transactions::{TransactionsMsg, UnappliedObjects},
+    homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
+    rpc::group_client::GroupClient, settler::TransferFn, shared::group_view::GroupView,
+    transactions::TransactionsMsg,
 };
 use nomad_core::{
     home::{
@@ -82,7 +78,6 @@ pub struct HomePath {
     pub(super) location_cache: LocationCache,
     /// The actor that deals with intents.
     pub(super) transactions: Address<TransactionsMsg>,
-    pub(super) unapplied: Arc<UnappliedObjects>,
 }
 
 /// The outcome of an operation, and its provenance.
@@ -97,7 +92,7 @@ impl HomePath {
         transactions: Address<TransactionsMsg>,
     ) -> Self {
         let location_cache = LocationCache::new(router.clock());
-        Self { router, view, remote, location_cache, transactions, unapplied: Arc::default() }
+        Self { router, view, remote, location_cache, transactions }
     }
 
     /// Returns the handles to other groups, once the network actors are wired.

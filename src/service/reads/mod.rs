@@ -11,6 +11,7 @@
 mod group_list;
 mod group_read;
 mod quantile;
+mod recent_commits;
 mod remote_read;
 pub(crate) mod session;
 
@@ -19,7 +20,10 @@ use std::{
     time::Duration,
 };
 
-use self::group_read::{AbsenceQuorum, Hedge};
+use self::{
+    group_read::{AbsenceQuorum, Hedge},
+    recent_commits::RecentCommits,
+};
 use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
     repair_sweeper::RepairStatusCell,
@@ -62,6 +66,7 @@ pub struct ReadPath {
     home_hedge: Arc<Hedge>,
     hedges: Arc<AtomicU64>,
     session: SessionGuarantees,
+    pub(crate) commits: Arc<RecentCommits>,
 }
 
 impl ReadPath {
@@ -71,7 +76,7 @@ impl ReadPath {
         (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, home_hedge, hedges, session) = Default::default();
+        let (hedge, home_hedge, hedges, session, commits) = Default::default();
         Self {
             actor,
             store,
@@ -84,11 +89,13 @@ impl ReadPath {
             home_hedge,
             hedges,
             session,
+            commits,
         }
     }
 
     /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.
     pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
+        self.commits.forget(id, self.system.clock.monotonic());
         let view = self.view.load();
         // An object that is replicated elsewhere leaves this node's disk once the outbox has
         // delivered it.
@@ -129,12 +136,6 @@ impl ReadPath {
         {
             return Box::pin(self.read_safe(from, cx, id)).await;
         }
-        if tier == Tier::Group
-            && self.homes.unapplied.contains(id)
-            && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
-        {
-            return Ok(found);
-        }
         let read = LocalRead { tier, id, mode };
         let fetched = match read.read_inline(&self.system, &self.actor, &*self.store, (from, cx)) {
             Err(StoreError::Reopening) => {
@@ -171,6 +172,12 @@ impl ReadPath {
             }
             fetched => fetched,
         };
+        if let Some(write) = self.commits.get(id, now)
+            && !write.is_visible(fetched.version(), matches!(fetched, Fetched::Live(_)))
+            && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
+        {
+            return Ok(found);
+        }
         match fetched {
             Fetched::Live(object) => Ok((Some(object), provenance)),
             Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),

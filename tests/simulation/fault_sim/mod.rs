@@ -10,6 +10,7 @@ mod join;
 mod linearizability;
 mod registers;
 mod setup;
+mod visibility;
 mod watchers;
 
 use std::{collections::BTreeMap, num::NonZero, panic, thread, time::Duration};

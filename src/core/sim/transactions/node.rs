@@ -266,7 +266,6 @@ impl World {
             TransactionEffect::Complete { op, result } => self.on_complete(op as usize, result),
             TransactionEffect::Resume { op, outcome } => self.on_resume(n, op as usize, outcome),
             // These concern only fast reads.
-            TransactionEffect::Applying(_) | TransactionEffect::Applied(_) => {}
         }
     }
 }

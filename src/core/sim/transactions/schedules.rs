@@ -64,8 +64,8 @@ fn contending_transactions_all_commit() {
 
 #[test]
 fn objects_are_writable_within_two_seconds_wherever_their_coordinator_dies() {
-    // Three locks, the commit, the response with its announcement, and three applies.
-    for (effects, seed) in (0..9).flat_map(|effects| (0..12).map(move |seed| (effects, seed))) {
+    // Three locks, the commit, the response, and three applies.
+    for (effects, seed) in (0..8).flat_map(|effects| (0..12).map(move |seed| (effects, seed))) {
         let mut world = calm(seed, PlantedBugs::default());
         let coordinator = seed as usize % 2 * 3;
         world.process(coordinator).death = Some((effects, FOR_GOOD_US));

@@ -1,0 +1,108 @@
+//! What this node's recent transactions have written.
+//!
+//! A transaction responds at its commit, before its values are applied, and is then applied at a majority
+//! that need not include the replica of a fast read. Fast operations compare what they find with these
+//! versions, and use a quorum if it is older.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use hashlink::LruCache;
+use nomad_core::model::{
+    change::Written,
+    object::{ObjectId, Version},
+    time::MonotonicUs,
+};
+use parking_lot::Mutex;
+
+/// The maximum number of objects tracked.
+const CAPACITY: usize = 16_384;
+/// How long a write is tracked. A delete has no version, so the object's next creation looks stale too.
+const RETENTION_US: u64 = 10_000_000;
+
+#[derive(Debug)]
+pub(crate) struct RecentCommits {
+    /// When the last entry expires. Spares a node without transactions the lock.
+    until_us: AtomicU64,
+    /// Each object's last write, and when the entry expires.
+    writes: Mutex<LruCache<ObjectId, (CommittedWrite, MonotonicUs)>>,
+}
+
+/// The version that a transaction has written; `None` = it has deleted the object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CommittedWrite(Option<Version>);
+
+impl CommittedWrite {
+    /// The version never decreases, because a replay reports an old one.
+    fn followed_by(self, written: Written) -> Self {
+        Self(written.version().and_then(|version| Some(version).max(self.0)))
+    }
+
+    /// Returns whether a replica's value, or its tombstone, shows this write or a later one.
+    pub fn is_visible(self, found: Option<Version>, is_live: bool) -> bool {
+        if self.0.is_some() { found >= self.0 } else { !is_live }
+    }
+}
+
+impl Default for RecentCommits {
+    fn default() -> Self {
+        Self { until_us: AtomicU64::new(0), writes: Mutex::new(LruCache::new(CAPACITY)) }
+    }
+}
+
+impl RecentCommits {
+    pub fn record(&self, id: ObjectId, written: Written, now: MonotonicUs) {
+        let (mut writes, until) = (self.writes.lock(), now.plus_us(RETENTION_US));
+        let before = writes.peek(&id).map_or(CommittedWrite(None), |(write, _)| *write);
+        writes.insert(id, (before.followed_by(written), until));
+        self.until_us.fetch_max(until.0, SeqCst);
+    }
+
+    /// Replaces an entry's write by a fast one that has run as a safe one. The entry keeps its expiry.
+    pub fn supersede(&self, id: &ObjectId, written: Written) {
+        if let Some((write, _)) = self.writes.lock().peek_mut(id) {
+            *write = write.followed_by(written);
+        }
+    }
+
+    pub fn get(&self, id: &ObjectId, now: MonotonicUs) -> Option<CommittedWrite> {
+        if self.is_empty(now) {
+            return None;
+        }
+        self.writes.lock().peek(id).filter(|(_, until)| now < *until).map(|(write, _)| *write)
+    }
+
+    /// Forgets an object after a fast write, which a quorum does not show yet.
+    pub fn forget(&self, id: &ObjectId, now: MonotonicUs) {
+        if !self.is_empty(now) {
+            self.writes.lock().remove(id);
+        }
+    }
+
+    fn is_empty(&self, now: MonotonicUs) -> bool {
+        now.0 >= self.until_us.load(SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requires_the_last_write_until_it_expires_or_is_forgotten() {
+        let (commits, id) = (RecentCommits::default(), ObjectId::parse("a").unwrap());
+        let ([old, new], now) = ([1, 2].map(|time| Version { time, node: 1 }), MonotonicUs(5));
+        for version in [new, old] {
+            commits.record(id.clone(), Written::Stored { version, created: false }, now);
+        }
+        let put = commits.get(&id, now).unwrap();
+        assert!(put.is_visible(Some(new), true) && put.is_visible(Some(new), false));
+        assert!(!put.is_visible(Some(old), true) && !put.is_visible(None, false));
+
+        commits.supersede(&id, Written::Removed);
+        let delete = commits.get(&id, now).unwrap();
+        assert!(delete.is_visible(None, false) && !delete.is_visible(Some(new), true));
+        assert_eq!(commits.get(&id, now.plus_us(RETENTION_US)), None);
+        commits.forget(&id, now);
+        assert_eq!(commits.get(&id, now), None);
+    }
+}
