@@ -161,14 +161,15 @@ impl RepairScheduler {
         }
     }
 
+    /// Returns the reason of a round that has failed for the last time.
     pub fn on_ended(
         &mut self,
         now: Now,
         ticket: Ticket,
         ended: &RegisterOutcome,
         status: &mut super::RepairStatus,
-    ) {
-        let Some(mut task) = self.in_flight.remove(&ticket) else { return };
+    ) -> Option<Reason> {
+        let mut task = self.in_flight.remove(&ticket)?;
         if *ended == RegisterOutcome::Done {
             self.drop_one(task.reason);
             match task.reason {
@@ -179,13 +180,13 @@ impl RepairScheduler {
                 Reason::Expired => status.expired += 1,
                 Reason::Tombstone => status.purged += 1,
             }
-            return;
+            return None;
         }
         task.tries += 1;
         if task.tries >= TRIES_MAX {
             self.drop_one(task.reason);
             status.failed += 1;
-            return;
+            return Some(task.reason);
         }
         let at = now.monotonic.plus_us(backoff::exponential(
             RETRY_US,
@@ -193,6 +194,7 @@ impl RepairScheduler {
             RETRY_US << TRIES_MAX,
         ));
         self.retries.insert((at, ticket), task);
+        None
     }
 
     fn refill(&mut self, now: MonotonicUs) {

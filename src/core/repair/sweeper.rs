@@ -179,7 +179,13 @@ impl StateMachine for Sweeper {
                 self.on_own_watermark(now, ticket, watermark)
             }
             RepairEvent::Ended(ticket, ended) => {
-                self.scheduler.on_ended(now, ticket, &ended, &mut self.status);
+                let given_up = self.scheduler.on_ended(now, ticket, &ended, &mut self.status);
+                if given_up == Some(Reason::Differs) {
+                    // The difference remains until a later comparison finds it.
+                    for due in self.due.values_mut() {
+                        *due = PeerSchedule { since: now.monotonic, is_known: false, ..*due };
+                    }
+                }
             }
             RepairEvent::Tick => {}
         }

@@ -93,6 +93,7 @@ struct Net {
     in_flight_max: u64,
     purged: BTreeMap<ObjectId, Version>,
     injects_failures: bool,
+    fails_rounds: bool,
     /// Each resumed transfer, with the member that resumed it.
     resumed_transfers: Vec<(NodeId, ObjectId)>,
     steps: u64,
@@ -119,6 +120,7 @@ impl Net {
             in_flight_max: 0,
             purged: BTreeMap::new(),
             injects_failures: false,
+            fails_rounds: false,
             resumed_transfers: Vec::new(),
             steps: 0,
         };
@@ -223,7 +225,7 @@ impl Net {
                 self.rounds += 1;
                 self.in_flight += 1;
                 self.in_flight_max = self.in_flight_max.max(self.in_flight);
-                let ended = match (fails, self.down.contains(&at)) {
+                let ended = match (fails || self.fails_rounds, self.down.contains(&at)) {
                     (true, _) => RegisterOutcome::Unknown,
                     (_, true) => RegisterOutcome::NoQuorum { responded: 1, needed: 2 },
                     _ => self.round(&id, operation),
@@ -609,6 +611,20 @@ fn replica_without_a_lease_is_not_current_until_it_has_compared_again() {
     assert!(!net.status(3).is_current, "the lease is back, but the others may have used old scans");
     net.run(10 * S);
     assert_eq!((net.status(3).is_current, net.status(3).compared), (true, compared + 2));
+}
+
+#[test]
+fn replica_is_not_current_after_it_has_given_up_a_repair() {
+    let mut net = Net::new(9, 3);
+    net.write("o", true, None, 1.0);
+    net.members.get_mut(&node(1)).unwrap().store.clear();
+    net.fails_rounds = true;
+    net.run(25 * S);
+    let status = net.status(1);
+    assert!(status.failed > 0 && status.left == 0 && !status.is_current, "{status:?}");
+    net.fails_rounds = false;
+    net.run(3 * options().interval_us);
+    assert!(net.status(1).is_current);
 }
 
 #[test]
