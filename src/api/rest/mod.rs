@@ -72,7 +72,7 @@ use warp::{Filter, Rejection, filters::BoxedFilter, reply::Response};
 
 pub use self::openapi::generate as generate_openapi;
 use self::{
-    request::{RestContext, RestRequest},
+    request::{RestContext, RestRequest, RestState},
     route::{MatchedPath, MethodNotAllowed, RawQuery, RequestHead, RestRoute, UnknownPath},
 };
 use super::{
@@ -101,7 +101,7 @@ pub struct RestEdge {
 }
 
 pub fn edge(backend: Arc<Backend>) -> RestEdge {
-    let shared = RestContext::new(backend);
+    let shared = Arc::new(RestState::new(backend));
     RestEdge { routes: routes(&shared), shared }
 }
 

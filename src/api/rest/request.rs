@@ -48,17 +48,19 @@ pub struct RestRequest {
     caller: Option<Caller>,
 }
 
+/// One reference count for the whole state, because warp clones it for each filter of a request.
+pub type RestContext = Arc<RestState>;
+
 /// State shared by all REST requests.
-#[derive(Clone)]
-pub struct RestContext {
+pub struct RestState {
     pub backend: Arc<Backend>,
     /// Permits for long polls.
-    long_polls: Arc<Semaphore>,
+    long_polls: Semaphore,
     /// One permit per trace step that a response still has to send.
     steps: Arc<Semaphore>,
 }
 
-impl RestContext {
+impl RestState {
     /// Maximum concurrent long polls. They are exempt from `limits.requests`, so without their own
     /// limit they could starve the health probes.
     pub const LONG_POLLS_MAX: usize = 32;
@@ -67,7 +69,7 @@ impl RestContext {
     pub const STEPS_MAX: usize = 20_000;
 
     pub fn new(backend: Arc<Backend>) -> Self {
-        let long_polls = Arc::new(Semaphore::new(Self::LONG_POLLS_MAX));
+        let long_polls = Semaphore::new(Self::LONG_POLLS_MAX);
         Self { backend, long_polls, steps: Arc::new(Semaphore::new(Self::STEPS_MAX)) }
     }
 }
@@ -148,7 +150,7 @@ impl RestRequest {
         self.shared.long_polls.try_acquire().map_err(|_| {
             let detail = format!(
                 "{} requests already wait for trace steps, which is the limit; retry without wait",
-                RestContext::LONG_POLLS_MAX
+                RestState::LONG_POLLS_MAX
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })
@@ -161,7 +163,7 @@ impl RestRequest {
         Arc::clone(&self.shared.steps).try_acquire_many_owned(steps).map_err(|_| {
             let detail = format!(
                 "{} trace steps are being sent to other clients; request fewer, or retry later",
-                RestContext::STEPS_MAX - self.shared.steps.available_permits()
+                RestState::STEPS_MAX - self.shared.steps.available_permits()
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })

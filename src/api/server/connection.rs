@@ -210,19 +210,24 @@ async fn serve_http<E: Edge>(
     ));
     let service = {
         let (timer, upgrade_slot) = (Arc::clone(timer), Arc::clone(&upgrade_slot));
-        let shared = Arc::new(Connection {
+        let connection = Connection {
             remote,
             timer,
             task: task.spawner(),
             upgrade_slot,
             transport,
             is_counted_as_plain: AtomicBool::new(false),
-        });
+        };
+        // A clone of the edge for each request would write to reference counts that all cores share.
+        let shared = Arc::new((connection, edge));
         service_fn(move |mut request: Request<Incoming>| {
-            shared.add_transport(&mut request);
-            let (shared, edge, in_flight) =
-                (Arc::clone(&shared), edge.clone(), InFlightGuard::new(&shared.timer));
-            async move { Ok::<_, Infallible>(handle_request(&shared, &edge, request, in_flight).await) }
+            let (connection, _) = &*shared;
+            connection.add_transport(&mut request);
+            let (shared, in_flight) = (Arc::clone(&shared), InFlightGuard::new(&connection.timer));
+            async move {
+                let (connection, edge) = &*shared;
+                Ok::<_, Infallible>(handle_request(connection, edge, request, in_flight).await)
+            }
         })
     };
     // Connection errors are ignored: requests are recorded where they are handled.
@@ -297,11 +302,11 @@ async fn handle_request<E: Edge>(
     in_flight: InFlightGuard,
 ) -> Response<GuardedBody<E::Body>> {
     let (remote, path) = (&connection.remote, request.uri().path());
+    // These are boxed, so that they do not add to the size of every request's future.
     if edge.is_link(path) {
-        return handle_link(remote, edge, request, in_flight).await;
+        return Box::pin(handle_link(remote, edge, request, in_flight)).await;
     }
     if edge.is_session(path) {
-        // Boxed, so that it does not add to the size of every request's future.
         return Box::pin(handle_session(connection, edge, request, in_flight)).await;
     }
     let is_stream = edge.is_stream(path);
