@@ -50,7 +50,8 @@ convert_unit() {
 stage() {
     if [ -z "$binary" ]; then
         # With --package, the features that only tests need stay off.
-        (cd "$root" && cargo build --locked --release --package nomad --target-dir target)
+        # RUSTFLAGS replaces the flag in .cargo/config.toml, which slows a node.
+        (cd "$root" && RUSTFLAGS=${RUSTFLAGS:-} cargo build --locked --release --package nomad --target-dir target)
         binary=$root/target/release/nomad
     fi
     program=$1/bin/$name share=$1/share
