@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{ErrorKind, NodeService, ServiceError};
-use nomad_core::register::error;
+use nomad_core::{
+    group::view::View,
+    register::error::{self, ReplicationError},
+};
 use nomad_runtime::RequestContext;
 
 impl NodeService {
@@ -37,4 +40,26 @@ impl NodeService {
             self.await_group(cx).await?;
         }
     }
+
+    /// Runs a read that takes this node's replicas for those of its group, and repeats it once if the node
+    /// has switched groups meanwhile: the result would lack the objects of the first group.
+    pub(crate) async fn in_one_group<T, F: Future<Output = Result<T, ServiceError>>>(
+        &self,
+        cx: RequestContext,
+        read: impl Fn() -> F,
+    ) -> Result<T, ServiceError> {
+        for _ in 0..2 {
+            self.await_group(cx).await?;
+            let before = self.view.load_full();
+            let result = read().await?;
+            if group_name(&self.view.load()) == group_name(&before) {
+                return Ok(result);
+            }
+        }
+        Err(ReplicationError::NotReady.into())
+    }
+}
+
+fn group_name(view: &View) -> Option<&str> {
+    view.group().map(|table| table.name.as_str())
 }

@@ -91,14 +91,21 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
-        self.service.await_group(self.cx).await?;
+        let limit = limit.min(self.service.limits.page_size);
+        let query = ListingQuery { prefix: prefix.into(), after: after.map(Into::into), limit };
+        self.service.in_one_group(self.cx, || self.list_once(scope, query.clone())).await
+    }
+
+    async fn list_once(
+        &self,
+        scope: &ListingScope,
+        query: ListingQuery,
+    ) -> Result<ListingPage, ServiceError> {
         let (own, is_federated): (GroupName, _) = {
             let view = self.service.view.load();
             error::ensure_serving(&view)?;
             (view.group().map_or("", |table| &*table.name).into(), view.is_federated())
         };
-        let limit = limit.min(self.service.limits.page_size);
-        let query = ListingQuery { prefix: prefix.into(), after: after.map(Into::into), limit };
         match scope {
             ListingScope::Network if is_federated => {
                 Box::pin(self.list_network(&own, visible(query))).await

@@ -125,6 +125,15 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
+        self.service.in_one_group(self.cx, || self.find_once(&query, mode, partial)).await
+    }
+
+    async fn find_once(
+        &self,
+        query: &SpatialQuery,
+        mode: Option<RetrievalMode>,
+        partial: Option<bool>,
+    ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
         let service = &self.service;
         let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
