@@ -125,6 +125,9 @@ impl PublishQueue {
         } else if waiting.stage == Stage::Parked {
             // The value may be small now.
             waiting.stage = Stage::Due(now.plus_us(COALESCE_US));
+        } else if let (Stage::Due(due), Some(_)) = (waiting.stage, changed_at) {
+            // A change does not wait for the backoff of an earlier publication.
+            waiting.stage = Stage::Due(due.min(now.plus_us(COALESCE_US)));
         }
         waiting.cause = waiting.cause.merged(cause);
         waiting.changed_at = earliest(waiting.changed_at, changed_at);
@@ -191,13 +194,14 @@ impl PublishQueue {
         self.insert(id, waiting);
     }
 
-    /// Ends every backoff, because the cause of the failures may be gone.
+    /// Ends every backoff, because the cause of the failures may be gone. The next one is the shortest
+    /// again, or a few seconds of such early attempts would raise it to minutes.
     pub fn retry_all(&mut self, now: MonotonicUs) {
         let soon = now.plus_us(COALESCE_US);
         let late = self.due.iter().filter(|(due, _)| *due > soon);
         for id in late.map(|(_, id)| id.clone()).collect::<Vec<_>>() {
             if let Some(waiting) = self.remove(&id) {
-                self.insert(id, Waiting { stage: Stage::Due(soon), ..waiting });
+                self.insert(id, Waiting { stage: Stage::Due(soon), failures: 0, ..waiting });
             }
         }
     }
@@ -295,6 +299,36 @@ mod tests {
         assert_eq!(queue.take_batch(at(1_800), 9), [committed(1, 900)]);
         queue.finish(at(1_900), id(1), PublishResult::Done, 0);
         assert_eq!((queue.len(), queue.oldest(), queue.next_due()), (0, None, None));
+    }
+
+    fn fail(queue: &mut PublishQueue, now: MonotonicUs) {
+        assert_eq!(queue.take_batch(now, 9).len(), 1);
+        queue.finish(now, id(1), PublishResult::Failed, 0);
+    }
+
+    /// Found by seed 15488963182785507036 of the whole-node simulation.
+    #[test]
+    fn early_retries_do_not_lengthen_the_backoff() {
+        let mut queue = PublishQueue::default();
+        queue.push(at(0), committed(1, 0), Some(UnixMs(0)));
+        for second in 0..8 {
+            queue.retry_all(at(second * 1_000));
+            fail(&mut queue, at(second * 1_000 + 800));
+        }
+        assert!(queue.next_due().unwrap() <= at(12_000), "{:?}", queue.next_due());
+    }
+
+    #[test]
+    fn change_ends_the_backoff() {
+        let (mut queue, mut now) = (PublishQueue::default(), at(0));
+        queue.push(now, committed(1, 0), Some(UnixMs(0)));
+        for _ in 0..8 {
+            now = queue.next_due().unwrap();
+            fail(&mut queue, now);
+        }
+        assert!(queue.next_due() > Some(now.plus_us(30_000_000)));
+        queue.push(now, committed(1, 1), Some(UnixMs(1)));
+        assert_eq!(queue.next_due(), Some(now.plus_us(COALESCE_US)));
     }
 
     /// The notifications of a write and of a later delete may arrive in either order.
