@@ -1,5 +1,7 @@
 //! Forged group adverts from unknown peers neither hide a group nor keep a node from joining it.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use nomad_core::{
     group::{advert::GroupAdvert, founded_name},
@@ -16,6 +18,9 @@ use crate::support::{
 /// Number of forged groups, each with a fresh key, and how many are announced at a time.
 const FORGED: usize = 180;
 const BATCH_SIZE: usize = 20;
+/// Once the adverts have made the real group federate, it waits this long for the silent groups before
+/// it founds a network. A member that joins meanwhile is not ready until then.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns an advert for the liar's own group, with free slots and an address that does not
 /// respond.
@@ -73,7 +78,7 @@ async fn forged_adverts_hide_no_group() {
     let last = hostile().await;
     last.announce(advert(&last, 9.0));
 
-    let newcomer = cluster.builder(Role::Peer).env("NODE_POSITION_X", 9);
+    let newcomer = cluster.builder(Role::Peer).env("NODE_POSITION_X", 9).ready_delay(SILENCE_MAX);
     cluster.add_all([newcomer]).await;
     let now = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     assert_eq!(now.group, view.group);

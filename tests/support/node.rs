@@ -108,9 +108,15 @@ pub struct Builder {
     files_max: Option<u32>,
     netns: NetNamespace,
     credentials: Credentials,
+    ready_delay: Duration,
 }
 
 impl Builder {
+    /// Declares a time for which the protocol may keep the node from becoming ready.
+    pub fn ready_delay(self, ready_delay: Duration) -> Self {
+        Self { ready_delay, ..self }
+    }
+
     /// Sets an environment variable of the node.
     pub fn env(mut self, name: &str, value: impl ToString) -> Self {
         self.env.insert(name.to_owned(), value.to_string());
@@ -189,7 +195,7 @@ impl Builder {
     /// enables it, so that it does not find the nodes of other tests.
     pub fn start(&self) -> Node {
         let mut node = self.spawn();
-        let running = node.output.wait_for_msg("Node running", RESPONSE_TIMEOUT);
+        let running = node.output.wait_for_msg("Node running", RESPONSE_TIMEOUT + self.ready_delay);
         node.running = running.expect("the node did not log its start");
         let address = |name: &str| node.running[name].as_str().unwrap_or_default().to_owned();
         (node.rest, node.peer, node.storage) =
