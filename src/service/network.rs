@@ -71,6 +71,8 @@ impl GroupService for GroupReadRpcHandler {
     type Request = GroupReadRequest;
     type Response = GroupReadResponse;
 
+    const IS_READ_ONLY: bool = true;
+
     fn serve(
         &self,
         _: GroupName,

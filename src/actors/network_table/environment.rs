@@ -48,7 +48,7 @@ impl Environment {
 
     pub fn refresh(&mut self, args: &NetworkTableArgs, now: MonotonicUs) {
         let view = args.own.view.load_full();
-        let is_same_group = view.group().is_some_and(|table| *table.name == *self.group);
+        let is_same_group = view.is_member_of(&self.group);
         if !Arc::ptr_eq(&view, &self.view)
             && let Some(facts) = facts(&view).filter(|_| is_same_group)
         {

@@ -24,6 +24,10 @@ pub trait GroupService: Send + Sync + 'static {
     type Request: DeserializeOwned + Send + 'static;
     type Response: Serialize + Send + 'static;
 
+    /// Whether requests only read the group's objects. If the node leaves the group during such a
+    /// request, the result may lack objects. It is discarded, and the caller asks another member.
+    const IS_READ_ONLY: bool = false;
+
     /// Executes a request. The future is dropped if the caller stops waiting. The error is for
     /// humans and does not tell whether the request took effect.
     fn serve(
@@ -44,10 +48,6 @@ pub struct GroupRpcHandler<S> {
 impl<S: GroupService> GroupRpcHandler<S> {
     pub fn new(own: LocalGroup, service: S) -> Self {
         Self { own, service, authenticated: Mutex::default() }
-    }
-
-    fn is_member_of(&self, group: &str) -> bool {
-        self.own.view.load().group().is_some_and(|table| table.name == group)
     }
 
     /// Verifies the caller's membership proof and responds with this node's.
@@ -74,13 +74,21 @@ impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let response = match codec::decode::<NeighbourRequest<S::Request>>(WIRE_VERSION, &body) {
             Err(reason) => return futures::future::ready(Err(reason)).boxed(),
-            Ok(request) if !self.is_member_of(request.group()) => NeighbourResponse::NotMember,
+            Ok(request) if !self.own.view.load().is_member_of(request.group()) => {
+                NeighbourResponse::NotMember
+            }
             Ok(NeighbourRequest::Introduce { proof, .. }) => self.handshake(from, &proof),
-            Ok(NeighbourRequest::Request { from: group, request, .. }) => {
+            Ok(NeighbourRequest::Request { group: own_group, from: group, request }) => {
                 if self.authenticated.lock().is_member(&from, &group) {
                     let served = self.service.serve(group, trace, request);
-                    let response = served.map(|response| {
-                        codec::encode(WIRE_VERSION, &NeighbourResponse::Response(response?))
+                    let view = S::IS_READ_ONLY.then(|| self.own.view.clone());
+                    let response = served.map(move |result| {
+                        let has_left = view.is_some_and(|it| !it.load().is_member_of(&own_group));
+                        let response = match has_left {
+                            true => NeighbourResponse::NotMember,
+                            false => NeighbourResponse::Response(result?),
+                        };
+                        codec::encode(WIRE_VERSION, &response)
                     });
                     return response.boxed();
                 }

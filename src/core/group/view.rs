@@ -241,6 +241,11 @@ impl View {
         (table.dissolved.is_none() && table.entries.contains_key(&self.this.node)).then_some(table)
     }
 
+    /// Returns whether [`Self::group`] has this name.
+    pub fn is_member_of(&self, group: &str) -> bool {
+        self.group().is_some_and(|table| table.name == group)
+    }
+
     /// Returns whether this node is the only replica of its objects, and so a quorum by itself.
     pub fn is_single_member(&self) -> bool {
         self.group().is_none_or(|table| table.entries.len() == 1)

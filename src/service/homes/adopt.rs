@@ -104,7 +104,7 @@ impl ServiceCall {
     /// Refuses a group that this node knows cannot be declared lost.
     fn check_adoptable(&self, group: &GroupName) -> Result<&RemoteGroups, LossRefusal> {
         let view = self.service.view.load();
-        if view.group().is_some_and(|own| *own.name == **group) {
+        if view.is_member_of(group) {
             return Err(LossRefusal::OwnGroup { group: Arc::clone(group) });
         }
         let is_known = match &self.service.map.network().table {

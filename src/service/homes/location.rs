@@ -85,7 +85,7 @@ impl ServiceCall {
         let Some(home) = location.home.as_ref().map(|home| &home.group) else {
             return Ok(location);
         };
-        location.replicas = match view.group().is_some_and(|table| *table.name == **home) {
+        location.replicas = match view.is_member_of(home) {
             true => self.service.reads.replicas(cx, id).await,
             false => self.remote_replicas(home, id).await,
         };

@@ -126,7 +126,17 @@ impl Paths {
     }
 
     fn is_own(&self, group: &str) -> bool {
-        self.reads.view.load().group().is_some_and(|table| table.name == group)
+        self.reads.view.load().is_member_of(group)
+    }
+
+    /// Reads from this node's `group`. Fails if the node leaves it meanwhile, because the result may
+    /// then lack objects.
+    async fn read_own<T, E>(
+        &self,
+        group: &str,
+        read: impl Future<Output = Result<T, E>>,
+    ) -> Option<T> {
+        read.await.ok().filter(|_| self.is_own(group))
     }
 
     fn context(&self, timeout: Duration) -> RequestContext {
@@ -176,8 +186,8 @@ impl Paths {
         let query = SpatialQuery { prefix, after, ..SpatialQuery::within(area, SPATIAL_PAGE_MAX) };
         let cx = self.context(READ_TIMEOUT);
         let page = if self.is_own(group) {
-            let found =
-                self.reads.query_spatial(&self.from, cx, query, RetrievalMode::Safe).await.ok()?;
+            let read = self.reads.query_spatial(&self.from, cx, query, RetrievalMode::Safe);
+            let found = self.read_own(group, read).await?;
             found.missing.is_none().then_some(found.page)?
         } else {
             let request = GroupSpatialRequest::Find { query, is_safe: true };
@@ -201,7 +211,7 @@ impl Paths {
         let (cx, request) =
             (self.context(READ_TIMEOUT), GroupReadRequest::Objects { query, until: None });
         let response = match self.is_own(group) {
-            true => self.reads.serve(&self.from, cx, request).await.ok()?,
+            true => self.read_own(group, self.reads.serve(&self.from, cx, request)).await?,
             false => self.writes.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
         };
         let GroupReadResponse::Quorum(page) = response else { return None };

@@ -65,6 +65,8 @@ impl GroupService for SpatialRpcHandler {
     type Request = GroupSpatialRequest;
     type Response = GroupSpatialResponse;
 
+    const IS_READ_ONLY: bool = true;
+
     fn serve(
         &self,
         _: GroupName,

@@ -243,3 +243,40 @@ async fn invalid_membership_proof_is_rejected() {
     harness.client.own = local_group(1, 1, 1, credentials(4));
     assert!(harness.is_unreachable().await);
 }
+
+/// Echoes a request as node 2, which switches to another group before it responds.
+struct Migrating<const IS_READ_ONLY: bool>(GroupView);
+
+impl<const IS_READ_ONLY: bool> GroupService for Migrating<IS_READ_ONLY> {
+    type Request = String;
+    type Response = (u8, String);
+
+    const IS_READ_ONLY: bool = IS_READ_ONLY;
+
+    fn serve(
+        &self,
+        _: GroupName,
+        _: TraceContext,
+        request: String,
+    ) -> BoxFuture<'static, Result<(u8, String), String>> {
+        self.0.publish(View::clone(&local_group(2, 4, 2, credentials(4)).view.load()));
+        futures::future::ready(Ok((2, request))).boxed()
+    }
+}
+
+/// Sends a request to node 2 as it migrates, and returns the number of the node that responded.
+async fn ask_migrating_member<const IS_READ_ONLY: bool>() -> Result<u8, GroupCallError> {
+    let harness = Harness::new();
+    let own = local_group(2, 2, 3, credentials(2));
+    let service = Migrating::<IS_READ_ONLY>(own.view.clone());
+    let (links, _) = harness.network.join(node(2), &address(2));
+    links.serve(Service::Home, Arc::new(GroupRpcHandler::new(own, service)));
+    harness.announce(2);
+    harness.ask("x").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_reads_are_repeated_after_member_migrates() {
+    assert_eq!(ask_migrating_member::<true>().await, Ok(3));
+    assert_eq!(ask_migrating_member::<false>().await, Ok(2));
+}
