@@ -29,8 +29,8 @@ use nomad_core::{
         GroupName,
         holder_message::Signed,
         remote_groups::{
-            Contact, MembershipProof, NeighbourRequest, NeighbourResponse, OTHERS_MAX,
-            RemoteContacts,
+            Contact, ContactState, MembershipProof, NeighbourRequest, NeighbourResponse,
+            OTHERS_MAX, RemoteContacts,
         },
     },
     model::node_id::NodeId,
@@ -180,7 +180,7 @@ impl GroupClient {
         let (mut tried, mut has_searched) = (BTreeSet::new(), false);
         let mut reason = "no address of the group is known".to_owned();
         while !self.time_left(cx).is_zero() {
-            let Some((contact, is_proven)) = call.next_contact(&tried) else {
+            let Some((contact, state)) = call.next_contact(&tried) else {
                 if std::mem::replace(&mut has_searched, true) {
                     break;
                 }
@@ -188,7 +188,7 @@ impl GroupClient {
                 continue;
             };
             tried.insert(contact.clone());
-            match call.call_contact(contact, is_proven, body.clone()).await {
+            match call.call_contact(contact, state == ContactState::Verified, body.clone()).await {
                 Err(GroupCallError::Unreachable(why)) => reason = why,
                 ended => return ended,
             }
@@ -213,21 +213,21 @@ fn no_group_error() -> GroupCallError {
 }
 
 impl GroupCall<'_> {
-    /// Returns the next untried contact, and whether it has proved its membership.
-    fn next_contact(&self, tried: &BTreeSet<Contact>) -> Option<(Contact, bool)> {
+    /// Returns the next untried contact. Looks for new ones before it repeats one that has failed.
+    fn next_contact(&self, tried: &BTreeSet<Contact>) -> Option<(Contact, ContactState)> {
         let GroupClient { system, own, overlay, known, .. } = self.client;
         let now = system.clock.monotonic();
         let first = |known: &RemoteContacts| {
-            let mut contacts = known.contacts(now, &self.group).into_iter();
+            let mut contacts = known.contacts(&self.group).into_iter();
             contacts.find(|(contact, _)| !tried.contains(contact))
         };
         let found = first(&known.lock());
-        if found.is_some() {
+        if matches!(found, Some((_, ContactState::Verified | ContactState::Reported))) {
             return found;
         }
         self.client.add_contacts(&self.group, self.client.listed_contacts(&self.group));
         let found = first(&known.lock());
-        if found.is_some() {
+        if matches!(found, Some((_, ContactState::Verified | ContactState::Reported))) {
             return found;
         }
         let adverts = overlay.known(own.view.load().this.position).into_iter();

@@ -27,8 +27,6 @@ const GROUPS_MAX: usize = crate::network::table::GROUPS_MAX;
 const MEMBERS_MAX: usize = 16;
 /// Maximum number of cached callers from other groups.
 const REMOTE_MEMBERS_MAX: usize = 16_384;
-/// How long a contact that failed to respond is ranked last.
-const BACKOFF_US: u64 = 5_000_000;
 
 /// A group member and its address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -125,13 +123,21 @@ pub enum NeighbourResponse<A> {
     Response(A),
 }
 
+/// What is known of a contact, best first. Only a verified one gets a request without a handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ContactState {
+    /// It has proved its membership, and has responded ever since.
+    Verified,
+    /// A third party has reported it.
+    Reported,
+    /// It failed to respond at this time.
+    Failed(MonotonicUs),
+}
+
 #[derive(Debug, Clone)]
 struct KnownMember {
     contact: Contact,
-    /// Whether the node has proved its membership.
-    is_proven: bool,
-    /// Time of its last failure to respond.
-    failed_at: Option<MonotonicUs>,
+    state: ContactState,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -147,33 +153,26 @@ pub struct RemoteContacts {
 }
 
 impl RemoteContacts {
-    /// Returns a group's contacts, best first: verified members, unverified ones, then those that
-    /// failed recently. The flag tells whether each is verified.
-    pub fn contacts(&self, now: MonotonicUs, group: &str) -> Vec<(Contact, bool)> {
-        let Some(neighbour) = self.groups.get(group) else { return Vec::new() };
-        let mut members: Vec<_> = neighbour.members.iter().collect();
-        let is_backing_off =
-            |known: &KnownMember| known.failed_at.is_some_and(|at| now.since(at) < BACKOFF_US);
-        members.sort_by_key(|known| (is_backing_off(known), !known.is_proven));
-        members.into_iter().map(|known| (known.contact.clone(), known.is_proven)).collect()
+    /// Returns a group's contacts, best first.
+    pub fn contacts(&self, group: &str) -> Vec<(Contact, ContactState)> {
+        let members = self.groups.get(group).into_iter().flat_map(|known| &known.members);
+        let mut contacts: Vec<_> = members.map(|it| (it.contact.clone(), it.state)).collect();
+        contacts.sort_by_key(|(_, state)| *state);
+        contacts
     }
 
     /// Adds a member that a third party has reported.
     pub fn add_unverified(&mut self, now: MonotonicUs, group: &GroupName, contact: Contact) {
         let members = &mut self.touch_group(now, group).members;
-        match members.iter_mut().find(|known| known.contact.node == contact.node) {
-            // A verified address takes precedence over a reported one as long as it works.
-            Some(known) if known.is_proven && known.failed_at.is_none() => {}
-            Some(known) if known.contact == contact => {}
-            Some(known) => *known = KnownMember { contact, is_proven: false, failed_at: None },
-            None => {
-                let new = KnownMember { contact, is_proven: false, failed_at: None };
-                if members.len() < MEMBERS_MAX {
-                    members.push(new);
-                } else if let Some(slot) = members.iter_mut().find(|known| !known.is_proven) {
-                    *slot = new;
-                }
-            }
+        let new = KnownMember { contact, state: ContactState::Reported };
+        let slot = match members.iter().position(|known| known.contact.node == new.contact.node) {
+            Some(index) => members.get_mut(index).filter(|known| known.contact != new.contact),
+            None if members.len() < MEMBERS_MAX => return members.push(new),
+            None => members.iter_mut().max_by_key(|known| known.state),
+        };
+        // A verified address takes precedence over a reported one.
+        if let Some(slot) = slot.filter(|known| known.state != ContactState::Verified) {
+            *slot = new;
         }
     }
 
@@ -183,7 +182,7 @@ impl RemoteContacts {
         let members = &mut self.touch_group(now, &proof.group).members;
         members.retain(|known| known.contact.node != contact.node);
         members.truncate(MEMBERS_MAX - 1);
-        members.insert(0, KnownMember { contact, is_proven: true, failed_at: None });
+        members.insert(0, KnownMember { contact, state: ContactState::Verified });
         for other in proof.others.iter().take(OTHERS_MAX) {
             self.add_unverified(now, &proof.group, other.clone());
         }
@@ -192,7 +191,7 @@ impl RemoteContacts {
     pub fn record_failure(&mut self, now: MonotonicUs, group: &str, node: &NodeId) {
         let members = self.groups.get_mut(group).into_iter().flat_map(|known| &mut known.members);
         for known in members.filter(|known| known.contact.node == *node) {
-            known.failed_at = Some(now);
+            known.state = ContactState::Failed(now);
         }
     }
 
@@ -240,7 +239,7 @@ impl RemoteMembers {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{ContactState::*, *};
 
     const NOW: MonotonicUs = MonotonicUs(9_000_000);
 
@@ -248,36 +247,51 @@ mod tests {
         Contact { node: NodeId::from_key([n; 32]), peer: format!("n{n}:1") }
     }
 
-    fn order(neighbours: &RemoteContacts, now: MonotonicUs) -> Vec<(String, bool)> {
-        let contacts = neighbours.contacts(now, "a").into_iter();
-        contacts.map(|(contact, is_proven)| (contact.peer, is_proven)).collect()
+    fn order(neighbours: &RemoteContacts) -> Vec<(String, ContactState)> {
+        let contacts = neighbours.contacts("a").into_iter();
+        contacts.map(|(contact, state)| (contact.peer, state)).collect()
     }
 
     #[test]
     fn contacts_rank_verified_first_and_failed_last() {
         let (mut neighbours, group) = (RemoteContacts::default(), GroupName::from("a"));
-        assert!(neighbours.contacts(NOW, "a").is_empty());
+        assert!(neighbours.contacts("a").is_empty());
         neighbours.add_unverified(NOW, &group, contact(1));
         let others = vec![contact(1), contact(3)];
         let proof = MembershipProof { group: Arc::clone(&group), node: contact(2).node, others };
         neighbours.add_verified(NOW, &proof, "n2:1".into());
-        let contact_row = |peer: &str, is_proven| (peer.to_owned(), is_proven);
-        let all =
-            [contact_row("n2:1", true), contact_row("n1:1", false), contact_row("n3:1", false)];
-        assert_eq!(order(&neighbours, NOW), all);
+        let contact_row = |peer: &str, state| (peer.to_owned(), state);
+        let all = [
+            contact_row("n2:1", Verified),
+            contact_row("n1:1", Reported),
+            contact_row("n3:1", Reported),
+        ];
+        assert_eq!(order(&neighbours), all);
         // A third-party report does not override a verified contact.
         neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
-        assert_eq!(order(&neighbours, NOW), all);
+        assert_eq!(order(&neighbours), all);
         neighbours.record_failure(NOW, "a", &contact(2).node);
-        assert_eq!(order(&neighbours, NOW).last(), Some(&contact_row("n2:1", true)));
-        assert_eq!(order(&neighbours, NOW.plus_us(BACKOFF_US)), all);
+        assert_eq!(order(&neighbours).last(), Some(&contact_row("n2:1", Failed(NOW))));
         neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
         assert!(
-            order(&neighbours, NOW).contains(&contact_row("else:1", false)),
+            order(&neighbours).contains(&contact_row("else:1", Reported)),
             "a failed contact may have a new address"
         );
         neighbours.forget("a", &contact(2).node);
-        assert_eq!(order(&neighbours, NOW), all[1..]);
+        assert_eq!(order(&neighbours), all[1..]);
+    }
+
+    #[test]
+    fn failed_contacts_are_tried_in_turn_and_replaced_first() {
+        let (mut neighbours, group) = (RemoteContacts::default(), GroupName::from("a"));
+        (0..MEMBERS_MAX).for_each(|n| neighbours.add_unverified(NOW, &group, contact(n as u8)));
+        for attempt in 0..2 * MEMBERS_MAX {
+            let (best, _) = neighbours.contacts("a").remove(0);
+            assert_eq!(best, contact((attempt % MEMBERS_MAX) as u8));
+            neighbours.record_failure(NOW.plus_us(attempt as u64 * 60_000_000), "a", &best.node);
+        }
+        (50..52).for_each(|n| neighbours.add_unverified(NOW, &group, contact(n)));
+        assert_eq!(order(&neighbours).iter().filter(|(_, state)| *state == Reported).count(), 2);
     }
 
     #[test]
@@ -287,10 +301,10 @@ mod tests {
             let group = GroupName::from(format!("{n}"));
             let now = NOW.plus_us(n as u64);
             (0..60).for_each(|n| neighbours.add_unverified(now, &group, contact(n)));
-            assert_eq!(neighbours.contacts(now, &group).len(), MEMBERS_MAX);
+            assert_eq!(neighbours.contacts(&group).len(), MEMBERS_MAX);
         }
         assert_eq!(neighbours.groups.len(), GROUPS_MAX);
-        assert!(neighbours.contacts(NOW, "0").is_empty(), "the least recently used is evicted");
+        assert!(neighbours.contacts("0").is_empty(), "the least recently used is evicted");
 
         let mut visitors = RemoteMembers::default();
         let node = |n: usize| {

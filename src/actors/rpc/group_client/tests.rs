@@ -219,6 +219,15 @@ async fn request_with_unknown_outcome_is_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_that_has_failed_is_not_preferred_again() {
+    let harness = Harness::new();
+    harness.announce(2);
+    assert!(harness.ask("never").await.is_err());
+    tokio::time::sleep(Duration::from_secs(3_600)).await;
+    assert_eq!(harness.ask("x").await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
 async fn restarted_member_triggers_new_handshake() {
     let mut harness = Harness::new();
     harness.announce(2);
