@@ -11,6 +11,7 @@ mod backlog;
 mod bandwidth;
 mod event;
 mod queue;
+mod recent;
 mod record;
 mod sweep;
 
@@ -29,6 +30,7 @@ use self::{
     backlog::{BacklogSearches, LOOKBACK_MS},
     bandwidth::Bandwidth,
     queue::{COALESCE_US, PublishQueue},
+    recent::RecentPublications,
     sweep::Sweep,
 };
 use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers, signed_batch::BATCH_RECORDS_MAX};
@@ -84,6 +86,7 @@ pub struct Publisher {
     last_stored_at: Option<UnixMs>,
     queue: PublishQueue,
     searches: BacklogSearches,
+    recent: RecentPublications,
     sweep: Option<Sweep>,
     sweeps: u64,
     /// Start time of the next sweep.
@@ -120,6 +123,7 @@ impl StateMachine for Publisher {
         self.bandwidth.refill(at);
         self.handle_event(now, event);
         self.begin_handoff(at);
+        self.hand_off_recent(at);
         while let Some(search) = self.searches.begin(at, self.has_spare_capacity()) {
             self.out.push(search);
         }
@@ -141,6 +145,7 @@ impl StateMachine for Publisher {
             self.large_due(),
             self.sweep_at.filter(|_| self.sweep.is_none()),
             self.handoff_due(),
+            self.recent.next_due(),
             self.searches.next_due(self.has_spare_capacity()).map(|(due, _)| due),
             self.cleanup_at,
             self.checkpoint_at,
@@ -167,6 +172,7 @@ impl Publisher {
             last_stored_at: (last_stored.time > 0).then(|| hlc::to_wall(last_stored)),
             queue: PublishQueue::default(),
             searches: BacklogSearches::default(),
+            recent: RecentPublications::default(),
             sweep: None,
             sweeps: 0,
             sweep_at: None,
@@ -295,6 +301,7 @@ impl Publisher {
         let before = std::mem::replace(&mut self.group, group.clone());
         let Some(group) = group else {
             (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
+            self.recent = RecentPublications::default();
             return self.searches.clear();
         };
         let is_whole = group.is_published && !group.is_draining;
@@ -359,6 +366,11 @@ impl Publisher {
         if nodes.count() == 0 && self.distributed_among.is_some() {
             self.distributed_among = Some(Arc::clone(&nodes));
         }
+        if let Some((known, _)) = &self.outsiders
+            && nodes.all().any(|node| !known.contains(node))
+        {
+            self.recent.on_new_node(now);
+        }
         self.outsiders = Some((nodes, now));
         self.queue.retry_all(now);
     }
@@ -385,6 +397,13 @@ impl Publisher {
         match before.filter(|_| self.group.as_ref().is_some_and(|group| !group.is_draining)) {
             Some(before) => self.searches.plan(at, Backlog::Handoff { before, now }),
             None => self.queue.retry_all(at),
+        }
+    }
+
+    fn hand_off_recent(&mut self, at: MonotonicUs) {
+        let Some((nodes, _)) = &self.outsiders else { return };
+        for task in self.recent.take_handoffs(at, nodes) {
+            self.enqueue(at, task, None);
         }
     }
 
@@ -428,7 +447,11 @@ impl Publisher {
         let (changes_max, sweep_max) = (limit(BATCH_RECORDS_MAX), limit(SWEEP_BATCH));
         loop {
             let tasks = if is_due(self.changes_due()) {
-                self.queue.take_batch(now, changes_max)
+                let tasks = self.queue.take_batch(now, changes_max);
+                if let Some((nodes, _)) = &self.outsiders {
+                    self.recent.record(now, &tasks, nodes);
+                }
+                tasks
             } else if is_due(self.sweep_batch_due()) {
                 self.take_from_sweep(now, sweep_max)
             } else {

@@ -39,6 +39,7 @@ impl PublishCause {
     fn merged(&self, other: Self) -> Self {
         match (self, other) {
             (Self::Committed(one), Self::Committed(other)) => Self::Committed(other.max(*one)),
+            (one, other) if *one == other => other,
             _ => Self::Unknown,
         }
     }

@@ -318,6 +318,22 @@ fn objects_with_a_new_holder_are_handed_off() {
 }
 
 #[test]
+fn author_hands_off_recent_changes_to_holders_that_it_had_missed() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.step(PublisherEvent::Outsiders(outsiders([2])));
+    harness.federate(1, true);
+    harness.change(1);
+    harness.run(HOUR);
+    harness.change(2);
+    // The last two steps add no node that lacks a copy.
+    for (last, publications) in [(2, 1), (3, 2), (4, 3), (3, 3), (4, 3)] {
+        harness.step(PublisherEvent::Outsiders(outsiders(2..=last)));
+        harness.run(5 * SECOND);
+        assert_eq!(harness.published, [(id(1), 1), (id(2), publications)].into());
+    }
+}
+
+#[test]
 fn group_without_holders_is_not_blocked_and_hands_off_later() {
     let mut harness = Harness::new(OverlayMode::Full, 5);
     harness.has_holders = false;
