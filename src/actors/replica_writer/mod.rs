@@ -247,8 +247,6 @@ pub struct ReplicaWriterArgs {
     pub outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     /// Called when the node must rejoin under a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
-    /// Called with an object of which the replica may have missed a write.
-    pub on_missed: Arc<dyn Fn(ObjectId) + Send + Sync>,
     /// Receives the ends of the rounds.
     pub feed: ChangeFeed,
     /// Time of the last version that this shard assigned in this process; 0 if none. Survives
@@ -534,7 +532,6 @@ impl ReplicaWriter {
                 }
             }
             RegisterEffect::Changed(change) => self.args.feed.report(&self.name, change),
-            RegisterEffect::Missed(id) => (self.args.on_missed)(id),
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
             RegisterEffect::Rescanned { epoch } => {
                 if let WriterState::Active(membership) = &self.state {

@@ -74,7 +74,6 @@ impl Harness {
             rescans: Arc::default(),
             former_groups: Arc::default(),
             outbox,
-            on_missed: Arc::new(drop),
             on_left_behind: Arc::new(|| {}),
             last_version_time: Arc::default(),
             stats: Arc::default(),

@@ -4,7 +4,7 @@
 //! Each response depends on a ticket, and is sent only once that ticket is durable.
 
 use super::{
-    Ballot, History, PaxosMessage, Register, RegisterEffect, Registers, StepContext, Ticket, Value,
+    Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     pending_writes::OnDurable,
     promises,
@@ -212,30 +212,17 @@ impl Registers {
         }
         let promised = self.promised(&id, held.as_ref());
         let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
-        if held.as_ref().is_some_and(|held| held.accepted == ballot && held.value == value) {
+        if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
             return Some((accepted, self.pending_writes.pending(&id)));
         }
         if ballot < promised {
-            return Some(self.refuse_value(id, ballot, held.as_ref()));
+            return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
         self.promises.forget(&id);
         self.observe_accept(&id, (&value, &history));
         let register = self.accepted_register(ballot, value, history);
         let ticket = self.write(&id, Some(register));
         Some((accepted, Some(ticket)))
-    }
-
-    /// Refuses a proposal below the promise. Reports it if only a promise of the whole shard forbids it.
-    pub(super) fn refuse_value(
-        &mut self,
-        id: ObjectId,
-        ballot: Ballot,
-        held: Option<&Register>,
-    ) -> ReplicaResponse {
-        if ballot > self.promises.held(&id) && held.is_none_or(|held| ballot >= held.promised) {
-            self.out.push(RegisterEffect::Missed(id.clone()));
-        }
-        (PaxosMessage::Conflict { promised: self.promised(&id, held), id, ballot }, None)
     }
 
     /// Builds the register for an accepted value, with the piggybacked promise for the same

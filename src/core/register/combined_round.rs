@@ -145,8 +145,9 @@ impl Registers {
             return None;
         };
         let held = self.register(step, &id).ok()?;
-        if ballot <= self.promised(&id, held.as_ref()) {
-            return Some(self.refuse_value(id, ballot, held.as_ref()));
+        let promised = self.promised(&id, held.as_ref());
+        if ballot <= promised {
+            return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
         let Register { accepted, value: found, .. } = held.unwrap_or_default();
         let accepted = if self.options.faults().combines_any_base { base } else { accepted };

@@ -149,14 +149,6 @@ impl RepairScheduler {
         self.queue.push_back(task);
     }
 
-    /// Queues a round at `at`, unless the same one is delayed already.
-    pub fn enqueue_at(&mut self, at: MonotonicUs, ticket: Ticket, task: RepairTask) {
-        if !self.retries.values().any(|other| other.id == task.id && other.reason == task.reason) {
-            *self.counts.entry(task.reason).or_default() += 1;
-            self.retries.insert((at, ticket), task);
-        }
-    }
-
     /// Drops the tasks that are bound to another epoch, unless they are in flight.
     pub fn retain_epoch(&mut self, epoch: Option<u64>) {
         let fits = |task: &RepairTask| task.epoch.is_none() || task.epoch == epoch;

@@ -8,7 +8,7 @@ use super::{
     anti_entropy::Comparison,
     corruption::CorruptionScan,
     gc::{ExpiryScan, TombstoneGc},
-    scheduler::{Reason, RepairScheduler, RepairTask},
+    scheduler::{Reason, RepairScheduler},
 };
 use crate::{
     model::{
@@ -28,9 +28,6 @@ const STAGGER_US: u64 = 30_000_000;
 /// Maximum age of a scan that is reused despite writes. This is safe because each difference is
 /// rechecked before its repair, and a change of the members' liveness ends the reuse.
 pub const SCAN_AGE_US_MAX: u64 = 5_000_000;
-
-/// Delay of the repair of a missed write, so that it does not compete with that write's round.
-const MISSED_DELAY_US: u64 = 500_000;
 
 /// Intervals and limits of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,8 +65,6 @@ pub enum RepairEvent {
     /// Another member's comparison with this node found no difference. Holds the time of its
     /// request.
     Matched(NodeId, MonotonicUs),
-    /// The local replica may have missed a write of this object.
-    Missed(ObjectId),
     /// Completion of [`RepairEffect::Walk`].
     Walked(Ticket, Result<SharedPart, NoResponse>),
     /// Completion of [`RepairEffect::ReadHeads`].
@@ -176,7 +171,6 @@ impl StateMachine for Sweeper {
             RepairEvent::Scanned(ticket, scan) => self.on_scanned(now, ticket, scan),
             RepairEvent::Response(ticket, response) => self.on_response(now, ticket, response),
             RepairEvent::Matched(with, asked) => self.on_matched(with, asked),
-            RepairEvent::Missed(id) => self.on_missed(now, id),
             RepairEvent::Walked(ticket, part) => self.on_walked(now, ticket, part),
             RepairEvent::HeadsRead(ticket, heads) => self.on_heads_read(now, ticket, heads),
             RepairEvent::ExpiredListed(ticket, found) => self.on_expired_listed(now, ticket, found),
@@ -187,7 +181,10 @@ impl StateMachine for Sweeper {
             RepairEvent::Ended(ticket, ended) => {
                 let given_up = self.scheduler.on_ended(now, ticket, &ended, &mut self.status);
                 if given_up == Some(Reason::Differs) {
-                    self.forget_comparisons(now.monotonic);
+                    // The difference remains until a later comparison finds it.
+                    for due in self.due.values_mut() {
+                        *due = PeerSchedule { since: now.monotonic, is_known: false, ..*due };
+                    }
                 }
             }
             RepairEvent::Tick => {}
@@ -262,25 +259,6 @@ impl Sweeper {
         }
         self.expiry.expedite(now);
         self.gc.expedite(now);
-    }
-
-    fn on_missed(&mut self, now: Now, id: ObjectId) {
-        if self.scheduler.capacity() == 0 {
-            return self.forget_comparisons(now.monotonic);
-        }
-        // A new scope begins with comparisons anyway.
-        let Some(scope) = &self.scope else { return };
-        let (operation, reason, epoch) = (RegisterOp::Repair, Reason::Differs, Some(scope.epoch));
-        let task = RepairTask { id, operation, reason, bytes: 0, epoch, since: now.wall, tries: 0 };
-        let ticket = self.ticket();
-        self.scheduler.enqueue_at(now.monotonic.plus_us(MISSED_DELAY_US), ticket, task);
-    }
-
-    /// Records that a difference remains until a later comparison finds it.
-    fn forget_comparisons(&mut self, now: MonotonicUs) {
-        for due in self.due.values_mut() {
-            *due = PeerSchedule { since: now, is_known: false, ..*due };
-        }
     }
 
     /// Without a lease, a replica drops all writes although every member may be alive (rule 14). So its

@@ -782,22 +782,6 @@ fn thrifty_read_widens_on_disagreement() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-#[test]
-fn restarted_replica_reports_a_refused_write_and_accepts_the_next() {
-    let mut scenario = scenario();
-    scenario.create(0, 1);
-    scenario.deliver_all();
-    scenario.restart(2);
-    for (id, is_stored) in [("first", false), ("second", true)] {
-        scenario.id = ObjectId::parse(id).unwrap();
-        let op = scenario.create(0, 2);
-        scenario.deliver_among(&[0, 1]);
-        assert!(!scenario.is_pending(0, op));
-        scenario.deliver_all();
-        assert_eq!((scenario.held(2).is_some(), &scenario.missed[..]), (is_stored, &[2][..]));
-    }
-}
-
 /// A member whose next configuration has left the chain reports that once, and stops taking part.
 #[test]
 fn member_with_configuration_gap_reports_left_behind() {
