@@ -123,7 +123,7 @@ impl StateMachine for Publisher {
         self.bandwidth.refill(at);
         self.handle_event(now, event);
         self.begin_handoff(at);
-        self.hand_off_recent(at);
+        self.begin_recent_handoffs(at);
         while let Some(search) = self.searches.begin(at, self.has_spare_capacity()) {
             self.out.push(search);
         }
@@ -400,7 +400,7 @@ impl Publisher {
         }
     }
 
-    fn hand_off_recent(&mut self, at: MonotonicUs) {
+    fn begin_recent_handoffs(&mut self, at: MonotonicUs) {
         let Some((nodes, _)) = &self.outsiders else { return };
         for task in self.recent.take_handoffs(at, nodes) {
             self.enqueue(at, task, None);
