@@ -452,7 +452,8 @@ impl Membership {
     }
 
     /// Sends a health report to the super-peer or, without one, to any member, which would know if
-    /// this node was removed.
+    /// this node was removed. A super-peer without a majority does so too: once the others have removed
+    /// it, they ignore its log messages, so it would never see their term.
     fn run_health(&mut self) {
         let Some((group, incarnation)) = self.group_and_incarnation() else { return };
         let Some(at) = self.member_state_mut().map(|member_state| member_state.health_at) else {
@@ -460,10 +461,10 @@ impl Membership {
         };
         let is_asking = self
             .is_pending(|pending_request| matches!(pending_request, PendingRequest::Health { .. }));
-        if self.leads() || is_asking || !self.clock.is_due(at) {
+        let has_majority = self.has_quorum_now();
+        if (self.leads() && has_majority) || is_asking || !self.clock.is_due(at) {
             return;
         }
-        let has_majority = self.has_quorum_now();
         let every_us = self.report_interval_us();
         let next_us = if has_majority { every_us } else { every_us.min(5 * RETRY_US) };
         let next_at = self.clock.jittered(next_us * 4 / 5);

@@ -413,6 +413,7 @@ impl Raft {
 
     pub fn receive(&mut self, from: NodeId, message: RaftMsg, now: u64, jitter: u64) {
         match message {
+            RaftMsg::Append { .. } if !self.accepts_sender(from, now) => {}
             RaftMsg::RequestVote { term, last } => self.on_request(from, term, last, now, jitter),
             RaftMsg::Vote { term, granted } => {
                 if term > self.disk.term {
@@ -431,6 +432,23 @@ impl Raft {
             }
             RaftMsg::Ack { term, matched } => self.on_ack(from, term, matched, now),
         }
+    }
+
+    /// Like the real log, ignores an unknown sender while there is a live leader.
+    fn accepts_sender(&self, from: NodeId, now: u64) -> bool {
+        let is_recent = |at: &u64| now < at + LEASE_US;
+        self.leader.is_none_or(|leader| leader == from)
+            || self.table.as_ref().is_none_or(|table| table.entries.contains_key(&from))
+            || {
+                let (sets, learners) = self.disk.effective();
+                let is_live = match &self.leading {
+                    Some(leading) => is_majority(&sets, |node| {
+                        *node == self.this || leading.acked_at.get(node).is_some_and(is_recent)
+                    }),
+                    None => self.leader_seen_at.as_ref().is_some_and(is_recent),
+                };
+                !is_live || sets.iter().chain([&learners]).any(|set| set.contains(&from))
+            }
     }
 
     fn on_request(&mut self, from: NodeId, term: u64, last: (u64, usize), now: u64, jitter: u64) {

@@ -234,6 +234,27 @@ fn change_ends_while_removed_members_are_partitioned() {
     assert_partition_heals(90 * S);
 }
 
+/// The others ignore its log messages, so it never sees their term.
+#[test]
+fn super_peer_that_was_removed_during_a_partition_joins_again() {
+    for seed in 0..20 {
+        let config = MembershipConfig { quorum_loss_grace_us: 0, ..config(MembershipFaults::NONE) };
+        let mut sim = Sim::new(seed, 3, config);
+        for n in 0..3 {
+            sim.nodes[n].permanent = false;
+            sim.start(n);
+            sim.run_until(sim.now + 5 * S);
+        }
+        sim.run_until_converged(60 * S);
+        sim.cut = [(0, 1), (0, 2)].into();
+        sim.network_changed();
+        sim.run_until(sim.now + 60 * S);
+        sim.heal();
+        sim.run_until_converged(60 * S);
+        assert_eq!(sim.group_count(), 1, "NOMAD_SEED={seed}: there is more than one group");
+    }
+}
+
 /// The way a super-peer fails.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum LeaderFailure {
