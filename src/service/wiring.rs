@@ -157,7 +157,10 @@ impl Storage {
 
         let outbox_set_later = Arc::<OnceLock<Address<OutboxMsg>>>::default();
         let feed = ChangeFeed::new(Address::new(system, "feed", supervisor));
+        let sweeper = Address::new(system, "repair_sweeper", supervisor);
         let shards = (0..SHARDS).map(|shard| {
+            let name = format!("replica_writer-{shard}");
+            let (sweeper, from) = (sweeper.clone(), Arc::from(name.as_str()));
             let args = ReplicaWriterArgs {
                 shard,
                 store: Arc::clone(store),
@@ -168,11 +171,15 @@ impl Storage {
                 former_groups: Arc::clone(&former_groups),
                 outbox: Arc::clone(&outbox_set_later),
                 on_left_behind: Arc::clone(&args.on_left_behind),
+                on_missed: Arc::new(move |id, value_bytes| {
+                    let missed = RepairSweeperMsg::Missed { id, value_bytes };
+                    sweeper.tell(&from, RequestContext::default(), missed);
+                }),
                 feed: feed.clone(),
                 last_version_time: Arc::default(),
                 stats: Arc::clone(&stats.rounds),
             };
-            worker::<ReplicaWriter>(system, &format!("replica_writer-{shard}"), supervisor, args)
+            worker::<ReplicaWriter>(system, &name, supervisor, args)
         });
         let (workers, shard_specs): (Vec<_>, Vec<_>) = shards.unzip();
         let (recipients, from) = (workers.clone(), Arc::<str>::from("link"));
@@ -250,8 +257,7 @@ impl Storage {
             options: repair_sweeper::options(args.repair, args.cleanup),
             status_cell: Arc::clone(&stats.repair),
         };
-        let (sweeper, sweeper_spec) =
-            worker::<RepairSweeper>(system, "repair_sweeper", supervisor, sweeper_args);
+        let sweeper_spec = worker_at::<RepairSweeper>(system, &sweeper, sweeper_args);
 
         let member_filter = MemberFilter::new(system.clone(), Arc::clone(view));
         let replicas = ReplicaRpcHandler::new(system.clone(), workers, Arc::clone(store));

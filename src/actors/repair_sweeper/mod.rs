@@ -62,6 +62,8 @@ pub enum RepairSweeperMsg {
         /// The number of members to be compared with.
         reply: Reply<u64>,
     },
+    /// Tell: the local replica may have missed a write of this object.
+    Missed { id: ObjectId, value_bytes: u64 },
     /// Ask: a request from another member.
     PeerRequest {
         /// The authenticated sender.
@@ -92,6 +94,7 @@ impl Traceable for RepairCompletion {
             Self::Event(RepairEvent::Watermark(..)) => "Watermark",
             Self::Event(RepairEvent::Ended(..)) => "Ended",
             Self::Event(RepairEvent::Matched(..)) => "Matched",
+            Self::Event(RepairEvent::Missed { .. }) => "Missed",
             Self::Event(RepairEvent::ViewChanged(_)) => "ViewChanged",
             Self::Event(RepairEvent::Tick) => "Tick",
             Self::Event(RepairEvent::Scanned(..)) | Self::Scanned(_) => "Scanned",
@@ -111,6 +114,7 @@ impl Traceable for RepairSweeperMsg {
         match self {
             Self::Repair { .. } => "Repair",
             Self::Sweep { .. } => "Sweep",
+            Self::Missed { .. } => "Missed",
             Self::PeerRequest { request, .. } => request.kind(),
             Self::Driver(driver_message) => driver_message.kind(),
         }
@@ -224,6 +228,7 @@ impl Worker for RepairSweeper {
     fn handle(&mut self, cx: &SweeperCx<'_>, message: RepairSweeperMsg) -> HandlerResult {
         let event = match message {
             RepairSweeperMsg::Repair { ids, reply } => return Ok(self.on_repair(cx, ids, reply)),
+            RepairSweeperMsg::Missed { id, value_bytes } => RepairEvent::Missed { id, value_bytes },
             RepairSweeperMsg::Sweep { reply } => {
                 self.driver.with_machine(cx, |machine, now| machine.expedite(now.monotonic));
                 let members = self.driver.machine().status().requested;

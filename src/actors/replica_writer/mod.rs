@@ -247,6 +247,8 @@ pub struct ReplicaWriterArgs {
     pub outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     /// Called when the node must rejoin under a new incarnation.
     pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
+    /// Called with an object of which the replica may have missed a write, and the size of its value.
+    pub on_missed: Arc<dyn Fn(ObjectId, u64) + Send + Sync>,
     /// Receives the ends of the rounds.
     pub feed: ChangeFeed,
     /// Time of the last version that this shard assigned in this process; 0 if none. Survives
@@ -532,6 +534,7 @@ impl ReplicaWriter {
                 }
             }
             RegisterEffect::Changed(change) => self.args.feed.report(&self.name, change),
+            RegisterEffect::Missed { id, value_bytes } => (self.args.on_missed)(id, value_bytes),
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
             RegisterEffect::Rescanned { epoch } => {
                 if let WriterState::Active(membership) = &self.state {

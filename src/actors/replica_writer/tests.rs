@@ -74,6 +74,7 @@ impl Harness {
             rescans: Arc::default(),
             former_groups: Arc::default(),
             outbox,
+            on_missed: Arc::new(|_, _| {}),
             on_left_behind: Arc::new(|| {}),
             last_version_time: Arc::default(),
             stats: Arc::default(),

@@ -7,7 +7,7 @@ use super::{
     Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     pending_writes::OnDurable,
-    promises,
+    promises, refused_values,
     round::ReadResponse,
 };
 use crate::model::{
@@ -112,6 +112,7 @@ impl Registers {
         trace: TraceContext,
     ) {
         let mut known = Ballot::NONE;
+        let proposed_bytes = refused_values::proposed_bytes(&body);
         let response = match body {
             PaxosMessage::Prepare { id, ballot, held } => {
                 known = held;
@@ -135,6 +136,9 @@ impl Registers {
             _ => None,
         };
         let Some((body, ticket)) = response else { return };
+        if let Some(bytes) = proposed_bytes {
+            self.track_proposal(step, bytes, &body);
+        }
         if let PaxosMessage::Promise { id, ballot, .. } = &body {
             self.warn_of_store_refusal(step, from, (id, *ballot), trace);
         }

@@ -216,6 +216,9 @@ pub enum RegisterEffect {
     End { op: OpId, ended: RegisterOutcome },
     /// Pass this to the change feed.
     Changed(Box<RegisterChange>),
+    /// This replica has refused a value that may be chosen without it, and no newer one has followed
+    /// (rule 2). It needs a repair.
+    Missed { id: ObjectId, value_bytes: u64 },
     /// The group table no longer has the configurations that follow the installed one (rule 3).
     /// This node stops taking part; it must be wiped and rejoin under a new incarnation. Emitted
     /// once.

@@ -18,6 +18,7 @@
 //! | `merge` | last-writer-wins merge of two copies |
 //! | `promises` | promises without a disk write |
 //! | `pending_writes` | holds back responses until their state is durable |
+//! | `refused_values` | detects writes that were chosen without this replica |
 //! | `store_refusal` | handles full or failing stores |
 //! | `reconfiguration` | installs the group's configurations in order |
 //! | `rescan` | re-replicates objects for the next configuration |
@@ -54,6 +55,7 @@ mod promises;
 mod proposer;
 mod quorum_read;
 mod reconfiguration;
+mod refused_values;
 mod rescan;
 mod round;
 mod shard;
@@ -136,6 +138,7 @@ pub struct Registers {
     timers: BTreeSet<(MonotonicUs, Timer)>,
     unconfirmed: UnconfirmedProposals,
     last_written: LastWritten,
+    refused_values: BTreeMap<ObjectId, refused_values::RefusedValue>,
     /// Members whose stores recently refused a write, and when each entry expires.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
     /// Until when the last successful round allows combined ones (rule 26).
@@ -167,6 +170,8 @@ enum Timer {
     BulkCopy,
     /// The earliest start of its next batch.
     NextBatch,
+    /// The check whether a newer value has followed a refused one.
+    RefusedValue(ObjectId),
 }
 
 /// The inputs shared by all parts of a step.

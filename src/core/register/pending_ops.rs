@@ -138,6 +138,7 @@ impl Registers {
         self.out.extend(unreported.map(RegisterEffect::Changed));
         self.queues.clear();
         self.timers.clear();
+        self.refused_values.clear();
         self.runnable.clear();
     }
 }

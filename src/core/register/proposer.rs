@@ -768,10 +768,11 @@ impl Registers {
         let is_own = promised.epoch == ballot.epoch
             && promised.node == self.owner.node.tag()
             && promised.counter <= ballot.counter.saturating_add(1);
-        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        // Also after the round has ended, or a slow replica would refuse every later one.
         if promised.epoch == ballot.epoch && self.is_plausible_counter(promised.counter) {
             self.counters.observe_counter(promised.counter);
         }
+        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
         let all = round.set.all();
         let is_defeated = match &mut round.phase {
             RoundPhase::Parked => false,

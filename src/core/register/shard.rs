@@ -132,6 +132,7 @@ impl Registers {
             pending_ops: BTreeMap::new(),
             timers: BTreeSet::new(),
             last_written: LastWritten::default(),
+            refused_values: BTreeMap::new(),
             unwritable: BTreeMap::new(),
             combine_until: MonotonicUs(0),
             thrifty_reads: Default::default(),
@@ -357,6 +358,7 @@ impl Registers {
                 Timer::BulkCopy => self.on_bulk_due(step),
                 // The step ends with `begin_bulk_batch`.
                 Timer::NextBatch => {}
+                Timer::RefusedValue(id) => self.on_refused_value_due(id),
             }
         }
     }

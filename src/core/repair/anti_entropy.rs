@@ -344,29 +344,27 @@ impl Sweeper {
         let is_ready = |recheck: &mut Recheck| recheck.own.is_some() && recheck.other.is_some();
         let Some(recheck) = walk.recheck.take_if(is_ready) else { return };
         let (own, other) = (recheck.own.unwrap_or_default(), recheck.other.unwrap_or_default());
-        let others = self.scope.as_ref().map_or(0, |scope| {
-            u64::from(scope.replication_factor).min(scope.members.len() as u64).saturating_sub(1)
-        });
         for ((id, own), other) in recheck.ids.into_iter().zip(own).zip(other) {
             let held = |seen: Option<ReplicaHead>| seen.map(|seen| (seen.accepted, seen.checksum));
             if held(own) == held(other) {
                 continue;
             }
             let bytes = |seen: Option<ReplicaHead>| seen.map_or(0, |seen| seen.value_bytes);
-            // Each other replica's promise and accept both include the value.
-            let bytes = bytes(own).max(bytes(other)).saturating_mul(2 * others).min(1 << 32);
-            self.status.differing += 1;
-            let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
-            self.scheduler.enqueue(RepairTask {
-                id,
-                operation,
-                reason,
-                bytes,
-                epoch: None,
-                since,
-                tries: 0,
-            });
+            self.enqueue_repair(now, id, bytes(own).max(bytes(other)));
         }
+    }
+
+    /// Queues the repair of an object whose replicas differ.
+    pub(super) fn enqueue_repair(&mut self, now: Now, id: ObjectId, value_bytes: u64) {
+        let others = self.scope.as_ref().map_or(0, |scope| {
+            u64::from(scope.replication_factor).min(scope.members.len() as u64).saturating_sub(1)
+        });
+        // Each other replica's promise and accept both include the value.
+        let bytes = value_bytes.saturating_mul(2 * others).min(1 << 32);
+        self.status.differing += 1;
+        let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
+        let task = RepairTask { id, operation, reason, bytes, epoch: None, since, tries: 0 };
+        self.scheduler.enqueue(task);
     }
 
     fn end_comparison(&mut self, now: Now, end: ComparisonOutcome) {

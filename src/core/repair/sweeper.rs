@@ -65,6 +65,11 @@ pub enum RepairEvent {
     /// Another member's comparison with this node found no difference. Holds the time of its
     /// request.
     Matched(NodeId, MonotonicUs),
+    /// The local replica may have missed a write of this object.
+    Missed {
+        id: ObjectId,
+        value_bytes: u64,
+    },
     /// Completion of [`RepairEffect::Walk`].
     Walked(Ticket, Result<SharedPart, NoResponse>),
     /// Completion of [`RepairEffect::ReadHeads`].
@@ -171,6 +176,10 @@ impl StateMachine for Sweeper {
             RepairEvent::Scanned(ticket, scan) => self.on_scanned(now, ticket, scan),
             RepairEvent::Response(ticket, response) => self.on_response(now, ticket, response),
             RepairEvent::Matched(with, asked) => self.on_matched(with, asked),
+            RepairEvent::Missed { .. } if self.scheduler.capacity() == 0 => {
+                self.forget_comparisons(now.monotonic)
+            }
+            RepairEvent::Missed { id, value_bytes } => self.enqueue_repair(now, id, value_bytes),
             RepairEvent::Walked(ticket, part) => self.on_walked(now, ticket, part),
             RepairEvent::HeadsRead(ticket, heads) => self.on_heads_read(now, ticket, heads),
             RepairEvent::ExpiredListed(ticket, found) => self.on_expired_listed(now, ticket, found),
@@ -181,10 +190,7 @@ impl StateMachine for Sweeper {
             RepairEvent::Ended(ticket, ended) => {
                 let given_up = self.scheduler.on_ended(now, ticket, &ended, &mut self.status);
                 if given_up == Some(Reason::Differs) {
-                    // The difference remains until a later comparison finds it.
-                    for due in self.due.values_mut() {
-                        *due = PeerSchedule { since: now.monotonic, is_known: false, ..*due };
-                    }
+                    self.forget_comparisons(now.monotonic);
                 }
             }
             RepairEvent::Tick => {}
@@ -259,6 +265,13 @@ impl Sweeper {
         }
         self.expiry.expedite(now);
         self.gc.expedite(now);
+    }
+
+    /// Records that a difference remains until a later comparison finds it.
+    fn forget_comparisons(&mut self, now: MonotonicUs) {
+        for due in self.due.values_mut() {
+            *due = PeerSchedule { since: now, is_known: false, ..*due };
+        }
     }
 
     /// Without a lease, a replica drops all writes although every member may be alive (rule 14). So its

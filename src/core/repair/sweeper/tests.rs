@@ -628,6 +628,20 @@ fn replica_is_not_current_after_it_has_given_up_a_repair() {
 }
 
 #[test]
+fn replica_is_not_current_until_it_has_repaired_a_missed_write() {
+    let mut net = Net::new(9, 3);
+    net.run(options().soon_us + S);
+    net.write("o", true, None, 1.0);
+    net.members.get_mut(&node(1)).unwrap().store.clear();
+    assert!(net.status(1).is_current);
+    net.step(node(1), RepairEvent::Missed { id: ObjectId::parse("o").unwrap(), value_bytes: 1 });
+    assert!(!net.status(1).is_current);
+    net.run(2 * S);
+    assert_eq!((net.status(1).is_current, net.status(1).repaired), (true, 1));
+    assert_eq!(net.members[&node(1)].store.len(), 1);
+}
+
+#[test]
 fn one_comparison_makes_both_members_current() {
     let mut net = Net::new(9, 3);
     net.run(options().soon_us + S);

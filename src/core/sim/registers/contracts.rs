@@ -782,6 +782,61 @@ fn thrifty_read_widens_on_disagreement() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
+#[test]
+fn restarted_replica_reports_a_refused_write_and_accepts_the_next() {
+    let mut scenario = scenario();
+    scenario.create(0, 1);
+    scenario.deliver_all();
+    scenario.restart(2);
+    let shard = crate::register::shard_of(&scenario.id);
+    let ids = (0..).map(|n| ObjectId::parse(&format!("new-{n}")).unwrap());
+    let ids = ids.filter(|id| crate::register::shard_of(id) == shard);
+    for (id, is_stored) in ids.zip([false, true]) {
+        scenario.id = id;
+        let op = scenario.create(0, 2);
+        finish_among(&mut scenario, (0, op), &[0, 1]);
+        scenario.deliver_all();
+        scenario.advance(2, S);
+        assert_eq!((scenario.held(2).is_some(), &scenario.missed[..]), (is_stored, &[2][..]));
+    }
+}
+
+/// A slow replica gets a later round's prepare before the chosen value.
+#[test]
+fn refused_write_is_reported_unless_a_newer_one_follows() {
+    for is_followed in [false, true] {
+        let mut scenario = scenario();
+        let op = scenario.create(0, 1);
+        finish_among(&mut scenario, (0, op), &[0, 1]);
+        let late = scenario.lose(0, 2, Accept);
+        scenario.lose_all();
+        // It fails its condition, so it writes nothing.
+        let op = scenario.create(1, 2);
+        scenario.advance(1, 20_000);
+        finish_among(&mut scenario, (1, op), &[0, 1]);
+        scenario.deliver(1, 2, Prepare);
+        scenario.receive(0, 2, late);
+        if is_followed {
+            scenario.delete(1);
+        }
+        scenario.deliver_all();
+        scenario.advance(2, S);
+        assert_eq!(scenario.missed, if is_followed { vec![] } else { vec![2] });
+        scenario.submit(2, RegisterOp::Repair);
+        scenario.deliver_all();
+        assert_eq!(scenario.held(2), scenario.held(0));
+    }
+}
+
+/// Completes an operation while the messages of all other nodes wait.
+fn finish_among(scenario: &mut Scenario, (n, op): (usize, OpId), nodes: &[usize]) {
+    for _ in 0..10 {
+        scenario.deliver_among(nodes);
+        scenario.advance(n, 20_000);
+    }
+    assert!(!scenario.is_pending(n, op));
+}
+
 /// A member whose next configuration has left the chain reports that once, and stops taking part.
 #[test]
 fn member_with_configuration_gap_reports_left_behind() {

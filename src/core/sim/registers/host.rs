@@ -342,7 +342,8 @@ impl World {
                 self.send(n, to, &message);
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
-            RegisterEffect::Changed(_) => {}
+            // `sweep` repairs any object at any time.
+            RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
             RegisterEffect::Rescanned { epoch } => {
                 self.print_trace(n, || format!("has rescanned {epoch}"));
                 if self.is_unrecognized_clone(n) {

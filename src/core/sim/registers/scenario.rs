@@ -101,6 +101,8 @@ pub struct Scenario {
     pub actors: Vec<Actor>,
     pub net: VecDeque<(usize, usize, RegisterMessage)>,
     pub chain: Vec<Configuration>,
+    /// The nodes that have reported a missed write.
+    pub missed: Vec<usize>,
     pub ended: BTreeMap<(usize, OpId), RegisterOutcome>,
     pub rescanned: BTreeSet<(usize, u64)>,
     pub left_behind: BTreeSet<usize>,
@@ -177,6 +179,7 @@ impl Scenario {
             actors: actors.collect(),
             net: VecDeque::new(),
             chain: vec![first],
+            missed: Vec::new(),
             ended: BTreeMap::new(),
             rescanned: BTreeSet::new(),
             left_behind: BTreeSet::new(),
@@ -322,6 +325,7 @@ impl Scenario {
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
             RegisterEffect::Changed(_) => {}
+            RegisterEffect::Missed { .. } => self.missed.push(n),
             RegisterEffect::Rescanned { epoch } => {
                 self.rescanned.insert((n, epoch));
             }

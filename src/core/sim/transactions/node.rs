@@ -207,7 +207,7 @@ impl World {
                     self.send(n, self.origin(to), self.plan.loss, event);
                 }
                 RegisterEffect::End { op, ended } => self.on_ended(n, op, ended),
-                RegisterEffect::Changed(_) => {}
+                RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
                 job => {
                     self.nodes[n].jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..2 * MS);

@@ -316,6 +316,7 @@ impl World {
                         self.step_feed(n, FeedEvent::Changed(change));
                     }
                 }
+                RegisterEffect::Missed { .. } => {}
                 job => {
                     self.nodes[n].jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..5 * MS);
