@@ -8,7 +8,7 @@ use futures::{
     future::join_all,
     stream::{self, FuturesUnordered},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role, View},
@@ -43,6 +43,14 @@ async fn start_network(groups: usize, members: usize) -> Cluster {
             views.iter().all(is_federated).then_some(())
         })
         .await;
+    // A node that is found later takes over as a holder, and the former one keeps a fourth copy.
+    for number in 0..groups * members {
+        let http = cluster.node(number).http();
+        eventually("every node knows all others", CONVERGE_TIMEOUT, async || {
+            (http.metric("nomad_overlay_nodes").await == (groups * members) as u64).then_some(())
+        })
+        .await;
+    }
     cluster
 }
 
@@ -113,11 +121,16 @@ pub async fn wait_until_read_everywhere(clients: &[Http], id: &str, value: Optio
 
 /// Waits until all three holders of an object have a copy.
 async fn wait_until_published(http: &Http, id: &str) {
+    let mut last = Vec::new();
     eventually("all three have a copy", CONVERGE_TIMEOUT, async || {
         let location = http.get(&format!("{}/location", object_path(id))).await.ok();
         let holders = location["holders"].as_array()?;
-        let has_copy = |holder: &Value| holder["record"].is_object();
-        (holders.len() == 3 && holders.iter().all(has_copy)).then_some(())
+        let copies: Vec<_> = holders.iter().map(|holder| holder["record"].is_object()).collect();
+        if copies != last {
+            eprintln!("copies of {id} at its holders: {copies:?}");
+        }
+        last = copies;
+        (last == [true; 3]).then_some(())
     })
     .await;
 }
