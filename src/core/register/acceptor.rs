@@ -136,9 +136,7 @@ impl Registers {
             _ => None,
         };
         let Some((body, ticket)) = response else { return };
-        if let Some(bytes) = proposed_bytes {
-            self.track_proposal(step, bytes, &body);
-        }
+        self.track_response(step, proposed_bytes, &body);
         if let PaxosMessage::Promise { id, ballot, .. } = &body {
             self.warn_of_store_refusal(step, from, (id, *ballot), trace);
         }

@@ -807,9 +807,10 @@ impl Registers {
         round.park();
         let Self { options, .. } = self;
         // A round that has conflicted twice keeps conflicting if its backoff is shorter than a
-        // round. Reads can wait that long, and then need no round any more. A proposed change has
-        // to finish before its deadline.
-        let waits = round.tries > 1 && matches!(round.task, RoundTask::Identity);
+        // round. Repairs and reads can wait that long, and reads then need no round any more. A
+        // proposed change has to finish before its deadline.
+        let waits =
+            round.tries > 1 && matches!(round.task, RoundTask::Identity | RoundTask::Repair);
         let took = step.now.monotonic.since(round.started_at).min(options.backoff_max_us);
         let took = if waits { took } else { 0 };
         let first = options.backoff_us.max(took);

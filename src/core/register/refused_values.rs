@@ -6,8 +6,9 @@
 use super::{Ballot, PaxosMessage, RegisterEffect, Registers, StepContext, Timer};
 use crate::model::{object::ObjectId, time::MonotonicUs};
 
-/// The time that competing rounds have to bring a newer value.
-const WAIT_US: u64 = 500_000;
+/// How long an object must be without rounds. A repair during a conflict would cause further
+/// refusals, and so further repairs.
+const QUIET_US: u64 = 500_000;
 /// Objects per shard. Further ones are left to anti-entropy.
 const OBJECTS_MAX: usize = 1_024;
 
@@ -30,11 +31,11 @@ pub(super) fn proposed_bytes(request: &PaxosMessage) -> Option<usize> {
 }
 
 impl Registers {
-    /// Records this replica's response to a proposal.
-    pub(super) fn track_proposal(
+    /// Records this replica's response to a request, which has proposed a value of `bytes` or none.
+    pub(super) fn track_response(
         &mut self,
         step: StepContext<'_>,
-        bytes: usize,
+        bytes: Option<usize>,
         response: &PaxosMessage,
     ) {
         match *response {
@@ -45,12 +46,23 @@ impl Registers {
                     self.timers.remove(&(refused.due, Timer::RefusedValue(id)));
                 }
             }
+            PaxosMessage::Promise { ref id, .. } => self.postpone_repair(step.now.monotonic, id),
             PaxosMessage::Conflict { ref id, ballot, .. }
             | PaxosMessage::MissingBase { ref id, ballot } => {
-                self.on_value_refused(step, id, ballot, bytes);
+                self.postpone_repair(step.now.monotonic, id);
+                if let Some(bytes) = bytes {
+                    self.on_value_refused(step, id, ballot, bytes);
+                }
             }
             _ => {}
         }
+    }
+
+    fn postpone_repair(&mut self, now: MonotonicUs, id: &ObjectId) {
+        let Some(refused) = self.refused_values.get_mut(id) else { return };
+        self.timers.remove(&(refused.due, Timer::RefusedValue(id.clone())));
+        refused.due = now.plus_us(QUIET_US);
+        self.timers.insert((refused.due, Timer::RefusedValue(id.clone())));
     }
 
     fn on_value_refused(
@@ -69,7 +81,7 @@ impl Registers {
             refused.ballot = refused.ballot.max(ballot);
             refused.value_bytes = refused.value_bytes.max(value_bytes);
         } else if self.refused_values.len() < OBJECTS_MAX {
-            let due = step.now.monotonic.plus_us(WAIT_US);
+            let due = step.now.monotonic.plus_us(QUIET_US);
             self.refused_values.insert(id.clone(), RefusedValue { ballot, value_bytes, due });
             self.timers.insert((due, Timer::RefusedValue(id.clone())));
         }

@@ -130,6 +130,10 @@ impl RepairScheduler {
         self.count(reason) > 0
     }
 
+    pub fn is_repairing(&self, id: &ObjectId) -> bool {
+        self.tasks().any(|task| task.reason == Reason::Differs && task.id == *id)
+    }
+
     fn drop_one(&mut self, reason: Reason) {
         if let Some(count) = self.counts.get_mut(&reason) {
             *count -= 1;

@@ -176,6 +176,7 @@ impl StateMachine for Sweeper {
             RepairEvent::Scanned(ticket, scan) => self.on_scanned(now, ticket, scan),
             RepairEvent::Response(ticket, response) => self.on_response(now, ticket, response),
             RepairEvent::Matched(with, asked) => self.on_matched(with, asked),
+            RepairEvent::Missed { id, .. } if self.scheduler.is_repairing(&id) => {}
             RepairEvent::Missed { .. } if self.scheduler.capacity() == 0 => {
                 self.forget_comparisons(now.monotonic)
             }

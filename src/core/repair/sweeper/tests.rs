@@ -634,7 +634,12 @@ fn replica_is_not_current_until_it_has_repaired_a_missed_write() {
     net.write("o", true, None, 1.0);
     net.members.get_mut(&node(1)).unwrap().store.clear();
     assert!(net.status(1).is_current);
-    net.step(node(1), RepairEvent::Missed { id: ObjectId::parse("o").unwrap(), value_bytes: 1 });
+    for _ in 0..2 {
+        net.step(
+            node(1),
+            RepairEvent::Missed { id: ObjectId::parse("o").unwrap(), value_bytes: 1 },
+        );
+    }
     assert!(!net.status(1).is_current);
     net.run(2 * S);
     assert_eq!((net.status(1).is_current, net.status(1).repaired), (true, 1));

@@ -814,8 +814,14 @@ fn refused_write_is_reported_unless_a_newer_one_follows() {
         let op = scenario.create(1, 2);
         scenario.advance(1, 20_000);
         finish_among(&mut scenario, (1, op), &[0, 1]);
-        scenario.deliver(1, 2, Prepare);
+        let prepare = scenario.lose(1, 2, Prepare);
+        scenario.receive(1, 2, prepare.clone());
         scenario.receive(0, 2, late);
+        for _ in 0..4 {
+            scenario.advance(2, S / 4);
+            scenario.receive(1, 2, prepare.clone());
+        }
+        assert!(scenario.missed.is_empty(), "a repair would compete with that round");
         if is_followed {
             scenario.delete(1);
         }

@@ -183,9 +183,11 @@ impl Plan {
             options.combine_window_us = 0;
         }
         options.bulk_max = if options.rescans_max == 2 { 0 } else { options.batch_max };
+        // That bug has no effect on three replicas.
+        let replicas_min = if bugs.core.combines_any_size { 5 } else { 1 };
         Self {
-            machines: pick(&[3, 4, 5, 6, 6]) as usize,
-            replication_factor: pick(&[2, 3, 3, 3, 3, 4, 5]),
+            machines: pick(&[3, 4, 5, 6, 6]).max(replicas_min) as usize,
+            replication_factor: pick(&[2, 3, 3, 3, 3, 4, 5]).max(replicas_min),
             loss: percent(pick(&[0, 2, 8, 15])),
             dup: percent(pick(&[0, 3, 10])),
             late: percent(pick(&[0, 5, 20])),
