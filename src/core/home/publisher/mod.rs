@@ -316,6 +316,11 @@ impl Publisher {
         let is_resumed = !group.is_draining && (group.is_published || restored.is_some());
         if let Some(stopped_at) = self.last_stored_at.take().filter(|_| is_resumed) {
             self.searches.plan(at, Backlog::Unobserved { stopped_at });
+            if restored.is_none() {
+                // It may have stopped between its join and its first checkpoint.
+                let since = UnixMs(stopped_at.0.saturating_sub(LOOKBACK_MS));
+                self.searches.plan(at, Backlog::Restarted { since, tag: self.tag });
+            }
         }
         if let Some(checkpoint) = restored.filter(|_| !group.is_draining) {
             self.resume(now, &group, checkpoint);

@@ -437,3 +437,16 @@ fn survivors_publish_departed_members_recent_changes() {
     harness.run(100 * SECOND);
     assert_eq!(harness.published, [0, 1, 2].map(|n| (id(n), 2)).into());
 }
+
+#[test]
+fn change_before_the_first_checkpoint_is_published_after_a_restart() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.federate(1, true);
+    harness.change(7);
+    assert!(harness.checkpoints.is_empty() && harness.published.is_empty());
+    harness.restart(OverlayMode::Full);
+    harness.federate(1, true);
+    harness.now = harness.now.plus_us(SECOND);
+    harness.step(PublisherEvent::Tick);
+    assert_eq!(harness.published, [(id(7), 1)].into());
+}
