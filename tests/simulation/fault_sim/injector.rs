@@ -157,6 +157,13 @@ impl<'a> Injector<'a> {
                     .into_iter()
                     .filter(|actor| !supervisors.contains(&&*actor.name));
                 for actor in workers.filter(|_| self.random.chance(0.5)) {
+                    if &*actor.name == "peer_links" {
+                        // ractor would kill these children in the random order of a hash map.
+                        for link in registry.read().iter().filter(|it| it.name.starts_with("link:"))
+                        {
+                            registry.kill(&link.name);
+                        }
+                    }
                     registry.kill(&actor.name);
                 }
             });

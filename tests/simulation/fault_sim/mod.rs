@@ -140,11 +140,14 @@ fn check_seeds(seeds: Vec<u64>) -> BTreeMap<&'static str, u64> {
 fn guarantees_hold_under_random_faults() {
     let is_long = number("NOMAD_LONG").is_some();
     let counts = check_seeds(match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
-        (Some(seed), _) => vec![seed],
+        (Some(first), count) => (0..count.unwrap_or(1)).map(|n| first.wrapping_add(n)).collect(),
         (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
         _ => (0..if is_long { 16 } else { 4 }).collect(),
     });
-    assert!(counts["succeeded"] > counts["unavailable"], "the checks had too little to check");
+    assert!(
+        counts.get("succeeded") > counts.get("unavailable"),
+        "the checks had too little to check"
+    );
     if is_long {
         let missing: Vec<_> =
             injector::KINDS.iter().filter(|kind| !counts.contains_key(*kind)).collect();
