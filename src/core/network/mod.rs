@@ -25,7 +25,7 @@ pub mod slot;
 pub mod status;
 pub mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod update;
 mod version;
 

@@ -20,7 +20,7 @@ use crate::{
     world::{Position, World},
 };
 
-fn info(member_count: u32) -> GroupInfo {
+pub(crate) fn info(member_count: u32) -> GroupInfo {
     GroupInfo {
         site: Position::default(),
         world: World::plane(10.0, 10.0),

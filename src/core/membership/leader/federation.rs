@@ -209,6 +209,7 @@ impl Membership {
     /// members salvage the objects; a federated one drains first.
     pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {
         let successor = into.clone().or_else(|| self.successor_group());
+        let successor = successor.or_else(|| self.listed_successor(&table.name));
         match successor.filter(|_| table.configuration().is_federated()) {
             Some(_) if table.draining_into.is_some() => {}
             Some(successor) => self.propose_end(TableCommand::Drain { into: successor }),
@@ -223,6 +224,15 @@ impl Membership {
         let other_groups = self.other_groups().filter(|advert| !advert.is_draining());
         let best = other_groups.max_by(|a, b| rank(a).cmp(&rank(b)).then(a.group.cmp(&b.group)));
         best.map(|advert| advert.group.clone())
+    }
+
+    /// Chooses a successor from the network table, for a node that has no adverts yet after its start.
+    fn listed_successor(&self, own: &str) -> Option<String> {
+        let staying =
+            self.network.as_ref()?.live_groups().filter(|(_, entry)| !entry.is_draining());
+        staying
+            .map(|(group, _)| group.to_string())
+            .find(|group| group != own && !self.has_ended(group))
     }
 
     /// Dissolves a draining group once it is empty and the network has released it. If the
@@ -261,6 +271,7 @@ mod tests {
         AdminCommand, HealthReport, MembershipEffect, MembershipEvent, MembershipRequest,
         tests::harness::{GROUP, Harness, OTHER, S, advert, node, proposal},
     };
+    use crate::network::{NetworkId, table::NetworkTable, tests::info};
 
     #[test]
     fn home_floor_advances_once_a_day() {
@@ -329,6 +340,21 @@ mod tests {
         ends.extend(harness.wait(S));
         let into = Some(OTHER.into());
         assert_eq!(proposed(&ends), Some(TableCommand::Dissolve { into }));
+    }
+
+    #[test]
+    fn last_member_without_adverts_drains_into_a_listed_group() {
+        let drain = TableCommand::Drain { into: OTHER.into() };
+        for (listed, expected) in [(OTHER, drain), (GROUP, TableCommand::Dissolve { into: None })] {
+            let mut harness = Harness::new(1, &[1]);
+            harness.write(&FEDERATE);
+            let network = NetworkTable::found(NetworkId(1), listed.into(), info(3));
+            harness.step(MembershipEvent::NetworkChanged(Some(network.into())));
+            harness.wait(S);
+            let mut leaves = harness.admin(AdminCommand::Leave);
+            leaves.extend(harness.wait(S));
+            assert_eq!(proposal(&leaves).map(|(_, command)| command), Some(expected));
+        }
     }
 
     #[test]
