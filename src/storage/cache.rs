@@ -9,6 +9,8 @@ use std::{
     collections::BTreeMap,
     fmt,
     hash::{BuildHasher as _, RandomState},
+    ops::Range,
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -26,48 +28,93 @@ use nomad_ports::object_store::StoreError;
 
 /// Maximum size of a cached record. For larger ones the lookup is a minor cost.
 const RECORD_BYTES_MAX: usize = 4 << 10;
-/// Per-entry overhead in addition to key and record.
+/// Per-entry overhead in addition to its bytes.
 const ENTRY_BYTES: u64 = 160;
 /// Number of key stripes. During a batch, reads bypass the cache for the stripes of its keys.
 const STRIPES: usize = 4_096;
 
 /// The cache of one database.
 pub struct RecordCache {
-    /// Keyed by the hash of the record key.
-    entries: Cache<u64, CachedRecord, ByBytes>,
+    /// Keyed by the hash of the object id.
+    entries: Cache<u64, CachedRecords, ByBytes>,
     hasher: RandomState,
     /// Per-stripe seqlock counters: odd while a batch is being written.
     stripes: Box<[Mutex<u64>]>,
 }
 
-/// A key and its record in one allocation.
-#[derive(Clone)]
-struct CachedRecord {
-    bytes: Bytes,
-    key_len: usize,
-    is_present: bool,
+/// The key of a record that can be cached.
+#[derive(Clone, Copy)]
+struct RecordKey<'a> {
+    id: &'a [u8],
+    is_register: bool,
 }
 
-impl CachedRecord {
-    fn new(key: &[u8], record: Option<&Bytes>) -> Option<Self> {
-        let (is_present, record) = (record.is_some(), record.map_or(&[][..], |record| record));
+/// An id, its object record and its register record in one allocation. A round reads both, and each
+/// further entry or allocation would miss the CPU's caches.
+#[derive(Clone)]
+struct CachedRecords {
+    bytes: Arc<[u8]>,
+    id_len: usize,
+    object: RecordState,
+    register: RecordState,
+}
+
+#[derive(Clone, Copy)]
+enum RecordState {
+    Uncached,
+    Absent,
+    Present { len: u16 },
+}
+
+impl CachedRecords {
+    /// Returns an entry with `record`, and the id's other record from `old`; `None` if it is empty.
+    fn with(old: Option<&Self>, key: RecordKey<'_>, record: Option<&Bytes>) -> Option<Self> {
+        let this = match record {
+            None => (RecordState::Absent, &[][..]),
+            Some(record) if record.len() > RECORD_BYTES_MAX => (RecordState::Uncached, &[][..]),
+            Some(record) => (RecordState::Present { len: record.len() as u16 }, &record[..]),
+        };
+        let other = old.and_then(|old| {
+            let (state, range) = old.find(RecordKey { is_register: !key.is_register, ..key })?;
+            Some((state, old.bytes.get(range)?))
+        });
+        if matches!((this.0, other), (RecordState::Uncached, None)) {
+            return None;
+        }
+        let other = other.unwrap_or((RecordState::Uncached, &[]));
+        let (object, register) = if key.is_register { (other, this) } else { (this, other) };
         // Copy, because the engine's value may pin a whole block.
-        let bytes = (record.len() <= RECORD_BYTES_MAX).then(|| [key, record].concat())?;
-        Some(Self { bytes: bytes.into(), key_len: key.len(), is_present })
+        let bytes = [key.id, object.1, register.1].concat().into();
+        Some(Self { bytes, id_len: key.id.len(), object: object.0, register: register.0 })
     }
 
-    /// Returns the cached lookup result, or `None` on a hash collision.
-    fn into_record(mut self, key: &[u8]) -> Option<Option<Bytes>> {
-        (self.bytes.split_to(self.key_len) == key).then(|| self.is_present.then_some(self.bytes))
+    /// Returns a record's state and its range in `bytes`; `None` if it is not cached, or on a hash
+    /// collision.
+    fn find(&self, key: RecordKey<'_>) -> Option<(RecordState, Range<usize>)> {
+        let state = if key.is_register { self.register } else { self.object };
+        let len = match state {
+            RecordState::Uncached => return None,
+            RecordState::Absent => 0,
+            RecordState::Present { len } => usize::from(len),
+        };
+        let start = if key.is_register { self.bytes.len() - len } else { self.id_len };
+        (self.bytes.get(..self.id_len) == Some(key.id)).then_some((state, start..start + len))
+    }
+
+    /// Returns the cached result of a lookup.
+    fn into_record(self, key: RecordKey<'_>) -> Option<Option<Bytes>> {
+        let (state, range) = self.find(key)?;
+        let is_present = matches!(state, RecordState::Present { .. });
+        Some(is_present.then(|| Bytes::from_owner(self.bytes).slice(range)))
     }
 }
 
 #[derive(Clone)]
 struct ByBytes;
 
-impl Weighter<u64, CachedRecord> for ByBytes {
-    fn weight(&self, _: &u64, record: &CachedRecord) -> u64 {
-        ENTRY_BYTES + record.bytes.len() as u64
+impl Weighter<u64, CachedRecords> for ByBytes {
+    fn weight(&self, _: &u64, records: &CachedRecords) -> u64 {
+        ENTRY_BYTES + records.bytes.len() as u64
     }
 }
 
@@ -95,24 +142,28 @@ impl RecordCache {
         self.entries.clear();
     }
 
-    /// Returns a key's hash and stripe; `None` for keys that are not cached.
-    fn slot(&self, key: &[u8]) -> Option<(u64, &Mutex<u64>)> {
-        let tag = *key.first()?;
-        let hash = (tag == TAG_REGISTER || tag == tier_tag(Tier::Group))
-            .then(|| self.hasher.hash_one(key))?;
-        Some((hash, self.stripes.get(hash as usize % STRIPES)?))
+    /// Parses a key, and returns its hash and stripe too; `None` for keys that are not cached.
+    fn slot<'k>(&self, key: &'k [u8]) -> Option<(RecordKey<'k>, u64, &Mutex<u64>)> {
+        let key = match key {
+            // The shard follows from the id.
+            [TAG_REGISTER, _shard, id @ ..] => RecordKey { id, is_register: true },
+            [tag, id @ ..] if *tag == tier_tag(Tier::Group) => RecordKey { id, is_register: false },
+            _ => return None,
+        };
+        let hash = self.hasher.hash_one(key.id);
+        Some((key, hash, self.stripes.get(hash as usize % STRIPES)?))
     }
 
     /// Marks the keys of a batch as being written. Only one batch may be in progress.
     pub fn begin(&self, batch: &BTreeMap<Vec<u8>, Option<Bytes>>) -> CacheWrite<'_> {
         let mut write = CacheWrite { cache: self, changed: Vec::new(), is_written: false };
         for (key, record) in batch {
-            let Some((hash, stripe)) = self.slot(key) else { continue };
+            let Some((key, hash, stripe)) = self.slot(key) else { continue };
             *stripe.lock() |= 1;
             write.changed.push((hash, stripe));
-            if self.entries.contains_key(&hash) {
-                match CachedRecord::new(key, record.as_ref()) {
-                    Some(record) => self.entries.insert(hash, record),
+            if let Some(old) = self.entries.peek(&hash).filter(|old| old.find(key).is_some()) {
+                match CachedRecords::with(Some(&old), key, record.as_ref()) {
+                    Some(records) => self.entries.insert(hash, records),
                     None => drop(self.entries.remove(&hash)),
                 }
             }
@@ -156,19 +207,23 @@ pub struct CachedTable<'a, T> {
 
 impl<T: RecordTable> RecordTable for CachedTable<'_, T> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let Some((hash, stripe)) = self.cache.slot(key) else { return self.table.get(key) };
+        let Some((parsed, hash, stripe)) = self.cache.slot(key) else { return self.table.get(key) };
         let (before, cached) = {
             let count = stripe.lock();
             let before = Some(*count).filter(|count| count & 1 == 0);
             (before, before.and_then(|_| self.cache.entries.get(&hash)))
         };
-        if let Some(record) = cached.and_then(|cached| cached.into_record(key)) {
+        if let Some(record) = cached.and_then(|cached| cached.into_record(parsed)) {
             return Ok(record);
         }
         let record = self.table.get(key)?;
         let count = stripe.lock();
         if before == Some(*count)
-            && let Some(cached) = CachedRecord::new(key, record.as_ref())
+            && let Some(cached) = CachedRecords::with(
+                self.cache.entries.peek(&hash).as_ref(),
+                parsed,
+                record.as_ref(),
+            )
         {
             self.cache.entries.insert(hash, cached);
         }
@@ -262,6 +317,28 @@ mod tests {
         assert_eq!(read(), None);
         table.set(Some("new".into()));
         assert_eq!(read(), Some("new".into()));
+    }
+
+    #[test]
+    fn object_and_register_share_an_entry_and_change_independently() {
+        let keys = [KEY.to_vec(), vec![tier_tag(Tier::Group), b'a']];
+        let sizes = [None, Some(0), Some(3), Some(RECORD_BYTES_MAX), Some(RECORD_BYTES_MAX + 1)];
+        let steps: Vec<_> = keys.iter().flat_map(|key| sizes.map(|size| (key, size))).collect();
+        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
+        let pairs = steps.iter().flat_map(|one| steps.iter().flat_map(move |other| [one, other]));
+        for (number, &(key, size)) in pairs.enumerate() {
+            let record = size.map(|size| Bytes::from(vec![number as u8; size]));
+            cache.begin(&[(key.clone(), record.clone())].into()).written();
+            table.records.borrow_mut().remove(key);
+            table.records.borrow_mut().extend(record.map(|record| (key.clone(), record)));
+            for (turn, key) in keys.iter().chain(&keys).enumerate() {
+                let (stored, reads) = (table.records.borrow().get(key).cloned(), table.reads.get());
+                assert_eq!(CachedTable { cache: &cache, table: &table }.get(key).unwrap(), stored);
+                let is_large = stored.is_some_and(|record| record.len() > RECORD_BYTES_MAX);
+                assert!(turn < keys.len() || table.reads.get() - reads == u32::from(is_large));
+            }
+            assert!(cache.entries.len() <= 1);
+        }
     }
 
     #[test]
