@@ -35,6 +35,7 @@ impl ServiceCall {
     pub(crate) async fn confirm_table(&self, own: &str) -> Result<Arc<NetworkTable>, NetworkError> {
         let remote = self.service.writes.homes.remote().ok_or(NetworkError::NotJoined)?;
         let table = remote.network.confirm(self.context_within(CONFIRM_TIMEOUT)).await?;
+        self.service.map.record_confirmation();
         if table.is_live(own) { Ok(table) } else { Err(NetworkError::NotJoined) }
     }
 

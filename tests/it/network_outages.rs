@@ -93,6 +93,34 @@ async fn restarted_node_reports_no_partial_result_as_complete() {
     }
 }
 
+/// Goal: a restarted member's fast queries include a group that has joined while it was down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_member_finds_objects_of_a_new_group() {
+    let cluster = Cluster::new().env("GROUP_REMOVEAFTER", "1h");
+    let mut network = Network::start_in(cluster, &[3, 3], 3).await;
+    network.cluster.kill_9(2);
+    network.add_group(3, [1]).await;
+    eventually("the new group has slots", CONVERGE_TIMEOUT, async || {
+        let listed = table(&network.http(2)).await;
+        let new = listed["groups"].as_array()?.iter().find(|it| it["name"] == network.name(2))?;
+        (new["state"] == "active" && new["slots"].as_u64() > Some(0)).then_some(())
+    })
+    .await;
+    let position = ("nomad-position", network.groups[2].site.as_str());
+    crate::network::put_with_retry(&network.http(2), "new", "v", "safe", position)
+        .await
+        .expect(201);
+    network.cluster.start([2]).await;
+    let http = network.cluster.node(2).http();
+    let page: Value = eventually("a complete result", CONVERGE_TIMEOUT, async || {
+        let query = http.call("GET", &format!("/nomad/v1/{NEARBY}")).header("nomad-mode", "fast");
+        let response = query.send().await;
+        (response.status != 503).then(|| response.ok()).filter(|page| page["complete"] == true)
+    })
+    .await;
+    assert_eq!(item_ids(&page), ["new"], "{page}");
+}
+
 /// Asserts that safe queries through `http` name the dead group, and return the others' objects
 /// only as an incomplete result.
 async fn assert_queries_name(http: &Http, dead: &str, others: &[String]) {

@@ -208,8 +208,9 @@ impl ServiceCall {
         own: &GroupName,
         is_safe: bool,
     ) -> (Vec<(GroupName, Extent)>, Option<ServiceError>) {
+        let is_forgetful = PlantedBug::RestartForgetsGroups.is_planted();
         let mut unconfirmed = None;
-        if is_safe {
+        if is_safe || (self.service.map.needs_confirmation() && !is_forgetful) {
             match self.confirm_table(own).await {
                 Ok(table) => {
                     let others = table.live_groups().filter(|(group, _)| *group != own);
@@ -230,7 +231,6 @@ impl ServiceCall {
         if known.table.as_ref().is_some_and(|table| table.is_adopting()) {
             unconfirmed.get_or_insert(ServiceError::Adopting);
         }
-        let is_forgetful = PlantedBug::RestartForgetsGroups.is_planted();
         let others =
             known.groups.iter().filter(|(_, known)| !is_forgetful || known.advert.is_some());
         let others = others.map(|(group, known)| (Arc::clone(group), known.extent.clone()));

@@ -26,6 +26,8 @@ const WORLD_TTL_US: u64 = 1_000_000;
 const DENSITIES_TTL_US: u64 = 2_000_000;
 /// The time for which a group that failed to respond counts as silent.
 const SILENCE_TTL_US: u64 = 5_000_000;
+/// The time after a start in which a stored table may not have been compared with any other.
+const STORED_TABLE_STALE_US: u64 = 15_000_000;
 
 /// Returns the recently received advertisements of all groups.
 pub type AdvertSource = Arc<dyn Fn() -> Vec<ReceivedAdvert> + Send + Sync>;
@@ -74,6 +76,8 @@ pub struct WorldMap {
     cached_densities: Mutex<Option<Timestamped<Arc<Densities>>>>,
     /// The groups that failed to respond to a spatial query, and when.
     silent: Mutex<BTreeMap<GroupName, MonotonicUs>>,
+    /// Set while the table is the unconfirmed one of the last run.
+    stale_until: Mutex<Option<MonotonicUs>>,
     pub(super) reports: ReportCache,
     pub(crate) geofences: super::geofences::GeofenceCache,
 }
@@ -139,7 +143,9 @@ impl WorldMap {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let (known, cached_densities, silent, reports, geofences) = Default::default();
+        let stale_until = clock.monotonic().plus_us(STORED_TABLE_STALE_US);
         Self {
+            stale_until: Mutex::new(network_source().table.is_some().then_some(stale_until)),
             view,
             network_source,
             advert_source,
@@ -158,6 +164,15 @@ impl WorldMap {
         let view = self.view.load();
         let is_standalone = view.group().is_some() && !view.is_federated();
         if is_standalone { Arc::default() } else { (self.network_source)() }
+    }
+
+    /// Returns whether the table may lack groups that have joined while this node was down.
+    pub(crate) fn needs_confirmation(&self) -> bool {
+        self.stale_until.lock().is_some_and(|until| self.clock.monotonic() < until)
+    }
+
+    pub(crate) fn record_confirmation(&self) {
+        *self.stale_until.lock() = None;
     }
 
     /// Returns the current snapshot. It follows the table at once, and the advertisements within a
