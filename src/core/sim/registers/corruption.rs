@@ -80,6 +80,23 @@ impl World {
         self.print_trace(n, || format!("has {id} damaged, {is_whole}"));
     }
 
+    /// Finds the objects that a change has left with one replica, whose copy is corrupt and was the only
+    /// one. Their values were never decided, so no rescan has repaired them, and are now unrecoverable.
+    pub fn find_corrupt_sole_copies(&mut self) {
+        let now = self.table.configuration();
+        for machine in self.machines.iter().filter(|_| !now.is_joint()) {
+            for (id, _) in machine.disk.registers.iter().filter(|(_, it)| it.value.is_damaged()) {
+                let others = self.machines.iter().filter(|other| other.id != machine.id);
+                let mut copies = others.filter_map(|other| other.disk.registers.get(id));
+                if replicas(id, &now.members, now.replication_factor) == [machine.id]
+                    && copies.all(|copy| copy.accepted == Ballot::NONE)
+                {
+                    self.oracle.broken.insert(id.clone());
+                }
+            }
+        }
+    }
+
     /// Returns the message as it arrives, possibly with a flipped bit.
     pub fn corrupt_in_transit(&mut self, message: &RegisterMessage) -> RegisterMessage {
         let mut message = message.clone();

@@ -46,6 +46,7 @@ impl World {
         let before = self.table.epoch();
         let applied = self.table.apply(command);
         if self.table.epoch() != before {
+            self.find_corrupt_sole_copies();
             self.broadcast_configuration();
         }
         applied == Applied::Done
