@@ -35,7 +35,7 @@ use support::{
     args::{RowArgs, record_failure},
     processor::Usage,
     server::{Kind, Server},
-    stats::{Spread, pass_label, short, table},
+    stats::{Comparison, pass_label, short, table},
 };
 
 const SIZES: [usize; 2] = [100, 1024];
@@ -135,17 +135,17 @@ fn main() -> ExitCode {
 
 async fn bench(flags: Flags) -> Result<()> {
     let (all, only) = (rows(flags.concurrencies()), &flags.common.only);
-    let mut rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
+    let mut rows: Vec<Row> = all.into_iter().filter(|row| only.matches(&row.name)).collect();
     if flags.before.is_some() {
         rows.iter_mut().for_each(Row::compare_with_before);
     }
     let mut replacements = flags.replacements();
-    replacements.retain(|replacement| replacement.name().contains(only));
+    replacements.retain(|replacement| only.matches(&replacement.name()));
     let [has_round_trips, has_growth] =
-        [round_trips::NAME, growth::NAME].map(|it| it.contains(only));
+        [round_trips::NAME, growth::NAME].map(|it| only.matches(it));
     ensure!(
         has_round_trips || has_growth || !rows.is_empty() || !replacements.is_empty(),
-        "no row's name contains {only:?}"
+        only.no_match()
     );
     let mut report = Report {
         rounds: flags.rounds(),
@@ -343,7 +343,7 @@ fn row_cells(row: &RowResult) -> Vec<String> {
         format!("{:.2}", row.target),
         row.aim.map_or_else(dash, |aim| format!("{aim:.2}")),
         row.pass.map_or_else(dash, |pass| pass_label(pass).to_owned()),
-        row.before_ratio.map_or_else(dash, Spread::ratio_text),
+        row.before_ratio.map_or_else(dash, Comparison::text),
         show(of(Subject::Redis), |it| it.per_second.median),
         show(of(Subject::Nats), |it| it.per_second.median),
         show(own, |it| it.p50_us.median),

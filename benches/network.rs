@@ -162,8 +162,8 @@ fn main() -> ExitCode {
 
 async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
-    let rows: Vec<_> = rows().into_iter().filter(|row| row.name.contains(only)).collect();
-    ensure!(!rows.is_empty(), "no row's name contains {only:?}");
+    let rows: Vec<_> = rows().into_iter().filter(|row| only.matches(&row.name)).collect();
+    ensure!(!rows.is_empty(), only.no_match());
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),

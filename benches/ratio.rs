@@ -16,12 +16,12 @@ use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
 use support::{
     allocations,
-    args::{CommonArgs, Output},
+    args::{CommonArgs, Output, RowFilter},
     baseline::Baseline,
     counters::Counters,
     processor::{Meter, Usage},
     server::{Kind, NodeOptions, Server},
-    stats::{Spread, pass_label, short, table},
+    stats::{Comparison, Spread, pass_label, short, table},
 };
 
 /// Delay between measurements, to let compaction finish and connections close.
@@ -34,9 +34,8 @@ const KEY_COUNT: u64 = 10_000;
 struct Flags {
     #[command(flatten)]
     common: CommonArgs,
-    /// Only the rows whose name contains this.
-    #[arg(long, value_name = "NAME")]
-    only: Option<String>,
+    #[command(flatten)]
+    only: RowFilter,
     /// An older `nomad` binary, which each row measures too.
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
@@ -142,7 +141,7 @@ struct RowResult {
     /// Spread of the per-round ratios.
     ratio_spread: Spread,
     /// The throughput relative to the older binary's, round by round.
-    before_ratio: Option<Spread>,
+    before_ratio: Option<Comparison>,
     target: f64,
     pass: bool,
     subject: Stats,
@@ -174,9 +173,9 @@ fn main() -> ExitCode {
 }
 
 async fn bench(flags: Flags) -> Result<()> {
-    let only = flags.only.clone().unwrap_or_default();
-    let rows: Vec<Row> = rows().into_iter().filter(|row| row.name.contains(&only)).collect();
-    ensure!(!rows.is_empty(), "no row's name contains {only:?}");
+    let only = &flags.only;
+    let rows: Vec<Row> = rows().into_iter().filter(|row| only.matches(&row.name)).collect();
+    ensure!(!rows.is_empty(), only.no_match());
     let mut report = RatioReport {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
@@ -243,7 +242,7 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     }
     let before = stats.pop_if(|_| flags.before.is_some());
     let before_ratio =
-        stats.first().zip(before).map(|(own, it)| Spread::of_ratios(&own.runs, &it.runs));
+        stats.first().zip(before).map(|(own, it)| Comparison::of(&own.runs, &it.runs));
     if row.mix.get > 0 {
         for (stats, subject) in stats.iter_mut().zip(&subjects) {
             stats.allocations_per_get = Some(count_allocations(row, subject, flags).await?);
@@ -377,7 +376,7 @@ fn text(report: &RatioReport) -> String {
             format!("{:.2}-{:.2}", row.ratio_spread.min, row.ratio_spread.max),
             format!("{:.2}", row.target),
             pass_label(row.pass).to_owned(),
-            row.before_ratio.map_or_else(|| "-".to_owned(), Spread::ratio_text),
+            row.before_ratio.map_or_else(|| "-".to_owned(), Comparison::text),
             format!("{:.0}", node.p99_us.median),
             format!("{:.0}", baseline.p99_us.median),
             count(node.fsyncs_per_put),

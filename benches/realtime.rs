@@ -76,9 +76,9 @@ fn main() -> ExitCode {
 }
 
 async fn bench(Flags { common, players, transport }: Flags) -> Result<()> {
-    let rows = ROWS.iter().filter(|(name, _)| name.contains(&common.only));
+    let rows = ROWS.iter().filter(|(name, _)| common.only.matches(name));
     let cases: Vec<_> = rows.flat_map(|(_, cases)| *cases).copied().collect();
-    ensure!(!cases.is_empty(), "no row's name contains {:?}", common.only);
+    ensure!(!cases.is_empty(), common.only.no_match());
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let duration = common.duration(DURATION);

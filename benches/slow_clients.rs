@@ -22,7 +22,7 @@ use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
 use slow::{ConnectionStats, HoldArgs, Style};
 use support::{
-    args::{CommonArgs, Output},
+    args::{CommonArgs, Output, RowFilter},
     baseline::Baseline,
     process::Process,
     resident::resident,
@@ -64,9 +64,8 @@ struct Flags {
     /// Requests per second of the normal clients [default: closed loop].
     #[arg(long)]
     rate: Option<f64>,
-    /// Only the rows whose name contains this.
-    #[arg(long, value_name = "NAME")]
-    only: Option<String>,
+    #[command(flatten)]
+    only: RowFilter,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -131,9 +130,9 @@ fn main() -> ExitCode {
 }
 
 async fn bench(flags: Flags) -> Result<()> {
-    let only = flags.only.clone().unwrap_or_default();
-    let rows: Vec<Row> = ROWS.into_iter().filter(|row| row.name.contains(&only)).collect();
-    ensure!(!rows.is_empty(), "no row's name contains {only:?}");
+    let only = &flags.only;
+    let rows: Vec<Row> = ROWS.into_iter().filter(|row| only.matches(row.name)).collect();
+    ensure!(!rows.is_empty(), only.no_match());
     let mut results = Vec::new();
     for row in rows {
         results.push(measure(row, &flags).await.with_context(|| row.name)?);

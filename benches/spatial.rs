@@ -181,13 +181,13 @@ fn main() -> ExitCode {
 
 async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
-    let rows: Vec<_> = ROWS.iter().filter(|row| row.name.contains(only)).collect();
-    let earth_rows: Vec<_> = earth::ROWS.into_iter().filter(|row| row.0.contains(only)).collect();
-    let is_index_wanted = "index".contains(only);
+    let rows: Vec<_> = ROWS.iter().filter(|row| only.matches(row.name)).collect();
+    let earth_rows: Vec<_> = earth::ROWS.into_iter().filter(|row| only.matches(row.0)).collect();
+    let is_index_wanted = only.matches("index");
     let is_plane_wanted = !rows.is_empty() || is_index_wanted;
-    let is_check_wanted = geosearch::NAME.contains(only);
+    let is_check_wanted = only.matches(geosearch::NAME);
     let is_any_wanted = is_plane_wanted || !earth_rows.is_empty() || is_check_wanted;
-    ensure!(is_any_wanted, "no row's name contains {only:?}");
+    ensure!(is_any_wanted, only.no_match());
     let dir = flags.common.make_dir()?;
     let mut report = Report {
         rounds: flags.rounds(),
@@ -263,7 +263,7 @@ impl Systems {
         let node = node.restart()?;
         wait_until_serving(&node).await?;
         let ready_seconds = begin.elapsed().as_secs_f64();
-        if !flags.common.quick && "index".contains(&flags.common.only) {
+        if !flags.common.quick && flags.common.only.matches("index") {
             tokio::time::sleep(QUIESCE_TIME).await;
         }
         let node_mib = resident(node.pid())?.total - empty.total;

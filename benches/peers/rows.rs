@@ -17,7 +17,7 @@ use crate::support::{
     allocations,
     processor::{Meter, Usage},
     server::Server,
-    stats::Spread,
+    stats::{Comparison, Spread},
 };
 
 /// Delay between measurements, to let background work finish.
@@ -412,7 +412,7 @@ pub struct RowResult {
     /// Spread of the per-round ratios.
     pub ratio_spread: Spread,
     /// The throughput relative to the older binary's, round by round.
-    pub before_ratio: Option<Spread>,
+    pub before_ratio: Option<Comparison>,
     /// The minimum ratio to pass.
     pub target: f64,
     /// The stretch goal for the ratio.
@@ -526,7 +526,7 @@ fn row_result(row: &Row, stats: Vec<Stats>, cost: Cost) -> RowResult {
     let pass = ratio.map(|ratio| clean && ratio >= row.target);
     let (name, target, aim) = (row.name.clone(), row.target, row.aim);
     let before = of(row.subject).zip(of(Subject::BeforeSafe).or(of(Subject::BeforeFast)));
-    let before_ratio = before.map(|(own, before)| Spread::of_ratios(&own.runs, &before.runs));
+    let before_ratio = before.map(|(own, before)| Comparison::of(&own.runs, &before.runs));
     RowResult { name, ratio, ratio_spread, before_ratio, target, aim, pass, cost, stats }
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::support::{
     server::{NodeOptions, Server},
-    stats::{Spread, pass_label, short, table},
+    stats::{Comparison, Spread, pass_label, short, table},
 };
 
 /// The minimum throughput on Earth, as a fraction of the plane's.
@@ -43,7 +43,7 @@ pub struct EarthRow {
     target: f64,
     pass: bool,
     /// The plane's throughput relative to the older binary's, round by round.
-    before_ratio: Option<Spread>,
+    before_ratio: Option<Comparison>,
     hits: f64,
 }
 
@@ -110,30 +110,31 @@ impl Worlds {
             let is_same = (found - hits).abs() <= 0.05 * hits && found > 0.0;
             ensure!(is_same, "{system} has found {found:.1} objects, the plane {hits:.1}");
         }
-        let ratio = ratios(earth, plane);
+        let ratio = Spread::of_ratios(&rates(earth), &rates(plane));
         Ok(EarthRow {
             name,
             rounds,
             duration_ms: duration.as_millis(),
-            earth_per_second: Spread::of(earth.iter().map(|run| run.per_second)),
-            plane_per_second: Spread::of(plane.iter().map(|run| run.per_second)),
+            earth_per_second: Spread::of(rates(earth)),
+            plane_per_second: Spread::of(rates(plane)),
             ratio,
             target: TARGET,
             pass: ratio.median >= TARGET,
-            before_ratio: before.first().map(|before| ratios(plane, before)),
+            before_ratio: before
+                .first()
+                .map(|before| Comparison::of(&rates(plane), &rates(before))),
             hits: hits_of(earth),
         })
     }
 }
 
-fn ratios(runs: &[RunResult], others: &[RunResult]) -> Spread {
-    Spread::of(runs.iter().zip(others).map(|(run, other)| run.per_second / other.per_second))
+fn rates(runs: &[RunResult]) -> Vec<f64> {
+    runs.iter().map(|run| run.per_second).collect()
 }
 
 /// Formats the rows as a table; empty if there are none.
 pub fn text(rows: &[EarthRow]) -> String {
     let Some(EarthRow { rounds, duration_ms, .. }) = rows.first() else { return String::new() };
-    let ratio = Spread::ratio_text;
     let head = ["row", "earth/s", "plane/s", "ratio", "target", "", "hits", "plane/before"];
     let mut cells = vec![head.map(str::to_owned).to_vec()];
     cells.extend(rows.iter().map(|row| {
@@ -141,11 +142,11 @@ pub fn text(rows: &[EarthRow]) -> String {
             row.name.to_owned(),
             short(row.earth_per_second.median),
             short(row.plane_per_second.median),
-            ratio(row.ratio),
+            row.ratio.ratio_text(),
             format!("{TARGET:.2}"),
             pass_label(row.pass).to_owned(),
             short(row.hits),
-            row.before_ratio.map_or_else(|| "-".to_owned(), ratio),
+            row.before_ratio.map_or_else(|| "-".to_owned(), Comparison::text),
         ]
     }));
     format!("\nEarth: {rounds} rounds of {duration_ms} ms, medians and ranges\n{}", table(&cells))

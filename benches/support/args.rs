@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
+use regex::Regex;
 use serde::Serialize;
 use tempfile::TempDir;
 
@@ -54,6 +55,26 @@ impl CommonArgs {
     }
 }
 
+/// Selects rows by name.
+#[derive(Debug, Clone, Args)]
+pub struct RowFilter {
+    /// Only the rows whose name matches this regular expression, such as `get` or `^safe-.*-(1|64)$`.
+    /// benches/README.md has the names.
+    #[arg(long, value_name = "REGEX", default_value = "")]
+    only: Regex,
+}
+
+impl RowFilter {
+    pub fn matches(&self, name: &str) -> bool {
+        self.only.is_match(name)
+    }
+
+    /// Returns the message for a filter that selects nothing.
+    pub fn no_match(&self) -> String {
+        format!("no row's name matches {:?}; benches/README.md has the names", self.only.as_str())
+    }
+}
+
 /// Flags of the benches that compare with third-party systems.
 #[derive(Debug, Clone, Args)]
 pub struct RowArgs {
@@ -66,9 +87,8 @@ pub struct RowArgs {
     /// The directory in which `benches/peers/install.sh` installed the other systems.
     #[arg(long, default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peers"))]
     pub peers: PathBuf,
-    /// Only the rows whose name contains this. benches/README.md has the names.
-    #[arg(long, value_name = "NAME", default_value = "")]
-    pub only: String,
+    #[command(flatten)]
+    pub only: RowFilter,
     /// One short round with few objects: a smoke test, not a result.
     #[arg(long)]
     pub quick: bool,

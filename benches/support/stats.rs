@@ -14,11 +14,7 @@ pub struct Spread {
 impl Spread {
     /// The spread of the ratios of two systems, round by round.
     pub fn of_ratios(runs: &[f64], others: &[f64]) -> Self {
-        Self::of(
-            runs.iter()
-                .zip(others)
-                .map(|(run, other)| if *other > 0.0 { run / other } else { 0.0 }),
-        )
+        Self::of(ratios(runs, others))
     }
 
     /// Formats a ratio with its range.
@@ -38,6 +34,50 @@ impl Spread {
             max: at(sorted.len().saturating_sub(1)),
         }
     }
+}
+
+fn ratios(runs: &[f64], others: &[f64]) -> Vec<f64> {
+    let ratio = |(run, other): (&f64, &f64)| if *other > 0.0 { run / other } else { 0.0 };
+    runs.iter().zip(others).map(ratio).collect()
+}
+
+/// The ratios of two systems, round by round, and how precisely their median is known.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Comparison {
+    #[serde(flatten)]
+    spread: Spread,
+    /// The median's 95 % confidence interval, which needs at least six rounds.
+    interval: Option<(f64, f64)>,
+}
+
+impl Comparison {
+    pub fn of(runs: &[f64], others: &[f64]) -> Self {
+        let mut sorted = ratios(runs, others);
+        sorted.sort_by(f64::total_cmp);
+        let interval = outside_interval(sorted.len())
+            .and_then(|count| Some((*sorted.get(count)?, *sorted.iter().nth_back(count)?)));
+        Self { spread: Spread::of(sorted), interval }
+    }
+
+    /// Formats the median with its interval in brackets, or else with its range in parentheses.
+    pub fn text(self) -> String {
+        match self.interval {
+            Some((low, high)) => format!("{:.2} [{low:.2}, {high:.2}]", self.spread.median),
+            None => self.spread.ratio_text(),
+        }
+    }
+}
+
+/// Returns how many sorted samples at each end lie outside the median's 95 % confidence interval.
+/// The number of samples below the true median is binomial, whatever their distribution.
+fn outside_interval(samples: usize) -> Option<usize> {
+    let (mut log_probability, mut tail) = (-(samples as f64), 0.0);
+    let is_unlikely = |below: &usize| {
+        tail += log_probability.exp2();
+        log_probability += ((samples - below) as f64 / (below + 1) as f64).log2();
+        tail <= 0.025
+    };
+    (0..samples).take_while(is_unlikely).last()
 }
 
 /// Formats a count, in thousands (`k`) from 100,000 on.

@@ -19,6 +19,7 @@ mod bad_input;
 mod bad_input_grpc;
 mod bad_input_limits;
 mod bench;
+mod bench_statistics;
 mod bit_flips;
 mod boots;
 mod browsers;
