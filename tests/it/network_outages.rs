@@ -19,8 +19,7 @@ use crate::{
     },
 };
 
-/// Queries that cover the whole world.
-const NEARBY: &str = "nearby?x=5&y=5&limit=1000";
+/// A query that covers the whole world.
 const WITHIN: &str = "within?bbox=0,0,10,10&limit=1000";
 
 /// Asserts that objects of missing groups are neither absent nor created again.
@@ -37,9 +36,9 @@ async fn assert_unavailable(http: &Http, ids: &[String], missing: &[&str]) {
 }
 
 /// Repeats a safe query until it is complete, and returns the ids of that first complete result.
-async fn first_complete_result(http: &Http, query: &str) -> Vec<String> {
+async fn first_complete_result(http: &Http) -> Vec<String> {
     eventually("a complete result", CONVERGE_TIMEOUT, async || {
-        let response = safe_query(http, &format!("{query}&partial=allow")).await;
+        let response = safe_query(http, &format!("{WITHIN}&partial=allow")).await;
         let page = (response.status != 503).then(|| response.ok())?;
         (page["complete"] == true).then(|| item_ids(&page))
     })
@@ -78,47 +77,6 @@ async fn long_group_that_starts_alone_refuses_objects_of_others() {
     check_alone(&network, root, [second, third]).await;
     silent.into_iter().flatten().for_each(|number| network.cluster.resume(number));
     assert_intact(&network.http(root), &ids.concat()).await;
-}
-
-/// Goal: a restarted node calls no result complete that lacks a group.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarted_node_reports_no_partial_result_as_complete() {
-    let mut network = Network::start(&[1, 1, 1], 1).await;
-    let all = sorted(network.fill("near", 10).await.concat());
-    let [root, other, _] = network.root_first().await;
-    for group in [other, root] {
-        network.kill(group);
-        network.restart(&[group]).await;
-        assert_eq!(first_complete_result(&network.http(group), NEARBY).await, all);
-    }
-}
-
-/// Goal: a restarted member's fast queries include a group that has joined while it was down.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarted_member_finds_objects_of_a_new_group() {
-    let cluster = Cluster::new().env("GROUP_REMOVEAFTER", "1h");
-    let mut network = Network::start_in(cluster, &[3, 3], 3).await;
-    network.cluster.kill_9(2);
-    network.add_group(3, [1]).await;
-    eventually("the new group has slots", CONVERGE_TIMEOUT, async || {
-        let listed = table(&network.http(2)).await;
-        let new = listed["groups"].as_array()?.iter().find(|it| it["name"] == network.name(2))?;
-        (new["state"] == "active" && new["slots"].as_u64() > Some(0)).then_some(())
-    })
-    .await;
-    let position = ("nomad-position", network.groups[2].site.as_str());
-    crate::network::put_with_retry(&network.http(2), "new", "v", "safe", position)
-        .await
-        .expect(201);
-    network.cluster.start([2]).await;
-    let http = network.cluster.node(2).http();
-    let page: Value = eventually("a complete result", CONVERGE_TIMEOUT, async || {
-        let query = http.call("GET", &format!("/nomad/v1/{NEARBY}")).header("nomad-mode", "fast");
-        let response = query.send().await;
-        (response.status != 503).then(|| response.ok()).filter(|page| page["complete"] == true)
-    })
-    .await;
-    assert_eq!(item_ids(&page), ["new"], "{page}");
 }
 
 /// Asserts that safe queries through `http` name the dead group, and return the others' objects
@@ -184,7 +142,7 @@ async fn long_dead_group_is_named_until_it_is_back() {
     assert!(!snapshot.text().contains(r#"{"end":"#), "a partial snapshot has a trailer");
 
     network.restart(&[victim]).await;
-    assert_eq!(first_complete_result(&http, WITHIN).await, sorted(ids.concat()));
+    assert_eq!(first_complete_result(&http).await, sorted(ids.concat()));
     eventually("the group is reachable again", CONVERGE_TIMEOUT, async || {
         let is_reachable = entry(&table(&http).await, &dead)["reachable"] == true;
         (is_reachable && http.metric("nomad_groups_unreachable").await == 0).then_some(())
@@ -206,7 +164,7 @@ async fn kill_and_adopt(network: &mut Network, victims: &[usize], survivors: &[u
     nomad(command).on(network.node(survivors[0])).ok().await;
 
     // No result is complete without the objects of the lost groups (network rule 13).
-    let found = first_complete_result(&network.http(survivors[0]), WITHIN).await;
+    let found = first_complete_result(&network.http(survivors[0])).await;
     assert_eq!(found, sorted(ids.concat()));
 
     let settled = network.wait_until_settled(survivors.iter().copied()).await;

@@ -9,6 +9,7 @@ mod join;
 #[path = "../../support/linearizability.rs"]
 mod linearizability;
 mod registers;
+mod restarts;
 mod setup;
 mod visibility;
 mod watchers;
