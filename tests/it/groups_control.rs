@@ -414,11 +414,13 @@ async fn migrate_to_full_group_is_refused() {
     let after = cluster.wait_for_group([0, 2], CONVERGE_TIMEOUT).await;
     assert_eq!(after.group, before.group);
     assert_eq!(cluster.wait_for_group([1], CONVERGE_TIMEOUT).await.group, there.group);
-    // The epochs themselves may still rise, while the two groups form a network.
-    for (number, view) in [(0, &before), (1, &there), (2, &before)] {
+    // While the two groups form a network, each new table floor takes a joint configuration too.
+    for (number, view, members) in [(0, &before, 2), (1, &there, 1), (2, &before, 2)] {
         let lines = cluster.node(number).output().json_lines();
-        let is_change =
-            |line: &&Value| line["joint"] == true && line["epoch"].as_u64() > Some(view.epoch);
+        let is_change = |line: &&Value| {
+            let is_later = line["joint"].is_boolean() && line["epoch"].as_u64() > Some(view.epoch);
+            is_later && line["members"] != members
+        };
         assert_eq!(lines.iter().find(is_change), None, "a membership change at node {number}");
     }
 }
