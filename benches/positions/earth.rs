@@ -149,5 +149,5 @@ pub fn text(rows: &[EarthRow]) -> String {
             row.before_ratio.map_or_else(|| "-".to_owned(), Comparison::text),
         ]
     }));
-    format!("\nEarth: {rounds} rounds of {duration_ms} ms, medians and ranges\n{}", table(&cells))
+    format!("\nEarth: {rounds} rounds of {duration_ms} ms, medians\n{}", table(&cells))
 }
