@@ -366,9 +366,12 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
         (put(here, &late, "three", "safe", &[]).await.status == 204).then_some(())
     })
     .await;
-    let adopted = here.metric("nomad_adoptions_total").await;
-    let adopted = adopted + there.metric("nomad_adoptions_total").await;
-    assert!(adopted >= 3, "{adopted}");
+    // Each holder of a copy adopts it too, possibly before a client's request does.
+    let mut adopted = 0;
+    for number in cluster.running() {
+        adopted += cluster.node(number).http().metric("nomad_adoptions_total").await;
+    }
+    assert!(adopted >= 3, "{adopted} adoptions");
 
     cluster.start(2 * MEMBERS..3 * MEMBERS).await;
     let back = cluster.node(2 * MEMBERS).http();
