@@ -71,8 +71,9 @@ impl WritePath {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
         };
-        if mode == StorageMode::Safe || is_standalone {
-            if change.reads_value() && !change.is_move() && self.has_fast_write(id) {
+        let is_move = change.is_move();
+        let outcome = if mode == StorageMode::Safe || is_standalone {
+            if change.reads_value() && !is_move && self.has_fast_write(id) {
                 Box::pin(self.await_fast_writes([id].into_iter())).await;
             }
             let outcome = self.write_safe(from, cx, id, change).await?;
@@ -84,10 +85,15 @@ impl WritePath {
             {
                 return Err(ReplicationError::NotReady.into());
             }
-            return Ok(outcome);
+            outcome
+        } else {
+            // Boxed, because the future takes kilobytes, which every enclosing future would copy.
+            Box::pin(self.write_fast(from, cx, id, change)).await?
+        };
+        if let (Ok(written), false) = (&outcome.0, is_standalone || is_move) {
+            self.reads.own_writes.record(id.clone(), *written, self.reads.system.clock.monotonic());
         }
-        // Boxed, because the future takes kilobytes, which every enclosing future would copy.
-        Box::pin(self.write_fast(from, cx, id, change)).await
+        Ok(outcome)
     }
 
     /// Fails if this node's store would refuse a change.
@@ -154,11 +160,8 @@ impl WritePath {
             current => current?,
         };
         let (current_version, is_move) = (current.version(), change.is_move());
-        let now = self.reads.system.clock.monotonic();
-        // A fast write would be evaluated against the value from before this node's transaction.
-        if let Some(write) = self.reads.commits.get(id, now)
-            && !write.is_visible(current_version, current.object().is_some())
-        {
+        if self.needs_quorum(id, &change, &current) {
+            Box::pin(self.await_fast_writes([id].into_iter())).await;
             let outcome = Box::pin(self.write_safe(from, cx, id, change)).await?;
             if let Ok(written) = outcome.0 {
                 // The replicas that lag lack this write, too.
@@ -182,6 +185,16 @@ impl WritePath {
         // The write is on the local disk. Its home is determined later.
         let is_federated = self.view.load().is_federated();
         Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
+    }
+
+    /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from
+    /// before this node's transaction, or refused because of the value from before another of its writes.
+    fn needs_quorum(&self, id: &ObjectId, change: &Change, current: &Value) -> bool {
+        let (version, object) = (current.version(), current.object());
+        let now = self.reads.system.clock.monotonic();
+        self.reads.commits.is_missed_by(id, version, object.is_some(), now)
+            || change.check(object).is_err()
+                && self.reads.own_writes.is_missed_by(id, version, object.is_some(), now)
     }
 
     /// Returns the current value, against which a fast write is evaluated.

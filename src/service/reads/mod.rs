@@ -11,7 +11,7 @@
 mod group_list;
 mod group_read;
 mod quantile;
-mod recent_commits;
+mod recent_writes;
 mod remote_read;
 pub(crate) mod session;
 
@@ -22,7 +22,7 @@ use std::{
 
 use self::{
     group_read::{AbsenceQuorum, Hedge},
-    recent_commits::RecentCommits,
+    recent_writes::RecentWrites,
 };
 use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
@@ -66,7 +66,10 @@ pub struct ReadPath {
     home_hedge: Arc<Hedge>,
     hedges: Arc<AtomicU64>,
     session: SessionGuarantees,
-    pub(crate) commits: Arc<RecentCommits>,
+    /// The writes of this node's transactions.
+    pub(crate) commits: Arc<RecentWrites>,
+    /// Its other writes, which would evict those.
+    pub(crate) own_writes: Arc<RecentWrites>,
 }
 
 impl ReadPath {
@@ -76,7 +79,7 @@ impl ReadPath {
         (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, home_hedge, hedges, session, commits) = Default::default();
+        let (hedge, home_hedge, hedges, session, commits, own_writes) = Default::default();
         Self {
             actor,
             store,
@@ -90,6 +93,7 @@ impl ReadPath {
             hedges,
             session,
             commits,
+            own_writes,
         }
     }
 
@@ -172,9 +176,11 @@ impl ReadPath {
             }
             fetched => fetched,
         };
-        if let Some(write) = self.commits.get(id, now)
-            && !write.is_visible(fetched.version(), matches!(fetched, Fetched::Live(_)))
-            && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
+        let (version, is_live) = (fetched.version(), matches!(fetched, Fetched::Live(_)));
+        let misses = |writes: &RecentWrites| writes.is_missed_by(id, version, is_live, now);
+        if tier == Tier::Group
+            && (misses(&self.commits) || misses(&self.own_writes))
+            && let Ok(found) = Box::pin(self.read_own_writes(from, cx, id)).await
         {
             return Ok(found);
         }
@@ -182,6 +188,20 @@ impl ReadPath {
             Fetched::Live(object) => Ok((Some(object), provenance)),
             Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
         }
+    }
+
+    /// Reads a value that shows all of this node's writes: the newer of the outbox's and a quorum's.
+    async fn read_own_writes(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
+        // The outbox comes first, because a write leaves it only once a quorum has it.
+        let queued = self.store.outbox_entry(id)?.unwrap_or_default();
+        let (chosen, provenance) = self.read_safe(from, cx, id).await?;
+        let newest = chosen.map_or(Value::Absent, Value::Live).merged(queued);
+        Ok((newest.live(self.system.clock.wall()).cloned(), provenance))
     }
 
     /// Returns whether the local replica of an object has an intent.

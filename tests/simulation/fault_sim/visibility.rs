@@ -1,7 +1,8 @@
-//! A node's fast reads and writes see its transactions, whichever replicas apply them first.
+//! A node's fast reads and writes see its earlier writes, whichever replicas store them first.
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::{SETTLE_TIMEOUT, setup::start_in_order};
@@ -32,13 +33,82 @@ async fn replace_and_read(node: Arc<Node>) -> Result<(), ServiceError> {
     Ok(())
 }
 
-#[test]
-fn fast_operations_see_the_nodes_transactions() {
-    // Messages are quicker than disks. Of five members, two are no replica of an object.
+/// Writes a few objects that all other nodes write too, and reads each write back for a while.
+async fn write_and_read(node: Arc<Node>, options: WriteOptions) -> Result<(), ServiceError> {
+    for round in 0..120 {
+        let id = format!("object:{}", round % 4);
+        let own = node.put(&id, "", options.clone().when(Condition::Any)).await?.version;
+        for ms in 0..20 {
+            let found = node.get(&id, ReadOptions::fast()).await?.map(|object| object.version);
+            assert!(found >= own, "{id}: {found:?}, {ms} ms after the node's own {own:?}");
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+    Ok(())
+}
+
+/// Follows each safe write at once by a fast operation that depends on it.
+async fn delete_and_recreate(node: Arc<Node>) -> Result<(), ServiceError> {
+    let id = "object";
+    for _ in 0..40 {
+        node.put(id, "", WriteOptions::safe()).await?;
+        node.delete(id, WriteOptions::safe()).await?;
+        node.put(id, "", WriteOptions::fast()).await?;
+        let version = node.update(id, "", WriteOptions::safe()).await?.version.unwrap();
+        node.update(id, "", WriteOptions::fast().when(Condition::Version(version))).await?;
+        node.delete(id, WriteOptions::safe()).await?;
+        assert_eq!(node.get(id, ReadOptions::fast()).await?, None, "after the delete");
+    }
+    Ok(())
+}
+
+/// Runs a scenario on groups of five members, of which two are no replica of an object.
+fn run(groups: usize, scenario: impl AsyncFnOnce(World)) {
+    // Messages are quicker than disks.
     let conditions = Conditions { base_ms: 0.1, side_ms: 0.0, jitter: 0.5, loss: 0.0 };
     crate::run(1, conditions, async |world: World| {
-        start_in_order(&world, &base_config(), 1, 5).await.unwrap();
+        start_in_order(&world, &base_config(), groups, 5).await.unwrap();
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
-        world.machines()[1].call(replace_and_read).await.unwrap().unwrap();
+        scenario(world).await;
+    });
+}
+
+#[test]
+fn fast_operations_see_the_nodes_transactions() {
+    run(1, async |world| world.machines()[1].call(replace_and_read).await.unwrap().unwrap());
+}
+
+fn check_own_writes(groups: usize, options: WriteOptions) {
+    run(groups, async |world| {
+        let machines = world.machines();
+        let writers =
+            machines.iter().map(|it| it.call(|node| write_and_read(node, options.clone())));
+        for ended in join_all(writers).await {
+            ended.unwrap().unwrap();
+        }
+    });
+}
+
+#[test]
+fn fast_reads_see_the_nodes_fast_writes_under_contention() {
+    check_own_writes(1, WriteOptions::fast());
+}
+
+#[test]
+fn fast_reads_see_the_nodes_safe_writes_under_contention() {
+    check_own_writes(1, WriteOptions::safe());
+}
+
+#[test]
+fn fast_reads_see_the_nodes_writes_to_other_groups() {
+    check_own_writes(2, WriteOptions::fast());
+}
+
+#[test]
+fn fast_operations_see_the_nodes_safe_deletes_and_updates() {
+    run(1, async |world| {
+        for machine in world.machines() {
+            machine.call(delete_and_recreate).await.unwrap().unwrap();
+        }
     });
 }

@@ -1,8 +1,8 @@
-//! What this node's recent transactions have written.
+//! The versions that this node has recently written, for read-your-writes.
 //!
-//! A transaction responds at its commit, before its values are applied, and is then applied at a majority
-//! that need not include the replica of a fast read. Fast operations compare what they find with these
-//! versions, and use a quorum if it is older.
+//! The majority that stores a write need not include the replica of a fast read, even if that is this
+//! node. A transaction also responds before its values are applied. Fast operations compare what they
+//! find with these versions, and use a quorum if it is older.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -20,39 +20,39 @@ const CAPACITY: usize = 16_384;
 const RETENTION_US: u64 = 10_000_000;
 
 #[derive(Debug)]
-pub(crate) struct RecentCommits {
-    /// When the last entry expires. Spares a node without transactions the lock.
+pub(crate) struct RecentWrites {
+    /// When the last entry expires. From then on, a lookup takes no lock.
     until_us: AtomicU64,
     /// Each object's last write, and when the entry expires.
-    writes: Mutex<LruCache<ObjectId, (CommittedWrite, MonotonicUs)>>,
+    writes: Mutex<LruCache<ObjectId, (LastWrite, MonotonicUs)>>,
 }
 
-/// The version that a transaction has written; `None` = it has deleted the object.
+/// The version that this node has written; `None` = it has deleted the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CommittedWrite(Option<Version>);
+struct LastWrite(Option<Version>);
 
-impl CommittedWrite {
+impl LastWrite {
     /// The version never decreases, because a replay reports an old one.
     fn followed_by(self, written: Written) -> Self {
         Self(written.version().and_then(|version| Some(version).max(self.0)))
     }
 
     /// Returns whether a replica's value, or its tombstone, shows this write or a later one.
-    pub fn is_visible(self, found: Option<Version>, is_live: bool) -> bool {
+    fn is_visible(self, found: Option<Version>, is_live: bool) -> bool {
         if self.0.is_some() { found >= self.0 } else { !is_live }
     }
 }
 
-impl Default for RecentCommits {
+impl Default for RecentWrites {
     fn default() -> Self {
         Self { until_us: AtomicU64::new(0), writes: Mutex::new(LruCache::new(CAPACITY)) }
     }
 }
 
-impl RecentCommits {
+impl RecentWrites {
     pub fn record(&self, id: ObjectId, written: Written, now: MonotonicUs) {
         let (mut writes, until) = (self.writes.lock(), now.plus_us(RETENTION_US));
-        let before = writes.peek(&id).map_or(CommittedWrite(None), |(write, _)| *write);
+        let before = writes.peek(&id).map_or(LastWrite(None), |(write, _)| *write);
         writes.insert(id, (before.followed_by(written), until));
         self.until_us.fetch_max(until.0, SeqCst);
     }
@@ -64,7 +64,18 @@ impl RecentCommits {
         }
     }
 
-    pub fn get(&self, id: &ObjectId, now: MonotonicUs) -> Option<CommittedWrite> {
+    /// Returns whether a replica's value, or its tombstone, may be older than the object's last write.
+    pub fn is_missed_by(
+        &self,
+        id: &ObjectId,
+        found: Option<Version>,
+        is_live: bool,
+        now: MonotonicUs,
+    ) -> bool {
+        self.get(id, now).is_some_and(|write| !write.is_visible(found, is_live))
+    }
+
+    fn get(&self, id: &ObjectId, now: MonotonicUs) -> Option<LastWrite> {
         if self.is_empty(now) {
             return None;
         }
@@ -89,7 +100,7 @@ mod tests {
 
     #[test]
     fn requires_the_last_write_until_it_expires_or_is_forgotten() {
-        let (commits, id) = (RecentCommits::default(), ObjectId::parse("a").unwrap());
+        let (commits, id) = (RecentWrites::default(), ObjectId::parse("a").unwrap());
         let ([old, new], now) = ([1, 2].map(|time| Version { time, node: 1 }), MonotonicUs(5));
         for version in [new, old] {
             commits.record(id.clone(), Written::Stored { version, created: false }, now);
