@@ -28,6 +28,7 @@ use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionG
 use nomad_actors::{
     repair_sweeper::RepairStatusCell,
     replica_reader::{LocalRead, ReplicaReaderMsg},
+    replica_writer::QUORUM_TIMEOUT,
     shared::{
         group_view::GroupView,
         local_read::{self, Fetched},
@@ -99,6 +100,7 @@ impl ReadPath {
 
     /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.
     pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
+        // A quorum does not show this write yet.
         self.commits.forget(id, self.system.clock.monotonic());
         let view = self.view.load();
         // An object that is replicated elsewhere leaves this node's disk once the outbox has
@@ -178,11 +180,17 @@ impl ReadPath {
         };
         let (version, is_live) = (fetched.version(), matches!(fetched, Fetched::Live(_)));
         let misses = |writes: &RecentWrites| writes.is_missed_by(id, version, is_live, now);
-        if tier == Tier::Group
-            && (misses(&self.commits) || misses(&self.own_writes))
-            && let Ok(found) = Box::pin(self.read_own_writes(from, cx, id)).await
-        {
-            return Ok(found);
+        if tier == Tier::Group {
+            if misses(&self.commits)
+                && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
+            {
+                return Ok(found);
+            }
+            if misses(&self.own_writes)
+                && let Some(found) = Box::pin(self.read_own_write(from, cx, id, version)).await
+            {
+                return Ok(found);
+            }
         }
         match fetched {
             Fetched::Live(object) => Ok((Some(object), provenance)),
@@ -190,18 +198,31 @@ impl ReadPath {
         }
     }
 
-    /// Reads a value that shows all of this node's writes: the newer of the outbox's and a quorum's.
-    async fn read_own_writes(
+    /// Reads a value that shows this node's last write: the newer of the outbox's and a quorum's.
+    /// Returns `None` if that is the version already `found`, or if no quorum responds in time.
+    async fn read_own_write(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
+        found: Option<Version>,
+    ) -> Option<(Option<Object>, Option<Provenance>)> {
         // The outbox comes first, because a write leaves it only once a quorum has it.
-        let queued = self.store.outbox_entry(id)?.unwrap_or_default();
-        let (chosen, provenance) = self.read_safe(from, cx, id).await?;
+        let queued = self.store.outbox_entry(id).ok()?.unwrap_or_default();
+        let read = tokio::time::timeout(QUORUM_TIMEOUT, self.read_safe(from, cx, id)).await;
+        let Ok(Ok((chosen, provenance))) = read else {
+            // Fast reads continue without a quorum, so the next one must not wait again.
+            self.own_writes.forget(id, self.system.clock.monotonic());
+            return None;
+        };
         let newest = chosen.map_or(Value::Absent, Value::Live).merged(queued);
-        Ok((newest.live(self.system.clock.wall()).cloned(), provenance))
+        match newest.live(self.system.clock.wall()) {
+            Some(object) if Some(object.version) == found => None,
+            Some(object) => {
+                Some((Some(self.with_local_position(object.clone()).ok()?), provenance))
+            }
+            None => Some((None, provenance)),
+        }
     }
 
     /// Returns whether the local replica of an object has an intent.

@@ -82,7 +82,7 @@ impl RecentWrites {
         self.writes.lock().peek(id).filter(|(_, until)| now < *until).map(|(write, _)| *write)
     }
 
-    /// Forgets an object after a fast write, which a quorum does not show yet.
+    /// Stops tracking an object.
     pub fn forget(&self, id: &ObjectId, now: MonotonicUs) {
         if !self.is_empty(now) {
             self.writes.lock().remove(id);

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{SETTLE_TIMEOUT, setup::start_in_order};
 use crate::{World, base_config, network::Conditions, until};
@@ -62,12 +62,12 @@ async fn delete_and_recreate(node: Arc<Node>) -> Result<(), ServiceError> {
     Ok(())
 }
 
-/// Runs a scenario on groups of five members, of which two are no replica of an object.
-fn run(groups: usize, scenario: impl AsyncFnOnce(World)) {
+/// Runs a scenario on groups of `size` members. Of five, two are no replica of an object.
+fn run(groups: usize, size: usize, scenario: impl AsyncFnOnce(World)) {
     // Messages are quicker than disks.
     let conditions = Conditions { base_ms: 0.1, side_ms: 0.0, jitter: 0.5, loss: 0.0 };
     crate::run(1, conditions, async |world: World| {
-        start_in_order(&world, &base_config(), groups, 5).await.unwrap();
+        start_in_order(&world, &base_config(), groups, size).await.unwrap();
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
         scenario(world).await;
     });
@@ -75,11 +75,11 @@ fn run(groups: usize, scenario: impl AsyncFnOnce(World)) {
 
 #[test]
 fn fast_operations_see_the_nodes_transactions() {
-    run(1, async |world| world.machines()[1].call(replace_and_read).await.unwrap().unwrap());
+    run(1, 5, async |world| world.machines()[1].call(replace_and_read).await.unwrap().unwrap());
 }
 
 fn check_own_writes(groups: usize, options: WriteOptions) {
-    run(groups, async |world| {
+    run(groups, 5, async |world| {
         let machines = world.machines();
         let writers =
             machines.iter().map(|it| it.call(|node| write_and_read(node, options.clone())));
@@ -106,9 +106,32 @@ fn fast_reads_see_the_nodes_writes_to_other_groups() {
 
 #[test]
 fn fast_operations_see_the_nodes_safe_deletes_and_updates() {
-    run(1, async |world| {
+    run(1, 5, async |world| {
         for machine in world.machines() {
             machine.call(delete_and_recreate).await.unwrap().unwrap();
+        }
+    });
+}
+
+#[test]
+fn fast_reads_without_a_majority_wait_only_once_for_an_own_write() {
+    run(1, 3, async |world| {
+        let machines = world.machines();
+        let (deleter, creator) = (&machines[1], &machines[2]);
+        let create = async |node: Arc<Node>| node.put("object", "", WriteOptions::safe()).await;
+        let delete = async |node: Arc<Node>| node.delete("object", WriteOptions::safe()).await;
+        creator.call(create).await.unwrap().unwrap();
+        deleter.call(delete).await.unwrap().unwrap();
+        let created = creator.call(create).await.unwrap().unwrap();
+        sleep(Duration::from_secs(1)).await;
+        for machine in &machines {
+            world.network.set_sides(machine.host, if machine.host == deleter.host { 2 } else { 1 });
+        }
+        for limit_ms in [2_000, 1] {
+            let read = async |node: Arc<Node>| node.get("object", ReadOptions::fast()).await;
+            let found = timeout(Duration::from_millis(limit_ms), deleter.call(read)).await;
+            let version = found.unwrap().unwrap().unwrap().map(|object| object.version);
+            assert_eq!(version, created.version);
         }
     });
 }
