@@ -56,7 +56,7 @@ pub use fjall_store::FjallStore;
 pub use memory::MemoryStore;
 pub use memory_disk::MemoryDisk;
 pub use node_store::NodeStore;
-pub use recovery::{EngineOptions, open_engine, open_tables_max, renew};
+pub use recovery::{EngineOptions, keyspace_options, open_engine, open_tables_max, renew};
 pub use sequence::{BatchNumber, Sequence};
 use thiserror::Error;
 

@@ -13,7 +13,10 @@ use std::{
     time::Duration,
 };
 
-use fjall::{Database, KeyspaceCreateOptions, PersistMode};
+use fjall::{
+    Database, KeyspaceCreateOptions, PersistMode,
+    config::{PartitioningPolicy, PinningPolicy},
+};
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
@@ -179,11 +182,7 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
     }
     let db = opened.map_err(engine_error)?;
     let objects = db
-        .keyspace(engine_options.keyspace, || {
-            KeyspaceCreateOptions::default()
-                .max_memtable_size(engine_options.memtable_bytes)
-                .manual_journal_persist(true)
-        })
+        .keyspace(engine_options.keyspace, || keyspace_options(engine_options.memtable_bytes))
         .map_err(engine_error)?;
     let engine = Engine {
         db,
@@ -195,6 +194,20 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
     };
     engine.sequence.load(&engine).map_err(|error| StoreOpenError::from_read(dir, &error))?;
     Ok(engine)
+}
+
+/// Returns the options of a new keyspace. An existing one retains those that it was created with.
+pub fn keyspace_options(memtable_bytes: u64) -> KeyspaceCreateOptions {
+    // A large table's whole filter or index exceeds a shard of the block cache, so each lookup would
+    // read it again. Compactions therefore partition both. The small tables of flushes pin theirs.
+    let after_compaction = || PartitioningPolicy::new([false, true]);
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(memtable_bytes)
+        .manual_journal_persist(true)
+        .filter_block_partitioning_policy(after_compaction())
+        .index_block_partitioning_policy(after_compaction())
+        .filter_block_pinning_policy(PinningPolicy::all(true))
+        .index_block_pinning_policy(PinningPolicy::all(true))
 }
 
 /// Takes the engine's lock until the returned file is closed.

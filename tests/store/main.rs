@@ -10,6 +10,7 @@ mod corruption;
 mod damaged_tables;
 mod disk_space;
 mod holders;
+mod lookups;
 mod objects;
 mod outbox;
 mod registers;

@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::Result;
 use bytes::{BufMut as _, Bytes};
-use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{CompressionType, Database, Keyspace, PersistMode};
 use nomad::{
     ports::{Clock as _, SystemClock},
     proto::models::GameObjectGrpc,
@@ -73,11 +73,7 @@ impl Minimal {
             .max_cached_files(Some(CACHED_FILES_MAX))
             .worker_threads(WORKER_THREADS)
             .open()?;
-        let objects = db.keyspace("nomad", || {
-            KeyspaceCreateOptions::default()
-                .max_memtable_size(MEMTABLE_BYTES)
-                .manual_journal_persist(true)
-        })?;
+        let objects = db.keyspace("nomad", || nomad_storage::keyspace_options(MEMTABLE_BYTES))?;
         let (queue, jobs) = sync_channel(QUEUE_MAX);
         let counts = Arc::new(Counts::default());
         let writer = Writer {
