@@ -345,8 +345,9 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
         tries += 1;
         let written = put(there, &changed, "two", "safe", &[]).await;
         if tries == 1 && written.status == 204 {
-            let adopted = written.header("nomad-adopted");
-            assert!(adopted.is_empty() || adopted.starts_with(&lost), "{adopted:?}");
+            // There is no header if a holder has adopted the object first.
+            let adopted = written.find_header("nomad-adopted");
+            assert!(adopted.is_none_or(|adopted| adopted.starts_with(&lost)), "{adopted:?}");
         }
         (written.status == 204).then_some(())
     })
