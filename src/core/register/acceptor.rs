@@ -212,7 +212,11 @@ impl Registers {
             self.counts.future_versions += 1;
             return None;
         }
-        let promised = self.promised(&id, held.as_ref());
+        let promised = match &held {
+            // Only the drops of other objects can have raised the floor above it (rule 10).
+            None if self.promises.held(&id) == ballot => self.promises.get(&id),
+            held => self.promised(&id, held.as_ref()),
+        };
         let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
         if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
             return Some((accepted, self.pending_writes.pending(&id)));
@@ -290,7 +294,10 @@ impl Registers {
             state.floor = floor;
             self.is_state_dirty = true;
         }
-        self.promises.forget(id);
+        // A round that was promised after the tombstone's acceptance needs its promise for phase 2.
+        if promised == register.promised || faults.no_floor || faults.floor_is_accepted {
+            self.promises.forget(id);
+        }
         self.write(id, None);
     }
 

@@ -1108,6 +1108,10 @@ impl Node {
                             _ => self.floor = self.floor.max(e.promised),
                         }
                         self.ents.retain(|x| x.0 != k);
+                        // A promise to a later round outlives the tombstone, so other drops cannot preempt that round.
+                        if env.r.drop == DropRule::Safe && e.promised > (Ballot { ctr: b.ctr + 1, ..b }) {
+                            self.put(k, Ent { promised: e.promised, acc: ZERO, val: Val::Absent }, env.r);
+                        }
                     }
                 }
             }

@@ -13,7 +13,7 @@ use crate::register::{
 use super::{
     MS, S,
     scenario::{
-        Kind::{Accept, Accepted, Conflict, Prepare, Promise},
+        Kind::{Accept, Accepted, Conflict, Drop, Prepare, Promise},
         Scenario, object_on,
     },
 };
@@ -80,6 +80,57 @@ fn thrifty_create_widens_on_timeout() {
         assert!(scenario.is_written(0, op));
         assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Live(_)))));
     }
+}
+
+/// Delays phase 2 of node 0's create until all replicas have purged another object's tombstone.
+/// Their floors are then above its ballot, so a retry would not know its outcome (rule 10).
+fn assert_create_survives_other_purge(scenario: &mut Scenario, op: OpId) {
+    let accepts = [1, 2].map(|n| (n, scenario.lose(0, n, Accept)));
+    let created = std::mem::replace(&mut scenario.id, ObjectId::parse("purged").unwrap());
+    scenario.raise_counter(1);
+    let steps: [fn(&mut Scenario) -> OpId; 3] =
+        [|it| it.create(1, 2), |it| it.delete(1), |it| it.purge(1)];
+    for step in steps {
+        step(scenario);
+        scenario.deliver_all();
+    }
+    assert!((0..3).all(|n| scenario.held(n).is_none()));
+    scenario.id = created;
+    for (n, accept) in accepts {
+        scenario.receive(0, n, accept);
+    }
+    scenario.deliver_all();
+    assert!(scenario.is_written(0, op), "{:?}", scenario.ended);
+}
+
+#[test]
+fn purge_of_another_object_does_not_preempt_a_create() {
+    let mut scenario = scenario();
+    let op = scenario.create(0, 1);
+    scenario.deliver(0, 2, Prepare);
+    scenario.round_trip(0, 1, Prepare);
+    assert_create_survives_other_purge(&mut scenario, op);
+}
+
+/// The create's phase 1 falls between the acceptance and the drop of the object's own tombstone.
+#[test]
+fn promise_outlives_the_drop_of_its_object() {
+    let mut scenario = scenario();
+    let steps: [fn(&mut Scenario) -> OpId; 2] = [|it| it.create(1, 1), |it| it.delete(1)];
+    for step in steps {
+        step(&mut scenario);
+        scenario.deliver_all();
+    }
+    scenario.purge(1);
+    scenario.round_trip(1, 0, Accept);
+    scenario.deliver(1, 2, Accept);
+    let op = scenario.create(0, 3);
+    scenario.deliver(0, 2, Prepare);
+    scenario.round_trip(0, 1, Prepare);
+    scenario.deliver(2, 1, Accepted);
+    scenario.deliver(1, 2, Drop);
+    assert!([1, 2].iter().all(|n| scenario.held(*n).is_none()));
+    assert_create_survives_other_purge(&mut scenario, op);
 }
 
 /// A round that proposed in one epoch runs phase 1 again before it proposes in the next (rule 5).
