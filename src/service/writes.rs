@@ -160,7 +160,7 @@ impl WritePath {
             current => current?,
         };
         let (current_version, is_move) = (current.version(), change.is_move());
-        if self.needs_quorum(id, &change, &current) {
+        if self.needs_quorum(from, cx, id, (&change, &current)).await {
             Box::pin(self.await_fast_writes([id].into_iter())).await;
             let outcome = Box::pin(self.write_safe(from, cx, id, change)).await?;
             if let Ok(written) = outcome.0 {
@@ -189,12 +189,20 @@ impl WritePath {
 
     /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from
     /// before this node's transaction, or refused because of the value from before another of its writes.
-    fn needs_quorum(&self, id: &ObjectId, change: &Change, current: &Value) -> bool {
+    /// A quorum has to confirm the latter, because fast writes continue without one.
+    async fn needs_quorum(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        (change, current): (&Change, &Value),
+    ) -> bool {
         let (version, object) = (current.version(), current.object());
         let now = self.reads.system.clock.monotonic();
         self.reads.commits.is_missed_by(id, version, object.is_some(), now)
             || change.check(object).is_err()
                 && self.reads.own_writes.is_missed_by(id, version, object.is_some(), now)
+                && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
     }
 
     /// Returns the current value, against which a fast write is evaluated.

@@ -358,7 +358,9 @@ async fn fast_operations_continue_with_two_nodes_killed() {
             of(true, true)
         ));
         assert!(of(false, false) > 20, "fast operations go on");
-        assert_eq!(of(false, true), 0, "NOMAD_SEED={seed}: fast operations failed");
+        let failed = timings.iter().filter(within).filter(|it| !it.is_safe && it.failed);
+        let failed: Vec<_> = failed.collect();
+        assert!(failed.is_empty(), "NOMAD_SEED={seed}: fast operations failed: {failed:#?}");
         injector.cluster.start(victims.iter().copied()).await;
         workload.addresses.update(&injector.cluster);
         injector.cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;

@@ -200,7 +200,7 @@ impl ReadPath {
 
     /// Reads a value that shows this node's last write: the newer of the outbox's and a quorum's.
     /// Returns `None` if that is the version already `found`, or if no quorum responds in time.
-    async fn read_own_write(
+    pub(crate) async fn read_own_write(
         &self,
         from: &Arc<str>,
         cx: RequestContext,

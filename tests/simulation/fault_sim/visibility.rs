@@ -6,10 +6,10 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{SETTLE_TIMEOUT, setup::start_in_order};
-use crate::{World, base_config, network::Conditions, until};
-use nomad_core::model::change::Condition;
+use crate::{Machine, World, base_config, network::Conditions, until};
+use nomad_core::model::{change::Condition, object::Version};
 use nomad_node::{Node, Transaction};
-use nomad_service::{ReadOptions, ServiceError, WriteOptions};
+use nomad_service::{ErrorKind, ReadOptions, ServiceError, WriteOptions};
 
 async fn replace_and_read(node: Arc<Node>) -> Result<(), ServiceError> {
     for round in 1..=60 {
@@ -113,25 +113,42 @@ fn fast_operations_see_the_nodes_safe_deletes_and_updates() {
     });
 }
 
+/// Lets one node delete an object and another create it again, and then isolates the first. Returns
+/// that node and the object's version.
+async fn isolate_deleter(world: &World) -> (Arc<Machine>, Option<Version>) {
+    let machines = world.machines();
+    let (deleter, creator) = (&machines[1], &machines[2]);
+    let create = async |node: Arc<Node>| node.put("object", "", WriteOptions::safe()).await;
+    let delete = async |node: Arc<Node>| node.delete("object", WriteOptions::safe()).await;
+    creator.call(create).await.unwrap().unwrap();
+    deleter.call(delete).await.unwrap().unwrap();
+    let created = creator.call(create).await.unwrap().unwrap();
+    sleep(Duration::from_secs(1)).await;
+    for machine in &machines {
+        world.network.set_sides(machine.host, if machine.host == deleter.host { 2 } else { 1 });
+    }
+    (Arc::clone(deleter), created.version)
+}
+
 #[test]
 fn fast_reads_without_a_majority_wait_only_once_for_an_own_write() {
     run(1, 3, async |world| {
-        let machines = world.machines();
-        let (deleter, creator) = (&machines[1], &machines[2]);
-        let create = async |node: Arc<Node>| node.put("object", "", WriteOptions::safe()).await;
-        let delete = async |node: Arc<Node>| node.delete("object", WriteOptions::safe()).await;
-        creator.call(create).await.unwrap().unwrap();
-        deleter.call(delete).await.unwrap().unwrap();
-        let created = creator.call(create).await.unwrap().unwrap();
-        sleep(Duration::from_secs(1)).await;
-        for machine in &machines {
-            world.network.set_sides(machine.host, if machine.host == deleter.host { 2 } else { 1 });
-        }
+        let (deleter, created) = isolate_deleter(&world).await;
         for limit_ms in [2_000, 1] {
             let read = async |node: Arc<Node>| node.get("object", ReadOptions::fast()).await;
             let found = timeout(Duration::from_millis(limit_ms), deleter.call(read)).await;
-            let version = found.unwrap().unwrap().unwrap().map(|object| object.version);
-            assert_eq!(version, created.version);
+            assert_eq!(found.unwrap().unwrap().unwrap().map(|object| object.version), created);
         }
+    });
+}
+
+#[test]
+fn fast_write_without_a_majority_is_decided_locally_after_an_own_write() {
+    run(1, 3, async |world| {
+        let (deleter, _) = isolate_deleter(&world).await;
+        let options = WriteOptions::fast().when(Condition::Absent);
+        let create = async |node: Arc<Node>| node.put("object", "", options).await;
+        let error = deleter.call(create).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Exists, "{error}");
     });
 }
