@@ -27,8 +27,8 @@ const TAG_ITEM: u8 = 2;
 const TAG_END: u8 = 3;
 const TAG_CLEAR: u8 = 4;
 const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum key length, reached by expiry index keys.
-const KEY_BYTES_MAX: usize = 10 + ObjectId::BYTES_MAX;
+/// Maximum key length, reached by the expiry index: two tags, a time and the longest id.
+const KEY_BYTES_MAX: usize = 2 + size_of::<u64>() + ObjectId::HIDDEN_BYTES_MAX;
 /// Maximum sequence number gap across corruption. An apparent batch with a larger gap is part of a
 /// value.
 const SEQNO_STEP_MAX: u64 = 65_536;
