@@ -34,6 +34,11 @@ def single_node(directory, settings):
         node.kill()
 
 
+@pytest.fixture
+def empty_node(tmp_path):
+    yield from single_node(tmp_path, {})
+
+
 @pytest.fixture(scope="session")
 def earth(tmp_path_factory):
     yield from single_node(tmp_path_factory.mktemp("earth"), {"NODE_WORLD_KIND": "earth"})

@@ -4,17 +4,20 @@ use std::{path::Path, process::Command, sync::Arc, time::Duration};
 
 use nomad::{
     Config, Position, StartOptions,
-    core::model::time::{MonotonicUs, UnixMs},
+    core::model::{
+        durability::Durability,
+        time::{MonotonicUs, UnixMs},
+    },
     ports::{Clock, SystemClock},
 };
 
 use crate::{
     fixture::{Fixture, extract, list},
     read, release_dir,
-    support::{cli::nomad, http::Http, node::Node},
+    support::{cli::nomad, host::NetNamespace, http::Http, node::Node, secure::Credentials},
 };
 
-/// Set in the child process of [`open_cluster`].
+/// Set in the child process of [`open_cluster_with`].
 const IS_CHILD: &str = "NOMAD_COMPAT_CHILD";
 
 /// What a restored object has in common with the original. Its versions and times are new.
@@ -55,16 +58,20 @@ async fn open_standalone(release: &str) {
     fixture.assert_served_by(&[node.http()]).await;
 }
 
-/// Opens a fixture of several nodes.
+fn open_cluster(release: &str, name: &str) {
+    open_cluster_with(release, name, &Config::default());
+}
+
+/// Opens a fixture of several nodes, whose settings start from `base`.
 ///
 /// Outbox entries and DHT records age in a day and the lost-and-found in a week, so the nodes need
 /// the fixture's time, and only the library takes a clock. The calling test runs again in a child
 /// process with its own `XDG_RUNTIME_DIR`: there a node records its last boot under its id, and
 /// would take the fixture for a rollback in the next run.
-fn open_cluster(release: &str, name: &str) {
+fn open_cluster_with(release: &str, name: &str, base: &Config) {
     if std::env::var_os(IS_CHILD).is_some() {
         let (fixture, dir) = (Fixture::load(release, name), extract(release, name));
-        tokio::runtime::Runtime::new().unwrap().block_on(run_cluster(&fixture, dir.path()));
+        tokio::runtime::Runtime::new().unwrap().block_on(run_cluster(&fixture, dir.path(), base));
         return;
     }
     let runtime_dir = tempfile::tempdir().unwrap();
@@ -76,15 +83,18 @@ fn open_cluster(release: &str, name: &str) {
     assert!(output.status.success() && stdout.contains(" 1 passed"), "{stdout}{stderr}");
 }
 
-async fn run_cluster(fixture: &Fixture, dir: &Path) {
+async fn run_cluster(fixture: &Fixture, dir: &Path, base: &Config) {
     let clock = Arc::new(ShiftedClock::starting_at(UnixMs(fixture.stopped_at_ms + 60_000)));
     let mut nodes = Vec::<nomad::Node>::new();
     for recorded in &fixture.nodes {
-        let mut config = Config::default();
+        let mut config = base.clone();
         config.network.name.clone_from(&fixture.network);
         config.node.data_dir = Some(dir.join(&recorded.dir));
         if let Some((x, y)) = recorded.position {
             config.node.position = Position { x, y };
+        }
+        if fixture.tokens.is_some() {
+            config.security.network_key = Some(dir.join("secrets/network.key").into());
         }
         config.schedule.health_check = Duration::from_secs(1);
         config.bootstrap.mdns = false;
@@ -96,7 +106,12 @@ async fn run_cluster(fixture: &Fixture, dir: &Path) {
         };
         nodes.push(nomad::Node::start(options).await.unwrap());
     }
-    let clients = nodes.iter().map(|node| Http::new(&node.addresses().rest.to_string()));
+    let credentials = fixture.tokens.as_ref().map_or_else(Credentials::default, |tokens| {
+        Credentials::trusting(&dir.join("secrets/ca.crt"), None).with_token(&tokens.admin)
+    });
+    let clients = nodes.iter().map(|node| {
+        Http::at_as(&NetNamespace::default(), &node.addresses().rest.to_string(), &credentials)
+    });
     fixture.assert_served_by(&clients.collect::<Vec<_>>()).await;
     futures::future::join_all(nodes.into_iter().map(nomad::Node::stop)).await;
 }
@@ -146,4 +161,49 @@ fn two_groups_of_d81b4b0_open_with_homes_and_lost_and_found() {
 #[tokio::test]
 async fn snapshot_of_d81b4b0_restores() {
     restore_snapshot("d81b4b0").await;
+}
+
+#[tokio::test]
+async fn standalone_node_of_28ebe2e5_opens() {
+    open_standalone("28ebe2e5").await;
+}
+
+#[test]
+fn group_of_28ebe2e5_opens_and_drains_its_outbox() {
+    open_cluster("28ebe2e5", "group");
+}
+
+#[test]
+fn two_groups_of_28ebe2e5_open_with_homes_and_lost_and_found() {
+    open_cluster("28ebe2e5", "two-groups");
+}
+
+#[test]
+fn intents_of_28ebe2e5_are_applied_if_committed_and_else_released() {
+    open_cluster("28ebe2e5", "intents");
+}
+
+#[test]
+fn secure_network_of_28ebe2e5_opens_with_its_tokens_and_revocation() {
+    open_cluster("28ebe2e5", "secure");
+}
+
+/// 28ebe2e5 itself refuses these directories: it takes the key of a long id's directory entry for
+/// corruption of the journal.
+#[test]
+fn longest_ids_of_28ebe2e5_open() {
+    open_cluster("28ebe2e5", "long-ids");
+}
+
+/// With relaxed durability, a journal that seems corrupt is truncated instead of refused.
+#[test]
+fn longest_ids_of_28ebe2e5_open_with_relaxed_durability() {
+    let mut config = Config::default();
+    config.node.storage.durability = Durability::Interval(Duration::from_millis(50));
+    open_cluster_with("28ebe2e5", "long-ids", &config);
+}
+
+#[tokio::test]
+async fn snapshot_of_28ebe2e5_restores() {
+    restore_snapshot("28ebe2e5").await;
 }

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use crate::{
     read, release_dir,
     support::{
+        assert_mentions,
         cluster::CONVERGE_TIMEOUT,
         eventually,
         http::{Http, HttpResponse, segment},
@@ -31,6 +32,28 @@ pub struct Fixture {
     /// Objects as JSON, of a release whose overlay tier was a key space of its own.
     #[serde(default)]
     overlay_tier: BTreeMap<String, Value>,
+    #[serde(default)]
+    committed: Vec<CommittedTransaction>,
+    /// Of a secure network, whose key is in the archive's directory `secrets`.
+    pub tokens: Option<Tokens>,
+}
+
+#[derive(Deserialize)]
+struct CommittedTransaction {
+    /// Its idempotency key.
+    key: String,
+    body: String,
+    results: Value,
+}
+
+/// Tokens that the release issued.
+#[derive(Deserialize)]
+pub struct Tokens {
+    pub admin: String,
+    /// May read only the object `plain`.
+    reader: String,
+    /// Could read everything until it was revoked.
+    revoked: String,
 }
 
 #[derive(Deserialize)]
@@ -115,18 +138,57 @@ impl Fixture {
             })
             .await;
         }
+        // Before any read, which would resolve the intents that it meets.
+        for http in clients {
+            let is_unlocked = async || (http.metric("nomad_intents ").await == 0).then_some(());
+            eventually("a node without intents", CONVERGE_TIMEOUT, is_unlocked).await;
+        }
         let mut groups = BTreeMap::new();
         for (http, node) in clients.iter().zip(&self.nodes) {
             let status = http.get("/nomad/v1/status").await.ok();
             assert_eq!(status["nodeId"], node.node_id, "the id of {}", node.dir);
             assert_eq!(status["group"], node.group, "the group of {}", node.dir);
             groups.insert(&node.group, http);
+            self.assert_replays(http).await;
             self.assert_objects(http, &node.dir).await;
+            self.assert_grants(http).await;
         }
         let groups: Vec<_> = groups.into_values().collect();
         self.assert_listings(&groups).await;
         self.assert_lost_and_found(&groups).await;
         self.assert_writable(&clients[0]).await;
+    }
+
+    /// A repeat of a transaction that the release committed returns its first results.
+    async fn assert_replays(&self, http: &Http) {
+        for CommittedTransaction { key, body, results } in &self.committed {
+            let response = eventually("a repeat with a result", CONVERGE_TIMEOUT, async || {
+                let call = http.call("POST", "/nomad/v1/transaction");
+                let response = call.header("nomad-request-id", key).body(body.clone()).send().await;
+                (!matches!(response.status, 503 | 504)).then_some(response)
+            });
+            let response = response.await.ok();
+            assert_eq!(response["replayed"], true, "{response}");
+            for (index, result) in results.as_array().unwrap().iter().enumerate() {
+                for (field, recorded) in result.as_object().unwrap() {
+                    assert_eq!(&response["results"][index][field], recorded, "{field}: {response}");
+                }
+            }
+        }
+    }
+
+    /// The release's tokens allow what they did, and its revocation holds.
+    async fn assert_grants(&self, http: &Http) {
+        let Some(Tokens { reader, revoked, .. }) = &self.tokens else { return };
+        let cases = [(reader, "plain", 200), (reader, "bytes", 403), (revoked, "plain", 401)];
+        for (token, id, status) in cases {
+            let call = http.call("GET", &resource_path(id));
+            let response = call.header("authorization", format!("Bearer {token}")).send().await;
+            let response = response.expect(status);
+            if token == revoked {
+                assert_mentions(&response.text(), "revoked");
+            }
+        }
     }
 
     async fn assert_objects(&self, http: &Http, node: &str) {

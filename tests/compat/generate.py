@@ -11,10 +11,13 @@ import json
 import os
 import re
 import shutil
+import signal
+import ssl
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,8 +32,11 @@ REPOSITORY = HERE.parent.parent
 LISTEN = "127.0.77.1"
 NETWORK = "compat"
 TIMEOUT_S = 60
+SITES = ((2, 2), (8, 8), (2, 8))
 # The last second of the year 9999.
 DISTANT_EXPIRY = "253402300799"
+# Tokens expire by the system's clock. This is within the 30 years of their authority.
+TOKEN_LIFETIME = "25years"
 # The headers that describe an object. data.rs compares the ones that are recorded.
 OBJECT_HEADERS = (
     "etag",
@@ -106,6 +112,14 @@ class Release:
         return command in self.subcommands()
 
 
+@dataclass(frozen=True)
+class Secrets:
+    """The directory of `nomad network init`, and an admin's token."""
+
+    directory: Path
+    token: str
+
+
 class Node:
     """A process of the released binary."""
 
@@ -115,8 +129,10 @@ class Node:
         data_dir: str,
         bootstrap: "Node | None" = None,
         position: tuple[float, float] | None = None,
+        secrets: Secrets | None = None,
     ) -> None:
         """Starts a peer, or a dedicated super-peer if it has a position."""
+        self.secrets = secrets
         self.settings: Json = {
             "dir": Path(data_dir).name,
             "superPeer": position is not None,
@@ -135,6 +151,8 @@ class Node:
         if position:
             env["NODE_POSITION_X"], env["NODE_POSITION_Y"] = map(str, position)
             command += ["--type", "super-peer"]
+        if secrets:
+            env["SECURITY_NETWORKKEY"] = str(secrets.directory / "network.key")
         if bootstrap:
             command += ["--bootstrap", bootstrap.running()["overlay"]]
         self.log = release.scratch / (data_dir.replace("/", "-") + ".log")
@@ -150,11 +168,22 @@ class Node:
         document: Json = json.loads(found[0]) if found else {}
         return document
 
+    def connect(self) -> http.client.HTTPConnection:
+        address = self.running()["REST"]
+        if not self.secrets:
+            return http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+        context = ssl.create_default_context(cafile=self.secrets.directory / "ca.crt")
+        return http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=context)
+
     def request(
         self, method: str, path: str, body: bytes = b"", headers: Headers | None = None
     ) -> Response:
-        address = self.running()["REST"]
-        connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+        connection = self.connect()
+        if self.secrets:
+            headers = {
+                "authorization": f"Bearer {self.secrets.token}",
+                **(headers or {}),
+            }
         try:
             connection.request(method, path, body or None, headers or {})
             response = connection.getresponse()
@@ -192,6 +221,18 @@ class Node:
             raise SystemExit(f"{path} has more than one page")
         items: list[Json] = page["items"]
         return items
+
+    def metric(self, name: str) -> float:
+        exposition = self.call("GET", "/metrics").body.decode()
+        return float(re.findall(rf"^{name} (\S+)$", exposition, re.MULTILINE)[0])
+
+    def transact(self, request: Json) -> Response:
+        headers = {"nomad-request-id": request["key"]}
+        body = request["body"].encode()
+        return self.call("POST", "/nomad/v1/transaction", body, headers)
+
+    def await_intents(self, count: int) -> None:
+        wait_until(f"{count} intents", lambda: self.metric("nomad_intents") == count)
 
     def await_empty_outbox(self) -> None:
         wait_until("an empty outbox", lambda: not self.status()["outbox"]["entries"])
@@ -247,6 +288,29 @@ def write_objects(node: Node, has_positions: bool) -> list[str]:
     return ["deleted"]
 
 
+def transaction(key: int, *operations: Json) -> Json:
+    """A transaction's idempotency key and exact body, which a repeat needs."""
+    return {"key": f"{key:032x}", "body": json.dumps({"operations": operations})}
+
+
+def increment(object_id: str, by: int) -> Json:
+    return {"increment": {"id": object_id, "by": by}}
+
+
+def write_edits(release: Release, node: Node) -> Json:
+    """Edits objects and commits a transaction. Both leave records beside the values."""
+    if not release.has("txn"):
+        return {}
+    key = {"nomad-request-id": "fedcba9876543210" * 2}
+    node.call("POST", object_path("counter") + "/increment", b"", key)
+    node.put("patched", b'{"hp":10,"shield":1}', {"content-type": "application/json"})
+    node.send_json("PATCH", object_path("patched"), {"hp": 9, "shield": None})
+    payment = transaction(1, increment("payer", -30), increment("payee", 30))
+    results = node.transact(payment).json()["results"]
+    node.await_intents(0)
+    return {"committed": [{**payment, "results": results}]}
+
+
 def read_object(node: Node, object_id: str, mode: str = "safe") -> Json:
     mode_header = {"nomad-mode": mode}
     response = node.call("GET", object_path(object_id), b"", mode_header)
@@ -285,8 +349,12 @@ def describe(node: Node) -> Json:
 
 def archive(release: Release, name: str, expected: Json) -> None:
     """Stores the stopped nodes' directories, and what is expected of them."""
-    expected |= {"network": NETWORK, "stoppedAtMs": time.time_ns() // 1_000_000}
-    write_json(release.out / f"{name}.json", expected)
+    write_json(release.out / f"{name}.json", expected | pack(release, name))
+
+
+def pack(release: Release, name: str) -> Json:
+    """Stores the stopped nodes' directories. Returns what a test needs to open them."""
+    stopped_at_ms = time.time_ns() // 1_000_000
     # Journals are preallocated: as sparse files they cost nothing.
     options = ["--sparse", "--hole-detection=raw", "--sort=name", "--mtime=@0"]
     options += ["--owner=0", "--group=0", "--numeric-owner", "--format=gnu"]
@@ -294,6 +362,7 @@ def archive(release: Release, name: str, expected: Json) -> None:
     target = release.out / f"{name}.tar.gz"
     source = release.scratch / name
     subprocess.run(["tar", *options, "-cf", target, "-C", source, "."], check=True)
+    return {"network": NETWORK, "stoppedAtMs": stopped_at_ms}
 
 
 def record_standalone(release: Release) -> None:
@@ -307,7 +376,8 @@ def record_standalone(release: Release) -> None:
             node.put("filler", bytes(2 << 20))
         node.call("DELETE", object_path("filler"))
         absent = ["filler", *write_objects(node, release.has("move"))]
-        expected = {"nodes": [describe(node)], "absent": absent, "lost": []}
+        expected: Json = {"nodes": [describe(node)], "absent": absent, "lost": []}
+        expected |= write_edits(release, node)
         objects = read_objects(node)
         overlay_tier = write_overlay_tier(release, node)
         if release.has("snapshot"):
@@ -372,6 +442,25 @@ def read_lost(*nodes: Node) -> list[Json]:
     ]
 
 
+def await_publication(nodes: Sequence[Node]) -> None:
+    waiting = "nomad_overlay_waiting_objects"
+    wait_until("publication", lambda: not any(node.metric(waiting) for node in nodes))
+
+
+def read_and_stop(nodes: Sequence[Node], absent: list[str]) -> Json:
+    """Stops groups of one node cleanly. Returns what they served."""
+    await_publication(nodes)
+    expected = {
+        "nodes": [describe(node) for node in nodes],
+        "objects": read_objects(*nodes),
+        "absent": absent,
+        "lost": read_lost(*nodes),
+    }
+    for node in nodes:
+        node.stop()
+    return expected
+
+
 def record_two_groups(release: Release) -> None:
     """Two groups that created one id before they met, so that one value lost."""
     with ExitStack() as stack:
@@ -395,21 +484,126 @@ def record_two_groups(release: Release) -> None:
         west.put("moved-home", b"a caravan", {"content-type": "text/plain"})
         home = {"group": east.status()["group"]}
         west.send_json("POST", object_path("moved-home") + "/home", home)
-
-        def is_published(node: Node) -> bool:
-            metrics = node.call("GET", "/metrics").body.decode()
-            return bool(re.search(r"_overlay_waiting_objects 0(\.0)?\n", metrics))
-
-        wait_until("publication", lambda: all(map(is_published, both)))
-        expected = {
-            "nodes": [describe(node) for node in both],
-            "objects": read_objects(*both),
-            "absent": absent,
-            "lost": read_lost(*both),
-        }
-        for node in both:
-            node.stop()
+        expected = write_edits(release, west) | read_and_stop(both, absent)
     archive(release, "two-groups", expected)
+
+
+def start_groups(
+    stack: ExitStack,
+    release: Release,
+    name: str,
+    count: int,
+    secrets: Secrets | None = None,
+) -> list[Node]:
+    """Starts groups of one node each, and waits until they share the directory."""
+    nodes: list[Node] = []
+    for number, site in enumerate(SITES[:count]):
+        bootstrap = nodes[0] if nodes else None
+        node = Node(release, f"{name}/node-{number}", bootstrap, site, secrets)
+        nodes.append(stack.enter_context(ready(node)))
+
+    def is_settled(node: Node) -> bool:
+        groups = node.call("GET", "/nomad/v1/groups").json()["groups"]
+        active = [it for it in groups if it["state"] == "active" and it["slots"]]
+        listing = node.request("GET", "/nomad/v1/objects?scope=network")
+        return len(active) == count and listing.status == 200
+
+    wait_until("a settled network", lambda: all(map(is_settled, nodes)))
+    return nodes
+
+
+def record_long_ids(release: Release) -> None:
+    """Two groups with the longest ids, whose directory entries have still longer keys."""
+    with ExitStack() as stack:
+        both = start_groups(stack, release, "long-ids", 2)
+        for length in range(1_014, 1_025):
+            object_id = f"{length}:".ljust(length, "x")
+            # Every other one is created from the group that is not its home.
+            both[length % 2].put(object_id, b"long", {"nomad-position": "8,8"})
+        # A journal that is cut at a long key loses these.
+        for number, node in enumerate(both):
+            node.put(f"later-{number}", b"after the long ids")
+        expected = read_and_stop(both, [])
+    archive(release, "long-ids", expected)
+
+
+def record_secure(release: Release) -> None:
+    """Two groups in mode `enforced`, with their network key, tokens and a revocation."""
+    directory = release.scratch / "secure/secrets"
+    directory.parent.mkdir()
+    release.run("network", "init", str(directory))
+
+    def token(subject: str, grant: str) -> str:
+        options = ["--grant", grant, "--ttl", TOKEN_LIFETIME]
+        options += ["--network-key", str(directory / "network.key")]
+        return release.run("token", "create", subject, *options).strip()
+
+    tokens = {
+        "admin": token("operator", "admin"),
+        "reader": token("plain", "read:{sub}"),
+        "revoked": token("mallory", "read:*"),
+    }
+    with ExitStack() as stack:
+        secrets = Secrets(directory, tokens["admin"])
+        both = west, east = start_groups(stack, release, "secure", 2, secrets)
+        absent = write_objects(west, True)
+        west.put("created-remotely", b"a dune", {"nomad-position": "9,9"})
+        west.send_json("POST", "/nomad/v1/revocations", {"subject": "mallory"})
+        wait_until("the revocation", lambda: east.items("/nomad/v1/revocations"))
+        expected = read_and_stop(both, absent)
+    archive(release, "secure", {**expected, "tokens": tokens})
+
+
+def record_intents(release: Release) -> None:
+    """Three groups, killed with the intents of a committed and a pending transaction."""
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor())
+        nodes = first, second, third = start_groups(stack, release, "intents", 3)
+        # The lowest id of each transaction is its primary, in the first group.
+        for number, node in enumerate(nodes):
+            node.put(f"committed-{number}", b"100")
+            node.put(f"pending-{number}", b"100")
+        await_publication(nodes)
+        # The first node learns the homes now, since a paused group has directory entries.
+        for number in range(3):
+            read_object(first, f"committed-{number}")
+            read_object(first, f"pending-{number}")
+        committed, pending = (
+            transaction(key, *(increment(f"{name}-{number}", 1) for number in range(3)))
+            for key, name in enumerate(("committed", "pending"), 1)
+        )
+
+        # The commit waits for the second group until the third has locked its object
+        # and is paused, so that the third never applies its intent.
+        second.process.send_signal(signal.SIGSTOP)
+        response = pool.submit(first.transact, committed)
+        third.await_intents(1)
+        # This round follows the lock's on the same link, so the lock has been answered.
+        first.call("GET", object_path("pending-2"))
+        third.process.send_signal(signal.SIGSTOP)
+        second.process.send_signal(signal.SIGCONT)
+        results = response.result().json()["results"]
+        second.await_intents(0)
+
+        pool.submit(first.transact, pending)
+        second.await_intents(1)
+        first.await_intents(2)
+        for node in nodes:
+            node.kill()
+    expected = pack(release, "intents")
+
+    # What the release itself makes of these directories is what later ones must serve.
+    with ExitStack() as stack:
+        nodes = start_groups(stack, release, "intents", 3)
+        for node in nodes:
+            node.await_intents(0)
+        expected |= read_and_stop(nodes, [])
+    for object_id, recorded in expected["objects"].items():
+        value = b"101" if object_id.startswith("committed") else b"100"
+        if recorded["value"] != encode(value):
+            raise SystemExit(f"{object_id} is not {value!r}: {recorded}")
+    expected["committed"] = [{**committed, "results": results}]
+    write_json(release.out / "intents.json", expected)
 
 
 def help_texts(release: Release, *command: str) -> Iterator[str]:
@@ -465,7 +659,8 @@ def main() -> None:
     args = parser.parse_args()
     resolve = ["git", "rev-parse", "--verify", f"{args.commit}^{{commit}}"]
     commit = subprocess.check_output(resolve, cwd=REPOSITORY, text=True).strip()
-    target = HERE / "releases" / commit[:7]
+    name = args.commit if commit.startswith(args.commit) else commit[:7]
+    target = HERE / "releases" / name
 
     with tempfile.TemporaryDirectory(prefix="nomad-compat-") as directory:
         scratch = Path(directory)
@@ -477,6 +672,10 @@ def main() -> None:
         record_group(release)
         if release.has("move-home"):
             record_two_groups(release)
+        if release.has("txn"):
+            record_intents(release)
+            record_long_ids(release)
+            record_secure(release)
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(release.out, target)
     print(f"recorded {target.relative_to(REPOSITORY)}")

@@ -7,6 +7,8 @@
 )]
 
 mod cli;
+#[allow(deprecated, reason = "released programs use the names of their release")]
+mod clients;
 mod config;
 mod contract;
 mod data;
@@ -25,7 +27,7 @@ mod support;
 use std::path::{Path, PathBuf};
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 2] = ["af6396f", "d81b4b0"];
+const RELEASES: [&str; 3] = ["af6396f", "d81b4b0", "28ebe2e5"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

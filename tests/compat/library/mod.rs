@@ -4,3 +4,5 @@
 
 mod af6396f;
 mod d81b4b0;
+#[path = "28ebe2e5/mod.rs"]
+mod r28ebe2e5;

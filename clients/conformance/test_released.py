@@ -1,0 +1,31 @@
+"""Runs the documented programs of past releases with the current clients."""
+
+import subprocess
+import sys
+
+import pytest
+
+from nodes import PATIENCE_S, ROOT
+
+RELEASED = ROOT / "tests/compat/clients"
+COMMANDS = {".py": [sys.executable, "-"], ".mjs": ["node", "--input-type=module", "-"]}
+PROGRAMS = sorted(
+    str(path.relative_to(RELEASED))
+    for path in RELEASED.glob("*/*/*")
+    if path.suffix in COMMANDS and path.stem != "exports"
+)
+assert PROGRAMS, f"there is no program in {RELEASED}"
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_released_program_prints_what_it_did(program, empty_node):
+    path = RELEASED / program
+    printed = subprocess.check_output(
+        [*COMMANDS[path.suffix], empty_node.address],
+        input=path.read_text().replace("localhost:8080", empty_node.address),
+        # There, Node.js resolves the package's name to its build.
+        cwd=ROOT / "clients/typescript",
+        text=True,
+        timeout=PATIENCE_S,
+    )
+    assert printed == path.with_suffix(".txt").read_text()
