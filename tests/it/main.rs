@@ -82,6 +82,7 @@ mod restore_concatenated;
 mod restore_creation_time;
 mod restore_gzip;
 mod restore_progress;
+mod rolling_upgrade;
 mod secure_network;
 mod secure_network_changes;
 mod secure_network_relay;

@@ -181,6 +181,12 @@ impl Cluster {
         self
     }
 
+    /// Sets the binary of every node added from now on.
+    pub fn binary(mut self, binary: &Path) -> Self {
+        self.base = self.base.binary(binary);
+        self
+    }
+
     /// Applies [`Builder::secure`] to every node added from now on.
     pub fn secure(mut self, network: &SecureNetwork, mode: &str) -> Self {
         self.base = self.base.secure(network, mode);

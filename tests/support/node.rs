@@ -40,6 +40,11 @@ pub fn clean_env(command: &mut Command) -> &mut Command {
     command
 }
 
+/// The binary of this build.
+pub fn current_binary() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_nomad"))
+}
+
 /// A process's output so far.
 #[derive(Default)]
 pub struct Output {
@@ -102,6 +107,7 @@ impl Output {
 
 #[derive(Clone, Default)]
 pub struct Builder {
+    binary: Option<PathBuf>,
     env: BTreeMap<String, String>,
     args: Vec<String>,
     data_dir: Option<PathBuf>,
@@ -112,6 +118,11 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// Runs this binary instead of [`current_binary`].
+    pub fn binary(self, binary: &Path) -> Self {
+        Self { binary: Some(binary.to_owned()), ..self }
+    }
+
     /// Declares a time for which the protocol may keep the node from becoming ready.
     pub fn ready_delay(self, ready_delay: Duration) -> Self {
         Self { ready_delay, ..self }
@@ -212,7 +223,7 @@ impl Builder {
     fn spawn(&self) -> Node {
         let scratch = TempDir::new().unwrap();
         let data_dir = self.data_dir.clone().unwrap_or_else(|| scratch.path().join("data"));
-        let program = env!("CARGO_BIN_EXE_nomad");
+        let program = self.binary.as_deref().unwrap_or(current_binary()).to_str().unwrap();
         let mut command = match self.files_max {
             None => self.netns.command(program),
             Some(max) => {

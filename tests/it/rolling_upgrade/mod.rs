@@ -1,0 +1,82 @@
+//! A network of the previous release is upgraded node by node, under load.
+//!
+//! `NOMAD_PREVIOUS_RELEASE` is the path of that release's binary, which
+//! `tests/compat/build-release` builds.
+
+mod checks;
+mod load;
+mod model;
+
+use std::path::{Path, PathBuf};
+
+use self::load::Load;
+use crate::{
+    network_fixture::Network,
+    support::{
+        cluster::{CONVERGE_TIMEOUT, Cluster},
+        node::current_binary,
+        report, seed,
+    },
+};
+
+const GROUPS: usize = 2;
+const MEMBERS: usize = 3;
+
+fn previous_release() -> Option<PathBuf> {
+    let Some(path) = std::env::var_os("NOMAD_PREVIOUS_RELEASE") else {
+        report("the rolling upgrade is SKIPPED without NOMAD_PREVIOUS_RELEASE");
+        return None;
+    };
+    let found = std::fs::canonicalize(&path);
+    Some(found.unwrap_or_else(|error| panic!("NOMAD_PREVIOUS_RELEASE={path:?}: {error}")))
+}
+
+/// Objects follow their positions at once, so that transfers are under way when a node stops.
+async fn start_network(binary: &Path) -> Network {
+    let cluster = Cluster::new().binary(binary).env("SPATIAL_SETTLEAFTER", "200ms");
+    Network::start_in(cluster, &[MEMBERS; GROUPS], MEMBERS).await
+}
+
+/// Replaces a node as `docs/operation/maintenance.md` says. It misses some writes meanwhile.
+async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
+    cluster.stop(number).await;
+    load.set_client(number, None);
+    load.wait_for_writes(cluster).await;
+
+    cluster.reconfigure(number, |builder| builder.binary(current_binary()));
+    cluster.start([number]).await;
+    let http = cluster.node(number).http();
+    let is_ready = async || (http.get("/readyz").await.status == 200).then_some(());
+    cluster.eventually("the upgraded node is ready", CONVERGE_TIMEOUT, is_ready).await;
+    load.set_client(number, Some(http));
+}
+
+/// The root group goes first, so that a new root also serves a group that is wholly old.
+async fn upgrade_network(network: &mut Network, load: &Load) {
+    load.wait_for_every_operation(&network.cluster).await;
+    for group in network.root_first::<GROUPS>().await {
+        for number in network.groups[group].nodes.clone() {
+            upgrade_node(&mut network.cluster, load, number).await;
+            load.wait_for_every_operation(&network.cluster).await;
+        }
+    }
+}
+
+/// Goal: every kind of write succeeds in each mix of the two releases, and afterwards nothing that
+/// was acknowledged is lost, nothing deleted is back, and queries are complete.
+#[tokio::test]
+async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load() {
+    if crate::support::skip_long() {
+        return;
+    }
+    let Some(previous) = previous_release() else { return };
+    let mut network = start_network(&previous).await;
+
+    let load = Load::new(&network.cluster);
+    let model = load.run_during(seed(), upgrade_network(&mut network, &load)).await;
+    report(&load.summary());
+
+    checks::wait_until_at_rest(&network).await;
+    checks::assert_serves(&network, &model).await;
+    network.cluster.assert_one_history();
+}
