@@ -38,6 +38,7 @@ mod crash;
 mod crash_actors;
 mod damaged_disk;
 mod dashboard;
+mod data_limits;
 mod distant_members;
 mod earth_fixture;
 mod earth_group;

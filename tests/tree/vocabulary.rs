@@ -94,8 +94,12 @@ const PINNED: &[(&str, &str)] = &[
 ];
 
 /// Files that hold released names: fixtures of past releases, and this list.
-const EXEMPT: &[&str] =
-    &["tests/compat/clients", "tests/compat/library", "tests/compat/releases", "tests/tree/vocabulary.rs"];
+const EXEMPT: &[&str] = &[
+    "tests/compat/clients",
+    "tests/compat/library",
+    "tests/compat/releases",
+    "tests/tree/vocabulary.rs",
+];
 
 /// Splits a snake case, camel case or upper case name into its words, in lower case.
 fn words(name: &str) -> Vec<String> {
