@@ -191,7 +191,9 @@ async fn long_restart_loop_escalates_to_nonzero_exit() {
     }
     let mut node = node_that_allows_kill();
     let mut kills = 0;
-    eventually("the exit", RESPONSE_TIMEOUT, async || {
+    // The supervisors give up after four rounds of restarts, whose pauses alone take this long.
+    let pauses = std::time::Duration::from_secs(27);
+    eventually("the exit", pauses + RESPONSE_TIMEOUT, async || {
         kills += 1;
         let _ = nomad(["debug", "kill", "local_store"]).on(&node).run().await;
         node.has_exited().then_some(())
