@@ -76,11 +76,11 @@ impl Largest {
     pub async fn transfer(&mut self, network: &Network, group: usize) {
         transfer(network, &self.id, group).await;
         self.assert_served(network, group).await;
-        for mode in ["safe", "fast"] {
+        for mode in ["fast", "safe"] {
             self.change_detail(&network.http(1 - group), mode).await;
+            wait_for_empty_outboxes(&network.cluster).await;
+            self.assert_served(network, group).await;
         }
-        wait_for_empty_outboxes(&network.cluster).await;
-        self.assert_served(network, group).await;
     }
 
     /// Asserts that both groups return it whole, from the group `home`.

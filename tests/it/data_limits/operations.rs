@@ -4,8 +4,10 @@ use serde_json::{Value, json};
 
 use super::{CELLS, ID_BYTES_MAX, assert_refused, padded, send, send_with_key};
 use crate::{
+    network::RETRY_TIMEOUT,
     network_fixture::Network,
     support::{
+        eventually,
         http::{Http, HttpResponse},
         json::{base64, value_of},
     },
@@ -75,9 +77,8 @@ fn assert_statuses(response: &Value, count: usize, status: u16) {
 }
 
 async fn assert_values(http: &Http, path: &str, puts: &[Put]) {
-    let response = post(http, path, "safe", &reads(puts)).await.ok();
-    assert_statuses(&response, puts.len(), 200);
-    for (result, put) in response["results"].as_array().unwrap().iter().zip(puts) {
+    for ((result, _), put) in results(http, (path, "safe"), &reads(puts)).await.iter().zip(puts) {
+        assert_eq!(result["status"], 200, "{result}");
         assert!(value_of(&result["object"]) == put.value.as_bytes(), "the value of {}", put.id);
     }
 }
@@ -102,11 +103,33 @@ pub async fn assert_transaction_persists(network: &Network, first: &Value) {
     assert_eq!(repeat["results"], first["results"]);
 }
 
-/// The batch is fast, because a safe one can time out in part on a busy machine.
+/// Sends a batch or a transaction. Operations of a batch that time out on a busy machine are sent again.
+/// Returns each operation's result, and whether an earlier attempt may have taken effect.
+async fn results(http: &Http, (path, mode): (&str, &str), body: &Value) -> Vec<(Value, bool)> {
+    let operations = body["operations"].as_array().unwrap();
+    let mut results = vec![(Value::Null, false); operations.len()];
+    let mut left: Vec<_> = (0..operations.len()).collect();
+    eventually("a result of each operation", RETRY_TIMEOUT, async || {
+        let body =
+            json!({ "operations": left.iter().map(|n| &operations[*n]).collect::<Vec<_>>() });
+        let response = post(http, path, mode, &body).await.ok();
+        let attempt = response["results"].as_array().unwrap();
+        assert_eq!(attempt.len(), left.len());
+        for (n, result) in left.iter().zip(attempt) {
+            results[*n] = (result.clone(), results[*n].1 || result["status"] == 504);
+        }
+        left.retain(|n| [429, 503, 504].iter().any(|status| results[*n].0["status"] == *status));
+        left.is_empty().then_some(())
+    })
+    .await;
+    results
+}
+
 pub async fn run_largest_batch(network: &Network) {
     let body = writes(&batch_puts(BATCH_OPERATIONS_MAX));
-    let response = post(&network.http(0), BATCH, "fast", &body).await.ok();
-    assert_statuses(&response, BATCH_OPERATIONS_MAX, 201);
+    for (result, is_repeat) in results(&network.http(0), (BATCH, "fast"), &body).await {
+        assert!(result["status"] == 201 || is_repeat && result["status"] == 204, "{result}");
+    }
 }
 
 pub async fn assert_batch_persists(network: &Network) {
