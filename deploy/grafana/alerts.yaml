@@ -38,6 +38,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "fast writes on {{ $labels.instance }} have been unreplicated for {{ $value | humanizeDuration }}"
+      - alert: NomadPublicationLag
+        expr: nomad_overlay_lag_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "changes on {{ $labels.instance }} have had no copy outside their group for {{ $value | humanizeDuration }}"
       - alert: NomadReadOnly
         expr: nomad_store_read_only == 1
         for: 1m

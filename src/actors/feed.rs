@@ -152,6 +152,8 @@ impl ChangeFeed {
     pub fn report(&self, from: &Arc<str>, change: Box<RegisterChange>) {
         if change.is_write {
             self.publisher.changed(from, &change.id, change.committed);
+        } else {
+            self.publisher.moved(from, &change);
         }
         if change.chosen.is_none() || self.flags.is_recording.load(SeqCst) {
             self.tell(from, FeedMsg::Changed(change));

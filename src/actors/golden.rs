@@ -4,7 +4,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     replica_writer::codec as register_codec,
-    rpc::codec::{self, WIRE_VERSION},
+    rpc::codec::{self, ENCODING},
     shared::local_read::Fetched,
 };
 use nomad_core::{
@@ -37,45 +37,43 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 
 #[test]
 fn register_messages_match() {
-    check_type("register-message", WIRE_VERSION, |message: RegisterMessage| {
+    check_type("register-message", ENCODING, |message: RegisterMessage| {
         register_codec::encode(shard_of(message.body.object()), &message).unwrap()
     });
 }
 
 #[test]
 fn replica_reads_match() {
-    check_type("replica-read-response", WIRE_VERSION, |response: Fetched| {
-        response.encode().unwrap()
-    });
+    check_type("replica-read-response", ENCODING, |response: Fetched| response.encode().unwrap());
 }
 
 #[test]
 fn membership_messages_match() {
-    check::<MembershipRequest>("membership-request", WIRE_VERSION);
-    check::<MembershipResponse>("membership-response", WIRE_VERSION);
+    check::<MembershipRequest>("membership-request", ENCODING);
+    check::<MembershipResponse>("membership-response", ENCODING);
 }
 
 #[test]
 fn ledger_messages_match() {
-    check::<LedgerRequest>("ledger-request", WIRE_VERSION);
-    check::<LedgerResponse>("ledger-response", WIRE_VERSION);
+    check::<LedgerRequest>("ledger-request", ENCODING);
+    check::<LedgerResponse>("ledger-response", ENCODING);
 }
 
 #[test]
 fn repair_messages_match() {
-    check::<RepairRequest>("repair-request", WIRE_VERSION);
-    check::<RepairResponse>("repair-response", WIRE_VERSION);
+    check::<RepairRequest>("repair-request", ENCODING);
+    check::<RepairResponse>("repair-response", ENCODING);
 }
 
 #[test]
 fn listing_messages_match() {
-    check::<ListingRequest>("listing-request", WIRE_VERSION);
-    check::<ListingResponse>("listing-response", WIRE_VERSION);
+    check::<ListingRequest>("listing-request", ENCODING);
+    check::<ListingResponse>("listing-response", ENCODING);
 }
 
 #[test]
 fn messages_between_groups_match() {
-    let version = WIRE_VERSION;
+    let version = ENCODING;
     check::<NeighbourRequest<GroupRequest>>("group-home-request", version);
     check::<NeighbourResponse<GroupResponse>>("group-home-response", version);
     check::<NeighbourRequest<GroupSpatialRequest>>("group-spatial-request", version);
@@ -86,15 +84,15 @@ fn messages_between_groups_match() {
 
 #[test]
 fn feed_messages_and_live_moves_match() {
-    check::<FeedRequest>("feed-request", WIRE_VERSION);
-    check::<FeedResponse>("feed-response", WIRE_VERSION);
-    check::<Vec<LiveMove>>("live-moves", WIRE_VERSION);
+    check::<FeedRequest>("feed-request", ENCODING);
+    check::<FeedResponse>("feed-response", ENCODING);
+    check::<Vec<LiveMove>>("live-moves", ENCODING);
 }
 
 #[test]
 fn network_messages_match() {
-    check::<NetworkRequest>("network-request", WIRE_VERSION);
-    check::<NetworkResponse>("network-response", WIRE_VERSION);
+    check::<NetworkRequest>("network-request", ENCODING);
+    check::<NetworkResponse>("network-response", ENCODING);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! home is not (or not yet) this group, and requests from other groups. A standalone group never
 //! uses it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     network_table::NetworkHandle,
+    publisher::PublisherHandle,
     replica_writer::ShardRouter,
     rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
     settler::CellsProvider,
@@ -22,9 +23,12 @@ use super::{
 use nomad_core::{
     group::table::GroupTable,
     home::{
-        Adopted, GroupName, HomeEpoch, Ownership,
+        GroupName, HomeEpoch, Ownership,
         coordinator::{HomeCoordinator, HomeOpStats},
-        event::{GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
+        event::{
+            Adoption, FoundValue, GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions,
+            HomeOutcome,
+        },
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder_message::HomeClaim,
     },
@@ -34,12 +38,12 @@ use nomad_core::{
         time::MonotonicUs,
         trace::TraceContext,
     },
-    network::{TableVersion, table::NetworkTable},
+    network::{TableVersion, status::NetworkStatus, table::NetworkTable},
     register::{OpId, RegisterOutcome, Value},
     state_machine::{NoResponse, Ticket},
     world::Position,
 };
-use nomad_ports::{Holders, Overlay};
+use nomad_ports::{Holders, ObjectStore, Overlay, object_store::ListingQuery};
 use nomad_runtime::{
     ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Reply,
     RequestContext, StatusCell, Traceable, Worker,
@@ -56,6 +60,12 @@ const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
 const RETRIES_MAX: u32 = 4;
 /// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
+/// Interval at which the local seals are checked, and the number checked at a time.
+const SEAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const CHECKED_SEALS_MAX: usize = 4_096;
+/// The transfers that a check may always resume, and how many for each that the last one has finished.
+const RESUMED_MIN: usize = 2;
+const RESUME_GROWTH: usize = 16;
 
 #[derive(Debug)]
 pub enum HomesMsg {
@@ -71,10 +81,7 @@ pub enum HomesMsg {
     GroupRequest { from: GroupName, request: Box<GroupRequest>, reply: Reply<GroupResponse> },
     /// Tell: resumes incoming and outgoing transfers that other groups have yet to learn of, and
     /// that may have been interrupted.
-    ResumeTransfers {
-        /// All such objects for which this node is responsible.
-        ids: Vec<ObjectId>,
-    },
+    ResumeTransfers { ids: Vec<ObjectId> },
     /// Tell: holders have a copy of the object from another home, which may still be live.
     ForkSuspected { id: ObjectId, home: HomeClaim },
     /// Ask: records a delete in the directory, before the tombstone of this home epoch is purged.
@@ -100,7 +107,7 @@ impl Traceable for HomesMsg {
                 GroupRequest::Execute { .. } => "Execute",
                 GroupRequest::ExecuteOrCreate { .. } => "ExecuteOrCreate",
                 GroupRequest::QueryOwnership { .. } => "QueryOwnership",
-                GroupRequest::Install(_) => "Install",
+                GroupRequest::Install(_) | GroupRequest::InstallWithVector(..) => "Install",
                 GroupRequest::Release { .. } => "Release",
                 GroupRequest::Directory(_) => "Directory",
                 GroupRequest::ResolveFork { .. } => "ResolveFork",
@@ -167,16 +174,22 @@ pub struct ForkedObject {
 /// Stores the loser of a fork in the lost-and-found. Returns whether it is durable.
 pub type SaveForkLoser = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
 
+/// Adds an adoption to the report on its lost group. Returns whether that is durable.
+pub type SaveAdoption = Arc<dyn Fn(Adoption) -> BoxFuture<'static, bool> + Send + Sync>;
+
 #[derive(Clone)]
 pub struct HomesArgs {
     pub own: LocalGroup,
     pub router: ShardRouter,
+    pub store: Arc<dyn ObjectStore>,
     pub groups: GroupClient,
     pub holders: Arc<dyn Holders>,
+    pub publisher: PublisherHandle,
     pub overlay: Arc<dyn Overlay>,
     pub cells: CellsProvider,
     pub network: NetworkHandle,
     pub save_fork_loser: SaveForkLoser,
+    pub save_adoption: SaveAdoption,
     pub status_cell: Arc<HomesStatusCell>,
 }
 
@@ -229,14 +242,18 @@ impl Waiter {
 /// The coordinator's view of this group and the network.
 struct CoordinatorEnv {
     own: Arc<GroupTable>,
-    table: Option<Arc<NetworkTable>>,
+    network: Arc<NetworkStatus>,
     cells: CellsProvider,
     unpublished: Arc<[HomeClaim]>,
 }
 
 impl HomeEnv for CoordinatorEnv {
     fn table(&self) -> Option<&Arc<NetworkTable>> {
-        self.table.as_ref()
+        self.network.table.as_ref()
+    }
+
+    fn is_unreachable(&self, group: &str) -> bool {
+        self.network.unreachable.contains_key(group)
     }
 
     fn floor(&self) -> Option<TableVersion> {
@@ -261,8 +278,7 @@ impl HomeEnv for CoordinatorEnv {
     }
 
     fn unlisted_claims(&self) -> Vec<HomeClaim> {
-        let is_listed =
-            |group: &str| self.table.as_ref().is_some_and(|it| it.entry(group).is_some());
+        let is_listed = |group: &str| self.table().is_some_and(|it| it.entry(group).is_some());
         self.unpublished.iter().filter(|claim| !is_listed(&claim.group)).cloned().collect()
     }
 }
@@ -299,6 +315,7 @@ impl Worker for HomesActor {
     fn start(args: &HomesArgs, cx: &HomesCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, None);
         driver.watch_view(cx, args.own.view.watch());
+        cx.tasks.spawn(resume_old_seals(Arc::clone(&args.store), cx.me.clone()));
         let mut actor = Self {
             args: args.clone(),
             driver,
@@ -434,8 +451,7 @@ impl HomesActor {
         let Some(own) = self.table.clone() else { return };
         let (cells, unpublished) =
             (Arc::clone(&self.args.cells), Arc::clone(&self.unpublished.entries));
-        let table = self.args.network.status().table.clone();
-        let env = CoordinatorEnv { own, table, cells, unpublished };
+        let env = CoordinatorEnv { own, network: self.args.network.status(), cells, unpublished };
         let effects = self.driver.step(cx, event, &env);
         for effect in effects {
             self.execute(cx, effect);
@@ -477,11 +493,14 @@ impl HomesActor {
             }
             HomeEffect::PersistLoser { ticket, id, value, winner, home } => {
                 let saved = (self.args.save_fork_loser)(ForkedObject { id, value, winner, home });
-                let event = move |saved: Result<bool, NoResponse>| HomeEvent::LoserPersisted {
-                    ticket,
-                    is_persisted: saved.unwrap_or(false),
-                };
-                self.driver.spawn(cx, async move { Ok(saved.await) }, event);
+                self.await_persisted(cx, ticket, saved);
+            }
+            HomeEffect::Publish { ticket, id, state } => {
+                let (publisher, from) = (self.args.publisher.clone(), Arc::clone(cx.me.name()));
+                let deadline = Some(cx.system.clock.monotonic().plus_us(REQUEST_TIMEOUT_US));
+                let request_cx = RequestContext { deadline, ..cx.request };
+                let sent = async move { publisher.arrived(&from, request_cx, id, state).await };
+                self.await_persisted(cx, ticket, sent);
             }
             HomeEffect::Yielded { id, home } => {
                 self.stats.forks += 1;
@@ -490,23 +509,9 @@ impl HomesActor {
                     warn!(object = %id, %home, count, "an object had two homes; the other group is now its only home");
                 }
             }
-            HomeEffect::Adopted { id, adopted } => {
-                self.stats.adoptions += 1;
-                let Adopted { group, epoch, version } = &adopted;
-                let has_copy = *epoch != HomeEpoch::NONE;
-                self.stats.adopted_without_copy += u64::from(!has_copy);
-                let (now, log_key) = (cx.system.clock.monotonic(), format!("{group} {has_copy}"));
-                // Rate-limited: there may be thousands.
-                if let Some(count) = self.log_limiter.admit(now, &log_key) {
-                    match has_copy {
-                        true => {
-                            info!(object = %id, %group, %version, count, "adopted an object of a lost group")
-                        }
-                        false => {
-                            warn!(object = %id, %group, count, "found no copy of an object of a lost group; it is treated as deleted")
-                        }
-                    }
-                }
+            HomeEffect::Adopted { ticket, adoption } => {
+                self.count_adoption(cx, &adoption);
+                self.await_persisted(cx, ticket, (self.args.save_adoption)(adoption));
             }
             HomeEffect::Complete { op, outcome: end } => {
                 let is_here = end.home.is_none() || end.home == self.group;
@@ -524,6 +529,35 @@ impl HomesActor {
                     reply.send(response);
                 }
             }
+        }
+    }
+
+    fn await_persisted(
+        &self,
+        cx: &HomesCx<'_>,
+        ticket: Ticket,
+        work: impl Future<Output = bool> + Send + 'static,
+    ) {
+        let event = move |result: Result<bool, NoResponse>| HomeEvent::Persisted {
+            ticket,
+            is_persisted: result.unwrap_or(false),
+        };
+        self.driver.spawn(cx, async move { Ok(work.await) }, event);
+    }
+
+    fn count_adoption(&mut self, cx: &HomesCx<'_>, Adoption { id, lost, found, .. }: &Adoption) {
+        let has_copy = *found != FoundValue::Nothing;
+        self.stats.adoptions += 1;
+        self.stats.adopted_without_copy += u64::from(!has_copy);
+        let (now, log_key) = (cx.system.clock.monotonic(), format!("{lost} {has_copy}"));
+        // Rate-limited: there may be thousands.
+        let Some(count) = self.log_limiter.admit(now, &log_key) else { return };
+        match has_copy {
+            true => info!(object = %id, group = %lost, count, "adopted an object of a lost group"),
+            false => warn!(
+                object = %id, group = %lost, count,
+                "found no copy of an object of a lost group; it is treated as deleted. `nomad adopt --report` lists all"
+            ),
         }
     }
 
@@ -574,6 +608,30 @@ impl HomesActor {
         for op in gone {
             self.step(cx, HomeEvent::Abandon { op });
         }
+    }
+}
+
+/// Resumes the transfers whose seals outlast a check: their initiators may have stopped (home rule 4).
+/// They may also be slow because of overload, which duplicates would increase. So many are resumed only
+/// after most of the last ones have finished.
+async fn resume_old_seals(store: Arc<dyn ObjectStore>, homes: Address<HomesMsg>) {
+    let all = ListingQuery { prefix: String::new(), after: None, limit: CHECKED_SEALS_MAX };
+    let (mut before, mut resumed) = (BTreeSet::new(), Vec::new());
+    loop {
+        tokio::time::sleep(SEAL_CHECK_INTERVAL).await;
+        let seals = BTreeSet::from_iter(store.seals(&all));
+        let finished = resumed.iter().filter(|seal| !seals.contains(*seal)).count();
+        let growth = if 2 * finished >= resumed.len() { RESUME_GROWTH } else { 0 };
+        // They take turns, so that those which cannot finish block no others.
+        let mut old: Vec<_> = seals.intersection(&before).cloned().collect();
+        let next = resumed.last().map_or(0, |last| old.partition_point(|seal| seal <= last));
+        old.rotate_left(next);
+        old.truncate((finished * growth).max(RESUMED_MIN));
+        if !old.is_empty() {
+            let ids = old.iter().map(|(id, _)| id.clone()).collect();
+            homes.tell(homes.name(), RequestContext::default(), HomesMsg::ResumeTransfers { ids });
+        }
+        (before, resumed) = (seals, old);
     }
 }
 

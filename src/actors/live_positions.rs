@@ -12,7 +12,7 @@ use strum::IntoStaticStr;
 use crate::{
     feed::ChangeFeed,
     rpc::{
-        codec::{self, WIRE_VERSION},
+        codec::{self, ENCODING},
         group_server::GroupService,
     },
     shared::group_view::GroupView,
@@ -153,6 +153,10 @@ impl LiveEnv for StoreEnv<'_> {
     fn replica(&self, id: &ObjectId) -> Option<KnownObject> {
         self.0.live_index().known(id, self.1)
     }
+
+    fn queued_move(&self, id: &ObjectId) -> Option<nomad_core::model::position::ObjectPosition> {
+        self.0.outbox_move(id).ok().flatten()
+    }
 }
 
 type LiveCx<'a> = ActorContext<'a, LivePositionsMsg>;
@@ -255,8 +259,7 @@ impl LivePositionsActor {
             }
         }
         for (node, moves) in by_node {
-            let bodies =
-                moves.chunks(MESSAGE_MOVES_MAX).map(|part| codec::encode(WIRE_VERSION, &part));
+            let bodies = moves.chunks(MESSAGE_MOVES_MAX).map(|part| codec::encode(ENCODING, &part));
             for body in bodies.flatten() {
                 // A lost move is replaced by the next one, or by its persisted position.
                 drop(self.args.transport.tell(node, Service::Live, TraceContext::default(), body));
@@ -302,7 +305,7 @@ impl PeerHandler for LiveRpcHandler {
     }
 
     fn handle_notification(&self, from: NodeId, _: TraceContext, body: Bytes) {
-        match codec::decode(WIRE_VERSION, &body) {
+        match codec::decode(ENCODING, &body) {
             Ok(moves) => self.store.live_index().put(&self.valid(moves), self.clock.wall()),
             Err(reason) => tracing::debug!(%from, reason, "cannot decode a member's live moves"),
         }

@@ -1,7 +1,7 @@
 //! The `losses` actor: triggers the adoption of lost groups' objects (home rule 12).
 //!
 //! Possibly no client asks for such an object before its copies expire. So each node that has a
-//! copy reads the object in mode `safe`, which adopts it. Until all have, spatial queries are
+//! copy or its directory entry reads the object in mode `safe`, which adopts it. Until all have, spatial queries are
 //! incomplete (network rule 13).
 
 use std::{
@@ -14,13 +14,17 @@ use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::{homes::HomesMsg, network_table::TableStore};
+use super::{
+    homes::HomesMsg,
+    network_table::{TableStore, scan::read_entries},
+};
 use nomad_core::{
-    home::{event::HomeOutcome, group_message::ObjectOp},
-    network::table::NetworkTable,
+    home::{event::HomeOutcome, group_message::ObjectOp, holder_message::HomeClaim},
+    model::object::ObjectId,
+    network::{scan::ScanPage, table::NetworkTable},
     register::RegisterOutcome,
 };
-use nomad_ports::{Clock, LocationStore};
+use nomad_ports::{Clock, LocationStore, spawn_blocking};
 use nomad_runtime::{
     ActorContext, ActorMessage, Address, HandlerResult, Outcome, RequestContext, Traceable, Worker,
 };
@@ -109,22 +113,51 @@ impl Worker for LossesActor {
     }
 }
 
-/// Reads each object of which this node has a copy from a lost group. Returns the number of reads
-/// that failed; `None` if the store cannot be read.
+/// Reads each object that this node's copies or directory entries place in a lost group. Returns the
+/// number of reads that failed; `None` if the store cannot be read.
 async fn adopt_orphans(args: &LossesArgs, clock: &dyn Clock) -> Option<usize> {
-    let (table, from) = (args.tables.status().table.clone()?, Arc::<str>::from("losses"));
-    let (mut after, mut left, mut count) = (None, 0, 0);
+    let table = args.tables.status().table.clone()?;
+    let is_lost =
+        |claim: Option<&HomeClaim>| claim.is_some_and(|it| table.lost_at(&it.group).is_some());
+    let (mut after, mut pass) = (None, Pass::default());
     loop {
         let (store, last) = (Arc::clone(&args.location_store), after.take());
-        let read =
-            nomad_ports::spawn_blocking(move || store.location_records(last.as_ref(), PAGE_SIZE));
+        let read = spawn_blocking(move || store.location_records(last.as_ref(), PAGE_SIZE));
         let records = read.await.ok()?.ok()?;
         let Some((last, _)) = records.last() else { break };
         after = Some(last.clone());
-        let orphans = records
-            .into_iter()
-            .filter_map(|(id, record)| table.lost_at(&record.last_home()?.group).map(|_| id));
-        let asked = stream::iter(orphans.collect::<Vec<_>>()).map(|id| {
+        let orphans = records.into_iter().filter(|(_, record)| is_lost(record.last_home()));
+        pass.adopt(args, clock, orphans.map(|(id, _)| id).collect()).await;
+    }
+    // The objects without a copy, for the report.
+    let (mut after, network, mut has_more) = (None, table.network(), table.is_adopting());
+    while has_more {
+        let store = Arc::clone(&args.location_store);
+        let read = spawn_blocking(move || read_entries(&*store, network, after));
+        // A corrupt entry must not keep the adoption from ending.
+        let ScanPage { items, next, .. } = read.await.ok()?.unwrap_or_default();
+        let orphans = items.into_iter().filter(|it| is_lost(it.entry.homes.claims.iter().max()));
+        pass.adopt(args, clock, orphans.map(|item| item.id).collect()).await;
+        (has_more, after) = (next.is_some(), next);
+    }
+    let Pass { count, left } = pass;
+    if count > 0 {
+        info!(count, left, "finished an adoption pass over the objects of lost groups");
+    }
+    Some(left)
+}
+
+/// The number of reads in a pass, and of those that failed.
+#[derive(Default)]
+struct Pass {
+    count: usize,
+    left: usize,
+}
+
+impl Pass {
+    async fn adopt(&mut self, args: &LossesArgs, clock: &dyn Clock, ids: Vec<ObjectId>) {
+        let from = Arc::<str>::from("losses");
+        let asked = stream::iter(ids).map(|id| {
             let deadline = Some(clock.monotonic().plus_us(ADOPT_TIMEOUT_US));
             let cx = RequestContext { deadline, ..RequestContext::default() };
             let operation = ObjectOp::Read;
@@ -132,13 +165,9 @@ async fn adopt_orphans(args: &LossesArgs, clock: &dyn Clock) -> Option<usize> {
             args.homes.ask(&from, cx, make)
         });
         let ended: Vec<_> = asked.buffer_unordered(ADOPT_CONCURRENCY).collect().await;
-        count += ended.len();
-        left += ended.iter().filter(|it| !it.as_ref().is_ok_and(is_final)).count();
+        self.count += ended.len();
+        self.left += ended.iter().filter(|it| !it.as_ref().is_ok_and(is_final)).count();
     }
-    if count > 0 {
-        info!(count, left, "finished an adoption pass over the objects of lost groups");
-    }
-    Some(left)
 }
 
 /// Returns whether a read has found the object adopted, or has found that it never can be.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 
-use nomad_core::model::{node_id::NodeId, trace::TraceContext};
+use nomad_core::model::{node_id::NodeId, trace::TraceContext, wire::CommonVersion};
 use nomad_ports::{
     LinkConnector, PeerTransport,
     peer_transport::{LinkEnd, LinkError, LinkStats, Service},
@@ -132,6 +132,14 @@ impl PeerTransport for PeerLinks {
 
     fn is_connected(&self, node: NodeId) -> bool {
         self.links.is_connected(node)
+    }
+
+    fn wire_version(&self, node: NodeId) -> Option<CommonVersion> {
+        self.links.wire_version(node)
+    }
+
+    fn require_wire_version(&self, version: CommonVersion) {
+        self.links.require_wire_version(version);
     }
 
     fn ask_address(

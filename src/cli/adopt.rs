@@ -7,7 +7,9 @@ use http::Method;
 use serde::Deserialize;
 
 use super::{
+    adoption_report,
     args::AdoptArgs,
+    bench::clock::now,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     format::{bytes, one_line, print_status, time},
@@ -38,6 +40,13 @@ struct LostObjectsJson {
 /// Declares the groups lost; with `--dry-run`, only prints their inventories.
 pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
     let Some((first, others)) = args.groups.split_first() else { return Ok(Vec::new()) };
+    if args.report {
+        let mut text = String::new();
+        for group in &args.groups {
+            text.push_str(&adoption_report::fetch(client, group).await?);
+        }
+        return Ok(text.into_bytes());
+    }
     let (mut inventories, mut is_new) = (String::new(), false);
     for group in &args.groups {
         let request = adopt_request(group, group).query([("dryRun", Some("true".to_owned()))]);
@@ -60,10 +69,23 @@ pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>,
     }
     let with = (!others.is_empty()).then(|| others.join(","));
     client.send(adopt_request(first, &names).query([("with", with)])).await?;
-    let done = args.groups.iter().map(|group| {
-        format!("{} is lost: any node can change its objects from now on\n", one_line(group))
-    });
-    Ok(done.collect::<String>().into_bytes())
+    let mut text = String::new();
+    for group in &args.groups {
+        let name = one_line(group);
+        let _ = writeln!(text, "{name} is lost: any node can change its objects from now on");
+    }
+    let deadline = now() + args.within;
+    for group in &args.groups {
+        // The declaration has succeeded, so the command does too.
+        match adoption_report::await_end(client, group, deadline).await {
+            Ok(report) => text.push_str(&report),
+            Err(error) => print_status(&format!(
+                "there is no report yet: {error}\nfetch it later with: nomad adopt {} --report",
+                one_line(group)
+            )),
+        }
+    }
+    Ok(text.into_bytes())
 }
 
 /// `names` are the groups that an error message mentions.
@@ -101,7 +123,7 @@ impl LossJson {
                 let _ = writeln!(text, "{more}{count} {what}");
             }
         }
-        text.push_str("changes from the group's last seconds are missing from these copies\n");
+        text.push_str("writes of its last seconds and moves of its last 30 s are missing from these copies; a few may be of objects that have left the group\n");
         if self.counted_by < self.nodes {
             let silent = self.nodes - self.counted_by;
             let _ = writeln!(

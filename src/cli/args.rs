@@ -550,6 +550,12 @@ pub(super) struct AdoptArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
+    /// Only print the report on groups that were declared lost before
+    #[arg(long, conflicts_with_all = ["yes", "dry_run"])]
+    pub report: bool,
+    /// Maximum time to wait for the end of the adoption before the report is printed
+    #[arg(long, default_value = "2m", value_parser = duration, value_name = "DURATION")]
+    pub within: Duration,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }

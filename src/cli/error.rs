@@ -148,6 +148,9 @@ pub(super) enum CliError {
         humantime::format_duration(*.within)
     )]
     StillLeaving { group: String, within: Duration },
+    /// The node has refused to leave until `--within` was over.
+    #[error("the node has not left {group} within {}: {reason}", humantime::format_duration(*.within))]
+    NotLeft { group: String, within: Duration, reason: String },
     /// The snapshot is malformed or truncated.
     #[error("the snapshot cannot be read at line {line}: {reason}")]
     BadSnapshot {

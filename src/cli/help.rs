@@ -269,9 +269,11 @@ Examples:
   nomad adopt group-5kAXWHr5 --dry-run       count its surviving objects
   nomad adopt group-5kAXWHr5                 confirm, then declare it lost
   nomad adopt group-5kAXWHr5 group-Jq2vR8xT  declare both lost at once
+  nomad adopt group-5kAXWHr5 --report        print again what was adopted and what was lost
 
 Use this when a group's machines will not come back. Run it against any node of another group. The newest
 published copy of each object becomes its value, and any node can write it again. This cannot be undone.
+The command waits for the adoption and prints a report, which is retained for a week.
 If members of the lost group do return, they join another group and their objects are compared with the
 current ones: see nomad lost list. If the network's root group is lost, name every group that is gone in
 one command.";

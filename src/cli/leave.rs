@@ -25,11 +25,13 @@ pub(super) async fn run(client: &ApiClient, args: &LeaveArgs) -> Result<Vec<u8>,
         client.send(leave_request()).await?;
         return Ok(b"the node has no group\n".to_vec());
     };
-    match tokio::time::timeout(args.within, until_left(client, &group)).await {
-        Ok(left) => left?,
-        Err(_) => {
-            return Err(CliError::StillLeaving { group: one_line(&group), within: args.within });
-        }
+    let mut refusal = None;
+    let left = tokio::time::timeout(args.within, until_left(client, &group, &mut refusal)).await;
+    let (name, within) = (one_line(&group), args.within);
+    match (left, refusal) {
+        (Ok(left), _) => left?,
+        (Err(_), Some(reason)) => return Err(CliError::NotLeft { group: name, within, reason }),
+        (Err(_), None) => return Err(CliError::StillLeaving { group: name, within }),
     }
     Ok(format!("the node has left {}\n", one_line(&group)).into_bytes())
 }
@@ -39,14 +41,19 @@ fn leave_request() -> CliRequest {
 }
 
 /// Requests the leave and polls until it is done. Retries transient errors: other members may be
-/// leaving, or an election may be running.
-async fn until_left(client: &ApiClient, group: &str) -> Result<(), CliError> {
+/// leaving, or an election may be running. `refusal` is the last of them while the leave has not begun.
+async fn until_left(
+    client: &ApiClient,
+    group: &str,
+    refusal: &mut Option<String>,
+) -> Result<(), CliError> {
     let (mut is_requested, mut last_progress) = (false, String::new());
     loop {
         let mut reason = None;
         if !is_requested {
             reason = split_transient(client.send(leave_request()).await)?.err();
             is_requested = reason.is_none();
+            *refusal = reason.as_deref().map(one_line);
         }
         if let Ok(response) = split_transient(client.send(status::status_request()).await)? {
             let now: StatusPage = response.json()?;

@@ -6,6 +6,7 @@
 
 mod actors;
 mod adopt;
+mod adoption_report;
 mod area_file;
 mod args;
 pub mod bench;

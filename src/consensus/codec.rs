@@ -2,7 +2,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use nomad_core::model::wire::WIRE_VERSION as WIRE;
+pub use nomad_core::model::wire::ENCODING as WIRE;
 
 /// On-disk format version.
 pub const DISK: u8 = 1;

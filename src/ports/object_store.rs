@@ -140,6 +140,8 @@ pub struct RegisterHead {
     pub accepted: Ballot,
     /// The version of the accepted value; `None` if it is absent.
     pub version: Option<Version>,
+    /// The version of the object's position.
+    pub position_version: Option<Version>,
     /// Whether the accepted value is an object.
     pub is_live: bool,
     /// The expiry time, rounded up to a whole second.
@@ -397,6 +399,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     ///
     /// To miss no committed transaction, a reader must call this before it reads the objects.
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)>;
+
+    /// Like [`intents`](Self::intents), for the objects that are sealed for a transfer, with their next
+    /// home epochs. Such an object may have changed at its next home.
+    fn seals(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)>;
 
     /// Returns a shard's state; `None` if it has none yet.
     ///

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use nomad_core::{
     group::clock_skew::ClockSample,
-    model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
+    model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext, wire::CommonVersion},
 };
 
 /// The service that a message is addressed to. The numbers are part of the wire format and must not
@@ -173,6 +173,14 @@ pub trait PeerTransport: Send + Sync + 'static {
         body: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<(NodeId, Bytes), LinkError>>;
+
+    /// Returns the wire version of the link to a node, if it is up.
+    fn wire_version(&self, _: NodeId) -> Option<CommonVersion> {
+        None
+    }
+
+    /// Refuses new links to nodes that do not speak this wire version.
+    fn require_wire_version(&self, _: CommonVersion) {}
 
     /// Returns the stats of all links, including maintained ones that are down, sorted by node.
     fn link_stats(&self) -> Vec<LinkStats> {

@@ -448,6 +448,16 @@ impl ServiceCall {
         &mut self,
         request: ControlRequest,
     ) -> Result<Result<bool, ControlError>, ServiceError> {
+        match request {
+            ControlRequest::Leave => self.leave().await,
+            request => self.ask_membership(request).await,
+        }
+    }
+
+    pub(super) async fn ask_membership(
+        &self,
+        request: ControlRequest,
+    ) -> Result<Result<bool, ControlError>, ServiceError> {
         let make = |reply| MembershipMsg::Control { request, reply };
         self.service.membership.ask(self.from, self.cx, make).await.map_err(ServiceError::of_change)
     }

@@ -14,11 +14,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{HomePath, ServiceCall, ServiceError};
+use super::{
+    HomePath, ServiceCall, ServiceError,
+    homes::{failed_merge, merge_outcome, remote_home},
+};
 use nomad_actors::{
     homes::{ForkedObject, SaveForkLoser},
     outbox::{MergeSink, OutboxMsg, PendingMerge},
@@ -39,13 +43,14 @@ use nomad_core::{
     },
     outbox::MergeOutcome,
     read::{
+        adoption_report::ReportItem,
         conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
         listing::ListingQuery,
     },
     register::{
         GroupVersionVector, RegisterOutcome, SHARDS, SalvagedValue, Tombstone, Value, shard_of,
     },
-    transaction::LockedObject,
+    transaction::{LockedObject, TransactionId},
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
@@ -221,7 +226,8 @@ impl ConflictResolver {
             Ok((RegisterOutcome::Read(Some(_)) | RegisterOutcome::Unrecoverable, _)) => {
                 self.merge_write(cx, id, value).await
             }
-            _ => MergeOutcome::NoQuorum,
+            Ok(_) => MergeOutcome::NoQuorum,
+            Err(error) => failed_merge(&error),
         }
     }
 
@@ -237,13 +243,13 @@ impl ConflictResolver {
             let operation = ObjectOp::Salvage(Box::new(salvaged.clone()));
             let (found, provenance) = match self.homes.run(&self.from, cx, id, operation).await {
                 Ok((RegisterOutcome::Concurrent(found), provenance)) => (found, provenance),
-                Ok((ended, _)) => return ended.into(),
+                Ok((ended, provenance)) => return merge_outcome(ended, remote_home(provenance)),
                 Err(ServiceError::Home(HomeError::Outdated)) => {
                     return self.record_outdated(cx, id, &salvaged.value).await;
                 }
                 Err(error) => {
                     tracing::debug!(%id, %error, "salvage postponed: the request to the object's home failed");
-                    return MergeOutcome::NoQuorum;
+                    return failed_merge(&error);
                 }
             };
             let source_group = salvaged.version_vector.last().cloned().unwrap_or_default();
@@ -312,10 +318,15 @@ impl ConflictResolver {
         let LockedObject { value, intent } = locked;
         let next = intent.applied_to(value);
         let sides = ((intent.transaction.group.clone(), &next), (self.group(), value));
-        let recorded = self
-            .record_conflict(RequestContext::default(), id, sides, ConflictCause::RolledBack)
-            .await;
+        let TransactionId { primary, lock, group } = intent.transaction.clone();
+        let item = ReportItem::RolledBack { id: id.clone(), primary, lock };
+        let recorded = async {
+            self.report_item(&group, &item, lock).await?;
+            self.record_conflict(RequestContext::default(), id, sides, ConflictCause::RolledBack)
+                .await
+        };
         recorded
+            .await
             .inspect_err(|reason| tracing::debug!(%id, reason, "cannot record a rollback"))
             .is_ok()
     }
@@ -369,22 +380,33 @@ impl ConflictResolver {
             if let Value::Live(object) = value {
                 self.retain(cx, object.clone().renamed(key.value_id()), now).await?;
             }
-            let text = codec::encode(VERSION, &conflict)?;
-            let metadata = Object {
-                id: metadata,
-                value: text,
-                creation_time: now.secs(),
-                expires_at: None,
-                last_modified: now.secs(),
-                version,
-                content_type: None,
-                checksum: None,
-                position: None,
-            };
-            self.retain(cx, metadata, now).await?;
+            self.retain_record(cx, metadata, codec::encode(VERSION, &conflict)?, version).await?;
         }
         self.report(&conflict, &key, is_retained);
         Ok(())
+    }
+
+    /// Like [`retain`](Self::retain), for an encoded record.
+    pub(super) async fn retain_record(
+        &self,
+        cx: RequestContext,
+        id: ObjectId,
+        value: Bytes,
+        version: Version,
+    ) -> Result<(), String> {
+        let now = self.system.clock.wall();
+        let object = Object {
+            id,
+            value,
+            creation_time: now.secs(),
+            expires_at: None,
+            last_modified: now.secs(),
+            version,
+            content_type: None,
+            checksum: None,
+            position: None,
+        };
+        self.retain(cx, object, now).await
     }
 
     /// Stores an object for a week, through the outbox: durable locally at once, and replicated

@@ -250,7 +250,7 @@ impl ServiceError {
                 | HomeError::NotReady => Kind::Unavailable,
             },
             Self::Loss(refusal) => match refusal {
-                LossRefusal::Unknown { .. } => Kind::Missing,
+                LossRefusal::Unknown { .. } | LossRefusal::NotLost { .. } => Kind::Missing,
                 LossRefusal::OwnGroup { .. } | LossRefusal::Reachable { .. } => Kind::Unmet,
             },
             Self::Network(error) => match error {
@@ -261,12 +261,15 @@ impl ServiceError {
                 NetworkError::Reachable { .. } | NetworkError::Full { .. } => Kind::Unmet,
                 NetworkError::OutcomeUnknown => Kind::OutcomeUnknown,
                 NetworkError::Malformed => Kind::Defect,
-                NetworkError::OtherGeometry { .. } => Kind::Unavailable,
+                NetworkError::OtherGeometry { .. } | NetworkError::NotUpgraded => Kind::Unavailable,
             },
             Self::Outbox(refused) => match refused {
                 OutboxRefusal::Condition(refusal) => Self::Refused(refusal.clone()).kind(),
-                OutboxRefusal::Full { .. } => Kind::Busy,
-                OutboxRefusal::NotLoaded | OutboxRefusal::Clock => Kind::Unavailable,
+                OutboxRefusal::Full { .. } | OutboxRefusal::BacklogFull { .. } => Kind::Busy,
+                OutboxRefusal::NotLoaded
+                | OutboxRefusal::Clock
+                | OutboxRefusal::Closed
+                | OutboxRefusal::Undrained(_) => Kind::Unavailable,
                 OutboxRefusal::Unreadable(_) => Kind::Defect,
                 OutboxRefusal::NotPersisted => Kind::OutcomeUnknown,
             },

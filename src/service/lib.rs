@@ -10,6 +10,7 @@
 //! known and whether to retry.
 
 mod access;
+mod adoption_report;
 mod batch;
 mod call;
 mod conflicts;
@@ -22,6 +23,7 @@ mod group_switch;
 mod homes;
 mod idempotency;
 pub mod latency;
+mod leave;
 mod legacy_tier_migration;
 mod listing;
 mod network;

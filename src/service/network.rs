@@ -118,6 +118,9 @@ impl ReadPath {
             GroupReadRequest::Objects { query, until } => {
                 GroupReadResponse::Quorum(self.list_until(from, cx, visible(query), until).await?)
             }
+            GroupReadRequest::Adoption { lost, after } => {
+                GroupReadResponse::Adoption(self.adoption_report(from, cx, &lost, after).await?)
+            }
             GroupReadRequest::Object(id) => {
                 GroupReadResponse::Object(self.read_for_other_group(cx, &id).await)
             }

@@ -17,7 +17,7 @@ use super::{
 use nomad_actors::{
     expiry::{ExpiryActor, ExpiryArgs},
     feed::{ChangeFeed, FeedActor, FeedArgs, FeedRpcHandler},
-    homes::{HomesMsg, SaveForkLoser},
+    homes::{HomesMsg, SaveAdoption, SaveForkLoser},
     ledger::{LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
     outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxMsg, OutboxStatusCell},
@@ -111,6 +111,7 @@ pub struct Storage {
     pub router: ShardRouter,
     /// Stores the loser of a fork in the lost-and-found.
     pub save_fork_loser: SaveForkLoser,
+    pub save_adoption: SaveAdoption,
     /// The handles to other groups. Set once, if the node has a network.
     pub remote: Arc<OnceLock<RemoteGroups>>,
 }
@@ -211,7 +212,8 @@ impl Storage {
             homes.clone(),
             (Arc::clone(&outbox_set_later), Arc::clone(&stats.conflicts)),
         );
-        let save_fork_loser = resolver.fork_loser_sink();
+        let (save_fork_loser, save_adoption) =
+            (resolver.fork_loser_sink(), resolver.adoption_sink());
         let from = Arc::clone(homes.transactions.name());
         let transactions_args = TransactionsArgs {
             objects: Arc::new(HomeAccess {
@@ -306,6 +308,7 @@ impl Storage {
             router,
             register_client,
             save_fork_loser,
+            save_adoption,
             remote,
         }
     }

@@ -10,14 +10,19 @@ use super::{
     conflicts::ConflictResolver,
     idempotency::{IdempotencyCache, IdempotencyState},
 };
-use nomad_actors::{outbox::OutboxMsg, settler::TransferFn, shared::group_view::GroupView};
+use nomad_actors::{
+    outbox::{OutboxError, OutboxMsg},
+    settler::TransferFn,
+    shared::group_view::GroupView,
+};
 use nomad_core::{
-    group::StorageMode,
+    group::{StorageMode, view::RoleState},
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, WriteRefusal, Written},
         object::ObjectId,
     },
+    outbox::{FastWrite, OutboxRefusal},
     register::{
         Value,
         error::{self, ReplicationError},
@@ -160,7 +165,11 @@ impl WritePath {
             current => current?,
         };
         let (current_version, is_move) = (current.version(), change.is_move());
-        if self.needs_quorum(from, cx, id, (&change, &current)).await {
+        let queued = match self.needs_quorum(from, cx, id, (&change, &current)).await {
+            true => None,
+            false => self.enqueue(from, cx, id, (&change, current)).await?,
+        };
+        let Some(ended) = queued else {
             Box::pin(self.await_fast_writes([id].into_iter())).await;
             let outcome = Box::pin(self.write_safe(from, cx, id, change)).await?;
             if let Ok(written) = outcome.0 {
@@ -171,9 +180,7 @@ impl WritePath {
                 guard.into_iter().for_each(|guard| guard.complete(written));
             }
             return Ok(outcome);
-        }
-        let make = |reply| OutboxMsg::Put { id: id.clone(), change, current, reply };
-        let ended = self.outbox.ask(from, cx, make).await??;
+        };
         if let Ok(written) = &ended
             && !is_move
         {
@@ -185,6 +192,26 @@ impl WritePath {
         // The write is on the local disk. Its home is determined later.
         let is_federated = self.view.load().is_federated();
         Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
+    }
+
+    /// Puts a write into the outbox. Returns `None` if the node is leaving: it would stay behind.
+    async fn enqueue(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        (change, seen): (&Change, Value),
+    ) -> Result<Option<Result<Written, WriteRefusal>>, ServiceError> {
+        if self.view.load().state == RoleState::Leaving {
+            return Ok(None);
+        }
+        let unreachable_home = self.homes.unreachable_home(id, &seen);
+        let write = Box::new(FastWrite { change: change.clone(), seen, unreachable_home });
+        let make = |reply| OutboxMsg::Put { id: id.clone(), write, reply };
+        match self.outbox.ask(from, cx, make).await? {
+            Err(OutboxError::Refused(OutboxRefusal::Closed)) => Ok(None),
+            ended => Ok(Some(ended?)),
+        }
     }
 
     /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from

@@ -23,8 +23,8 @@ use super::{
     corruption::CorruptionTracker,
     dir_check::DirIdentity,
     engine::Engine,
-    intents::IntentIndex,
     location_records,
+    locks::{LockIndex, LockKind},
     reader::{self, StoreMetadata},
     recovery,
     spatial_index::SpatialIndex,
@@ -97,7 +97,7 @@ pub(super) struct StoreShared {
     corruption: CorruptionTracker,
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
-    pub intents: IntentIndex,
+    pub locks: LockIndex,
     /// See [`ObjectStore::last_departure`].
     pub departed_at_ms: AtomicU64,
     pub queue_depth: QueueDepth,
@@ -136,7 +136,7 @@ impl FjallStore {
             counts: Mutex::default(),
             corruption: CorruptionTracker::default(),
             spatial_index: SpatialIndex::default(),
-            intents: found.intents,
+            locks: found.locks,
             departed_at_ms: AtomicU64::new(0),
             queue_depth: QueueDepth::default(),
             boots: OnceLock::new(),
@@ -288,7 +288,11 @@ impl ObjectStore for FjallStore {
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
-        self.shared.intents.list(query)
+        self.shared.locks.list(LockKind::Intent, query)
+    }
+
+    fn seals(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
+        self.shared.locks.list(LockKind::Seal, query)
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
@@ -383,7 +387,7 @@ impl ObjectStore for FjallStore {
             live_bytes,
             outbox_entries,
             outbox_bytes,
-            intents: self.shared.intents.count(),
+            intents: self.shared.locks.count(LockKind::Intent),
             damaged: damaged + u64::from(is_corrupt),
             damaged_left: damaged_left + u64::from(is_corrupt),
             ..counts

@@ -12,6 +12,7 @@
 //! 09 node                    -> another node's boot record (see `boots`)
 //! 0a id                      -> a location record (see `location_records`)
 //! 0b id                      -> a lock number: index of the registers with an intent
+//! 0c id                      -> a home epoch: index of the sealed registers
 //! ```
 //!
 //! Older directory formats are still read:

@@ -53,7 +53,7 @@ fn keys_match() {
         records::expiring_key(at, &id),
         boots::key(NodeId::from_key([7; 32])),
         location_records::location_key(&id),
-        crate::intents::key(&id),
+        crate::locks::LockKind::Intent.key(&id),
     ];
     check_bytes("store-keys", FORMAT, keys);
 }

@@ -13,8 +13,9 @@ use super::{
     boots,
     corruption::CorruptionTracker,
     format::{KEY_CLOCK, encode_clock, object_key},
-    intents::IntentIndex,
-    location_records, memory_disk,
+    location_records,
+    locks::{LockIndex, LockKind},
+    memory_disk,
     reader::{self, StoreMetadata},
     recovery,
     spatial_index::SpatialIndex,
@@ -64,7 +65,7 @@ struct State {
     versions: HybridClock,
     metadata: StoreMetadata,
     spatial_index: Arc<SpatialIndex>,
-    intents: IntentIndex,
+    locks: LockIndex,
     departed_at: UnixMs,
     sweep_from: Vec<u8>,
     counts: StoreStats,
@@ -104,7 +105,7 @@ impl MemoryStore {
             versions: HybridClock::new(node_tag, found.clock),
             metadata: found.metadata,
             spatial_index: Arc::clone(&spatial_index),
-            intents: found.intents,
+            locks: found.locks,
             departed_at: UnixMs(0),
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
@@ -206,7 +207,7 @@ impl State {
         self.metadata = staged.metadata;
         self.departed_at = self.departed_at.max(staged.departed_at);
         self.spatial_index.apply(mem::take(&mut staged.position_changes));
-        self.intents.apply(mem::take(&mut staged.intent_changes));
+        self.locks.apply(mem::take(&mut staged.lock_changes));
         self.counts.writes += staged.writes;
         self.counts.register_writes += staged.register_writes;
         self.counts.swept += staged.swept;
@@ -301,7 +302,11 @@ impl ObjectStore for MemoryStore {
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
-        self.state().intents.list(query)
+        self.state().locks.list(LockKind::Intent, query)
+    }
+
+    fn seals(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
+        self.state().locks.list(LockKind::Seal, query)
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
@@ -373,7 +378,7 @@ impl ObjectStore for MemoryStore {
         let state = self.state();
         let StoreMetadata { outbox_entries, outbox_bytes, live_bytes, .. } = state.metadata;
         let (damaged, damaged_left) = self.corrupt.counts();
-        let counts = StoreStats { intents: state.intents.count(), ..state.counts };
+        let counts = StoreStats { intents: state.locks.count(LockKind::Intent), ..state.counts };
         StoreStats { live_bytes, outbox_entries, outbox_bytes, damaged, damaged_left, ..counts }
     }
 }

@@ -24,8 +24,8 @@ use super::{
     FaultPoint, Sequence, StoreOpenError, StoreOptions, commit_record,
     engine::Engine,
     format::{self, FORMAT, FORMAT_MIN, KEY_FORMAT, KEY_LOOSE, tier_tag},
-    intents::IntentIndex,
     journal_check,
+    locks::LockIndex,
     reader::StoreMetadata,
     records::register_key,
     table::RecordTable,
@@ -97,7 +97,7 @@ pub struct RecoveredState {
     /// The latest wall time seen.
     pub latest: UnixMs,
     pub metadata: StoreMetadata,
-    pub intents: IntentIndex,
+    pub locks: LockIndex,
 }
 
 /// Opens the store's database and loads its state.
@@ -119,7 +119,7 @@ pub fn load_state(engine: &impl RecordTable) -> Result<RecoveredState, StoreErro
         clock: clock.map(|(version, _)| version),
         latest,
         metadata,
-        intents: IntentIndex::load(engine)?,
+        locks: LockIndex::load(engine)?,
     })
 }
 

@@ -297,8 +297,8 @@ impl Writer {
         self.shared.departed_at_ms.fetch_max(staged.departed_at.0, Relaxed);
         // Before responding, so that a client's next query sees its move.
         self.shared.spatial_index.apply(std::mem::take(&mut staged.position_changes));
-        // After the spatial index, so that a query finds an object's intent or its new position.
-        self.shared.intents.apply(std::mem::take(&mut staged.intent_changes));
+        // After the spatial index, so that a query finds an object's lock or its new position.
+        self.shared.locks.apply(std::mem::take(&mut staged.lock_changes));
         let now = self.shared.options.clock.monotonic();
         if wrote && !sync {
             self.unsynced_since.get_or_insert(now);
@@ -448,7 +448,7 @@ impl Writer {
                 engine.damage = Arc::clone(&shared.damage);
                 *slot = Some(engine);
                 *shared.metadata.lock() = opened.metadata;
-                shared.intents.replace(opened.intents);
+                shared.locks.replace(opened.locks);
                 drop(slot);
                 if let Some(last) = opened.clock {
                     self.clock.observe(last);

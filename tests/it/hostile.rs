@@ -50,8 +50,7 @@ fn forged_append(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     let vote = ((term, number(from, incarnation)), true);
     let (nothing, no_entries) = (None::<u8>, Vec::<u8>::new());
     let append = (0_u32, vote, nothing, no_entries, nothing);
-    postcard::to_extend(&(group, incarnation, token, to, append), vec![codec::WIRE_VERSION])
-        .unwrap()
+    postcard::to_extend(&(group, incarnation, token, to, append), vec![codec::ENCODING]).unwrap()
 }
 
 /// Forges a leader's snapshot with an empty state.
@@ -64,7 +63,7 @@ fn forged_snapshot(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     // The disk format version, and no table.
     let state = vec![1_u8, 0];
     let chunk = (3_u32, vote, meta, state.len() as u64, 0_u64, state);
-    postcard::to_extend(&(group, incarnation, token, to, chunk), vec![codec::WIRE_VERSION]).unwrap()
+    postcard::to_extend(&(group, incarnation, token, to, chunk), vec![codec::ENCODING]).unwrap()
 }
 
 /// Forges an accept whose version is higher than any that can follow.
@@ -86,7 +85,7 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     let body = PaxosMessage::Accept { id, ballot, value, history };
     let message = RegisterMessage { group: view.group.clone(), epoch: view.epoch, body };
     let shard = shard_of(message.body.object());
-    postcard::to_extend(&message, vec![codec::WIRE_VERSION, shard]).unwrap()
+    postcard::to_extend(&message, vec![codec::ENCODING, shard]).unwrap()
 }
 
 /// Forges a message that the protocol does not accept: new configurations in which the sender is
@@ -168,9 +167,9 @@ async fn hostile_peer_or_member_cannot_harm_group() {
             bad.tell(id, Service::Replica, forged_configurations(version, shard, &view, bad.id));
         }
         let gone = MembershipRequest::Dissolved { group: view.group.clone(), into: None };
-        let gone = codec::encode(codec::WIRE_VERSION, &gone).unwrap().to_vec();
+        let gone = codec::encode(codec::ENCODING, &gone).unwrap().to_vec();
         let response = bad.ask(node, Service::Membership, gone).await.unwrap();
-        let response: MembershipResponse = codec::decode(codec::WIRE_VERSION, &response).unwrap();
+        let response: MembershipResponse = codec::decode(codec::ENCODING, &response).unwrap();
         assert!(matches!(response, MembershipResponse::Refused(_)), "{response:?}");
     }
     for &number in &others {

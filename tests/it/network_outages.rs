@@ -161,11 +161,21 @@ async fn kill_and_adopt(network: &mut Network, victims: &[usize], survivors: &[u
     victims.iter().for_each(|victim| network.kill(*victim));
     let names: Vec<_> = victims.iter().map(|victim| network.name(*victim)).collect();
     let command = ["adopt", "--yes"].into_iter().chain(names.iter().copied());
-    nomad(command).on(network.node(survivors[0])).ok().await;
+    let adopt = nomad(command).on(network.node(survivors[0])).ok();
 
     // No result is complete without the objects of the lost groups (network rule 13).
-    let found = first_complete_result(&network.http(survivors[0])).await;
+    let http = network.http(survivors[0]);
+    let (printed, found) = tokio::join!(adopt, first_complete_result(&http));
     assert_eq!(found, sorted(ids.concat()));
+
+    for name in &names {
+        let report = nomad(["adopt", "--report", name]).on(network.node(survivors[1])).ok().await;
+        assert_mentions(&report.text(), "has ended\n10 objects adopted\n0 objects without");
+        assert_mentions(&printed.text(), &report.text());
+    }
+    let path = format!("/nomad/v1/groups/{}/adoption", network.name(survivors[1]));
+    assert_mentions(&http.get(&path).await.expect(404).text(), "was declared lost");
+    http.get(&format!("{path}?cursor=x")).await.expect(400);
 
     let settled = network.wait_until_settled(survivors.iter().copied()).await;
     assert!(survivors.iter().any(|group| settled["root"] == network.name(*group)), "{settled}");

@@ -24,16 +24,18 @@ use nomad_core::{
     group::{control::ControlRequest, table::GroupTable},
     model::{
         node_id::NodeId,
+        object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
     network::table::NetworkTable,
+    read::listing::ListingQuery,
 };
 use nomad_network::link::Frames;
 use nomad_node::{
     Node, StartOptions,
     ports::{AcquiredMarker, BootMarkers, LockedMarker, NodePorts, Sequences, SimulatedNetwork},
 };
-use nomad_ports::{Clock, LinkDialer, swarm::SwarmFactory};
+use nomad_ports::{Clock, LinkDialer, ObjectStore as _, swarm::SwarmFactory};
 use nomad_service::{Frontend, ServiceCall};
 use nomad_storage::{MemoryDisk, MemoryStore, StoreOpenError};
 
@@ -233,6 +235,28 @@ impl Machine {
         let result =
             self.operate(|mut call| async move { call.adopt_groups(&group, &[]).await }).await;
         matches!(result, Some(Ok(_)))
+    }
+
+    /// Returns whether the node's outbox has a value of an object.
+    pub fn has_fast_write(&self, id: &str) -> bool {
+        let id = ObjectId::parse(id).unwrap();
+        self.store().is_some_and(|store| store.outbox_entry(&id).is_ok_and(|it| it.is_some()))
+    }
+
+    /// Returns whether the node has a replica of an object or of its tombstone.
+    pub fn has_value(&self, id: &str) -> bool {
+        let register = || self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap();
+        register().is_some_and(|register| register.value.version().is_some())
+    }
+
+    /// Returns whether one of the node's replicas is locked by a transaction.
+    pub fn has_intent(&self) -> bool {
+        let any = ListingQuery { prefix: String::new(), after: None, limit: 1 };
+        self.store().is_some_and(|store| !store.intents(&any).is_empty())
+    }
+
+    fn store(&self) -> Option<Arc<MemoryStore>> {
+        self.state.lock().process.as_ref()?.store.upgrade()
     }
 
     pub fn is_ready(&self) -> bool {

@@ -456,6 +456,7 @@ impl Model {
             promised: register.promised,
             accepted: register.accepted,
             version: register.value.version(),
+            position_version: object.and_then(|it| it.position.as_ref()).map(|it| it.version),
             is_live: object.is_some(),
             expires_at: object.and_then(|object| object.expires_at).map(Expiry::whole),
             checksum: object.and_then(|object| object.checksum),

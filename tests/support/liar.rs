@@ -34,7 +34,7 @@ use nomad_core::{
 use nomad_ports::{Clock as _, SystemClock};
 use tokio::{sync::mpsc, task::JoinHandle};
 
-const VERSION: u8 = nomad_core::model::wire::WIRE_VERSION;
+const VERSION: u8 = nomad_core::model::wire::ENCODING;
 /// The value of every forged object.
 pub const LIE: &str = "a lie";
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -150,6 +150,10 @@ pub struct Groups {
     pub root: Option<String>,
     /// The version of this node's copy of the network table; 0 without one.
     pub version: u64,
+    /// The wire version that all nodes are known to speak. It rises at the end of an upgrade. Null
+    /// while the node has no group, or its group has not joined the network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wire_version: Option<u32>,
 }
 
 /// The result of an increment.

@@ -253,6 +253,12 @@ export interface components {
              * @description The version of this node's copy of the network table; 0 without one.
              */
             version: number;
+            /**
+             * Format: int32
+             * @description The wire version that all nodes are known to speak. It rises at the end of an upgrade. Null while
+             *     the node has no group, or its group has not joined the network.
+             */
+            wireVersion?: number | null;
         };
         /** @description The caller's credential. */
         Identity: {

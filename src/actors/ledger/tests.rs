@@ -295,9 +295,9 @@ async fn rpc_handler_rejects_bad_input() {
     }
     write_objects(&group, ENTRIES_MAX + 1);
     let request = LedgerRequest::Inventory { after: None, limit: u32::MAX };
-    let body = codec::encode(codec::WIRE_VERSION, &request).unwrap();
+    let body = codec::encode(codec::ENCODING, &request).unwrap();
     let response = handler.handle_request(node(2), trace, body).await.unwrap();
-    let response = codec::decode(codec::WIRE_VERSION, &response);
+    let response = codec::decode(codec::ENCODING, &response);
     assert!(
         matches!(response, Ok(LedgerResponse::Inventory(it)) if it.entries.len() == ENTRIES_MAX)
     );

@@ -47,6 +47,9 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::PairFault { from, to, is_active: false } => {
             info!(%from, %to, "one member reaches another again");
         }
+        MembershipReport::OldRelease { node } => {
+            warn!(%node, "a node cannot join, because the group runs a newer release; upgrade that node");
+        }
         MembershipReport::Dissolved { group, into } => {
             info!(group, into, "the group was dissolved");
         }
@@ -276,7 +279,7 @@ impl MembershipActor {
         };
         let failed = |response| MembershipEvent::Response { ticket, by, response: Err(response) };
         let guard = self.driver.completion_guard(cx, failed(AskFailure::Unknown));
-        let Ok(body) = codec::encode(codec::WIRE_VERSION, request) else {
+        let Ok(body) = codec::encode(codec::ENCODING, request) else {
             return guard.complete(failed(AskFailure::Unreachable));
         };
         let (transport, timeout) =
@@ -295,7 +298,7 @@ impl MembershipActor {
             };
             let (by, response) = match responded {
                 Ok((node, bytes)) => {
-                    let response = codec::decode(codec::WIRE_VERSION, &bytes);
+                    let response = codec::decode(codec::ENCODING, &bytes);
                     (Some(node), response.map_err(|_| AskFailure::Refused))
                 }
                 Err(error) => (by, Err(ask_failure(&error))),

@@ -280,6 +280,7 @@ impl Worker for MembershipActor {
         let links_up =
             args.transport.link_stats().into_iter().filter(|link| link.up_since.is_some());
         for link in links_up {
+            actor.sync_wire_version(cx, link.node);
             actor.step(cx, MembershipEvent::LinkUp(link.node));
         }
         Ok(actor)
@@ -300,9 +301,16 @@ impl Worker for MembershipActor {
                     return Ok(Outcome::Refused("too many pending requests"));
                 };
                 self.pending_requests.insert(request_id, reply);
+                if matches!(request, MembershipRequest::Join { .. }) {
+                    // The request may have overtaken the event of its link.
+                    self.sync_wire_version(cx, from);
+                }
                 MembershipEvent::Request { from, request_id, request }
             }
-            MembershipMsg::Link(LinkEvent::Up(node)) => MembershipEvent::LinkUp(node),
+            MembershipMsg::Link(LinkEvent::Up(node)) => {
+                self.sync_wire_version(cx, node);
+                MembershipEvent::LinkUp(node)
+            }
             MembershipMsg::Link(LinkEvent::Down { node, .. }) => MembershipEvent::LinkDown(node),
             // The step publishes the new clock status in the view.
             MembershipMsg::Link(LinkEvent::Clock) => MembershipEvent::Tick,
@@ -317,7 +325,10 @@ impl Worker for MembershipActor {
                     self.sync_log_state(cx);
                     event
                 }
-                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => MembershipEvent::Tick,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => {
+                    self.sync_members_during_upgrade(cx);
+                    MembershipEvent::Tick
+                }
             },
             MembershipMsg::AdvertsChanged => MembershipEvent::AdvertsReceived(self.known_adverts()),
             MembershipMsg::NetworkChanged(status) => {
@@ -354,6 +365,30 @@ impl MembershipActor {
             self.log = log.clone();
             self.step(cx, MembershipEvent::LogChanged(log));
         }
+    }
+
+    fn sync_wire_version(&mut self, cx: &MembershipCx<'_>, node: NodeId) {
+        let known = self.driver.machine().negotiated(node);
+        if let Some(version) =
+            self.args.transport.wire_version(node).filter(|it| Some(*it) != known)
+        {
+            self.step(cx, MembershipEvent::Negotiated(node, version));
+        }
+    }
+
+    /// The link of a restarted member may replace its old one, which causes no event.
+    fn sync_members_during_upgrade(&mut self, cx: &MembershipCx<'_>) {
+        if let Some(table) = self.log.table.clone().filter(|it| !it.wire_version().is_newest()) {
+            table.entries.keys().for_each(|node| self.sync_wire_version(cx, *node));
+        }
+    }
+
+    /// Refuses links of older releases once both tables record a newer one (network rule 14). A
+    /// standalone group refuses none, since it may yet meet a network that is being upgraded.
+    fn require_wire_version(&self) {
+        let network = self.args.tables.status().table.as_ref().map(|it| it.header.wire_version);
+        let group = self.log.table.as_ref().map(|table| table.wire_version());
+        self.args.transport.require_wire_version(group.min(network).unwrap_or_default());
     }
 
     fn known_adverts(&self) -> Vec<GroupAdvert> {
@@ -431,6 +466,7 @@ impl MembershipActor {
     fn step(&mut self, cx: &MembershipCx<'_>, event: MembershipEvent) {
         let effects = self.driver.step(cx, event, &());
         self.publish_view(cx);
+        self.require_wire_version();
         let surroundings = self.driver.machine().surroundings();
         if *self.args.surroundings.borrow() != surroundings {
             self.args.surroundings.send_replace(surroundings);

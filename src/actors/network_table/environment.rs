@@ -99,6 +99,7 @@ fn facts(view: &View) -> Option<GroupFacts> {
         floor: configuration.table_floor,
         is_unpublished: !table.is_published,
         is_drained: view.is_drained,
+        wire_version: table.wire_version(),
     })
 }
 

@@ -6,7 +6,7 @@
 mod environment;
 mod handle;
 mod rpc;
-mod scan;
+pub(crate) mod scan;
 
 use std::{sync::Arc, time::Duration};
 

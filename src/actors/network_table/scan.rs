@@ -7,10 +7,11 @@ use nomad_core::{
     home::{GroupName, Ownership, holder::LocationRecord},
     model::object::ObjectId,
     network::{
-        NetworkFaults,
+        NetworkFaults, NetworkId,
         command::FormerState,
         directory::{DirectoryEntry, entry_prefix},
         scan::{ScanCursor, ScanItem, ScanKind, ScanPage, ScanRequest},
+        slot::SlotRange,
     },
     register::{SHARDS, Value},
 };
@@ -53,6 +54,19 @@ pub(super) fn read_page(
     }
     // A later configuration may have moved replicas away during the read.
     Ok(is_installed()?.then(|| ScanPage { items, former: former.into_iter().collect(), next }))
+}
+
+/// Reads a page of this node's replicas of directory entries, in any configuration.
+pub(crate) fn read_entries(
+    store: &dyn LocationStore,
+    network: NetworkId,
+    after: Option<ScanCursor>,
+) -> Result<ScanPage, StoreError> {
+    // Entries do not depend on the group's name.
+    let (group, kind) = (&"".into(), &ScanKind::Entries { network, slots: vec![SlotRange::ALL] });
+    let mut reader = PageReader { store, group, kind, items: Vec::new(), former: BTreeMap::new() };
+    let next = reader.read(after)?;
+    Ok(ScanPage { items: reader.items, former: Vec::new(), next })
 }
 
 struct PageReader<'a> {

@@ -19,13 +19,14 @@ use tracing::warn;
 pub use self::in_flight::{ActiveMerges, MergeSink, PendingMerge};
 use nomad_core::{
     model::{
-        change::{Change, WriteRefusal, Written},
+        change::{WriteRefusal, Written},
         object::{ObjectId, Version},
+        time::MonotonicUs,
         trace::TraceContext,
     },
     outbox::{
         self, FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent,
-        OutboxLimits, OutboxRefusal, OutboxStats,
+        OutboxLimits, OutboxRefusal, OutboxStats, Undrained,
     },
     register::{GroupVersionVector, OpId, Value},
     state_machine::{NoResponse, Ticket},
@@ -61,13 +62,7 @@ pub type PutResult = Result<Result<Written, WriteRefusal>, OutboxError>;
 #[derive(Debug, IntoStaticStr)]
 pub enum OutboxMsg {
     /// Ask: a fast write. Replies once it is durable on this node.
-    Put {
-        id: ObjectId,
-        change: Change,
-        /// The newest value that the caller could read, including deleted and expired ones.
-        current: Value,
-        reply: Reply<PutResult>,
-    },
+    Put { id: ObjectId, write: Box<FastWrite>, reply: Reply<PutResult> },
     /// Ask: queues a value from a former group. Replies once it, or a newer one, is durable on this
     /// node.
     Salvage {
@@ -82,6 +77,10 @@ pub enum OutboxMsg {
         /// The watermark is durable and holds across restarts.
         reply: Reply<Result<Version, OutboxError>>,
     },
+    /// Ask: refuses fast writes until this time. Replies with what is left, once that is known.
+    Close { until: MonotonicUs, reply: Reply<Option<Undrained>> },
+    /// Tell: undoes that.
+    Reopen { until: MonotonicUs },
     /// Tell: merges may succeed again, so their backoff is skipped.
     RetryNow,
     /// Tell: a completion or tick.
@@ -144,7 +143,8 @@ impl Traceable for OutboxMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Put { change, current, .. } => {
+            Self::Put { write, .. } => {
+                let FastWrite { change, seen: current, .. } = &**write;
                 let condition = change.condition();
                 let bytes = change.value_bytes();
                 format!("{bytes} bytes, condition {condition:?}, seen {:?}", current.version())
@@ -242,11 +242,9 @@ impl Worker for OutboxActor {
 
     fn handle(&mut self, cx: &OutboxCx<'_>, message: OutboxMsg) -> HandlerResult {
         let event = match message {
-            OutboxMsg::Put { id, change, current, reply } => {
+            OutboxMsg::Put { id, write, reply } => {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
-                let (write, trace) =
-                    (Box::new(FastWrite { change, seen: current }), cx.request.trace);
-                OutboxEvent::Put { op, id, write, trace }
+                OutboxEvent::Put { op, id, write, trace: cx.request.trace }
             }
             OutboxMsg::Salvage { id, value, version_vector, reply } => {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
@@ -255,6 +253,11 @@ impl Worker for OutboxActor {
             OutboxMsg::Watermark { reply } => {
                 OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
             }
+            OutboxMsg::Close { until, reply } => {
+                self.step(cx, OutboxEvent::Close { until });
+                return Ok(reply.end(self.driver.machine().undrained(), Outcome::Done("closed")));
+            }
+            OutboxMsg::Reopen { until } => OutboxEvent::Reopen { until },
             OutboxMsg::RetryNow => OutboxEvent::RetryNow,
             OutboxMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use super::*;
 use crate::test_tree::object;
-use nomad_core::model::change::{Condition, Content};
+use nomad_core::model::change::{Change, Condition, Content};
 use nomad_ports::object_store::StoreHealth;
 use nomad_runtime::{
     ActorSystem, Address, AskError,
@@ -52,7 +52,7 @@ impl MergeSink for FakeRegisters {
         assert!(cx.deadline.is_some());
         let end = self.with(|state| {
             state.begun += 1;
-            let Some(end) = state.end else {
+            let Some(end) = state.end.clone() else {
                 state.waiting.push((id, value, ended));
                 return None;
             };
@@ -108,7 +108,10 @@ impl Harness {
 
     async fn change(&self, id: &str, change: Change) -> Result<PutResult, AskError> {
         let id = object(id);
-        let make = |reply| OutboxMsg::Put { id, change, current: Value::Absent, reply };
+        let make = |reply| {
+            let write = Box::new(FastWrite { change, seen: Value::Absent, unreachable_home: None });
+            OutboxMsg::Put { id, write, reply }
+        };
         self.outbox.ask(&self.from, self.context(), make).await
     }
 

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use futures::future::join_all;
 use nomad_ports::spawn_blocking;
 
-use super::{PublisherArgs, requests::Publication};
+use super::{
+    PublisherArgs,
+    requests::{Publication, Sender},
+};
 use nomad_core::{
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
         holder::is_retained,
         holder_message::HomeClaim,
         publisher::{
-            DrainTask, PublishBatch, PublishCause, PublishResult, PublishTask, build_record,
+            DrainTask, OverlayMode, PublishBatch, PublishCause, PublishResult, PublishTask,
+            build_record,
         },
     },
     model::{hlc, object::ObjectId, trace::TraceContext},
@@ -56,7 +60,8 @@ impl PublisherArgs {
         let credentials = self.own.log.borrow().credentials.clone();
         let Some(credentials) = credentials else { return all(PublishResult::Failed) };
         let (publications, mut results) = self.read(clock, credentials.group().into(), batch).await;
-        let (sent, bytes) = self.send(clock, &credentials, publications).await;
+        let sender = Sender { clock, credentials: &credentials, is_urgent: false };
+        let (sent, bytes) = self.send(sender, publications).await;
         results.extend(sent);
         (results, bytes)
     }
@@ -67,13 +72,31 @@ impl PublisherArgs {
         let batch = PublishBatch { tasks, bytes_max: usize::MAX, is_large: false };
         let (results, bytes) = self.publish(clock, batch).await;
         // A large value is no tombstone, and a group that is alone has no holders to wait for.
-        if !matches!(results[..], [(_, PublishResult::Failed | PublishResult::Deferred)]) {
+        if !matches!(results[..], [(_, PublishResult::Failed | PublishResult::Deferred)])
+            && self.supersede_former_copies(clock, &id).await
+        {
             return (bytes, true);
         }
         let store = Arc::clone(&self.store);
         let version = spawn_blocking(move || store.register(&id).ok()??.value.version()).await;
         let have_copies_expired = |version| !is_retained(clock.wall(), hlc::to_wall(version));
         (bytes, version.ok().flatten().is_some_and(have_copies_expired))
+    }
+
+    /// If a deleted object has had another home, members may hold its copies from then, and its holders
+    /// may be that home's nodes. Returns whether the members know of the delete, or need not.
+    async fn supersede_former_copies(&self, clock: &dyn Clock, id: &ObjectId) -> bool {
+        let Some(state) = self.read_quorum(clock, id).await else { return false };
+        if state.version_vector.is_empty() || self.mode == OverlayMode::Off {
+            return true;
+        }
+        let Some(credentials) = self.own.log.borrow().credentials.clone() else { return false };
+        let record = build_record(id, credentials.group().into(), state, clock.wall(), self.mode);
+        self.supersede(
+            Sender { clock, credentials: &credentials, is_urgent: false },
+            record.as_slice(),
+        )
+        .await
     }
 
     /// Reads objects until the batch is full. Returns those to send, and the results of the others.
@@ -135,6 +158,8 @@ impl PublisherArgs {
             return Err(PublishResult::Failed);
         }
         let record = build_record(id, Arc::clone(group), state, clock.wall(), self.mode);
+        let is_sent = |record: &_| self.status.sent_arrivals.take(clock.monotonic(), record);
+        let record = record.filter(|it| *cause != PublishCause::Unknown || !is_sent(it));
         let up_to_date = match cause {
             PublishCause::Handoff(before) => before.holders(id),
             PublishCause::Committed(_) | PublishCause::Unknown => Vec::new(),
@@ -182,7 +207,7 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
         (is_decided && ownership.is_home(&value)).then(|| OwnershipState {
             value,
             ownership,
-            idempotency_records: Vec::new(),
+            ..OwnershipState::default()
         })
     };
     let other_home = || Some(store.location_record(id).ok()??.record?.payload.claim);

@@ -4,6 +4,7 @@
 //! Drives [`Publisher`], which decides what is sent and when. The actor reads the objects, signs
 //! one batch for each holder with the group's key, and scans the store.
 
+mod arrivals;
 mod batch;
 mod requests;
 mod scans;
@@ -19,6 +20,7 @@ use futures::FutureExt as _;
 use tokio::sync::watch;
 use tracing::warn;
 
+use self::arrivals::{ArrivalKey, Arrivals, SentArrivals};
 use super::{
     rpc::{
         group_client::LocalGroup,
@@ -27,8 +29,10 @@ use super::{
     shared::group_view::GroupView,
 };
 use nomad_core::{
+    feed::RegisterChange,
     group::view::{Liveness, View},
     home::{
+        OwnershipState,
         known_peers::KnownPeers,
         publisher::{
             FederatedGroup, OverlayMode, PublishResult, Publisher, PublisherEffect, PublisherEvent,
@@ -36,6 +40,7 @@ use nomad_core::{
         },
     },
     model::{
+        hlc,
         node_id::NodeId,
         object::{ObjectId, Version},
     },
@@ -58,6 +63,12 @@ const UPTIME_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
     Changed { id: ObjectId, committed: Option<Version> },
+    /// Tell: this node has moved an object. The versions are those of its value and of the move.
+    Moved { id: ObjectId, committed: Version, version: Version },
+    /// Ask: publishes an object that has arrived. Replies whether its holders have the copy.
+    Arrived { id: ObjectId, state: Box<OwnershipState>, reply: Reply<bool> },
+    /// Tell: a batch of those has ended.
+    ArrivalsSent { results: Vec<(ArrivalKey, bool)>, bytes: u64 },
     /// Ask: publishes an object now. Replies whether its tombstone may be purged.
     Confirm { id: ObjectId, reply: Reply<bool> },
     /// Tell: for how long another member's publisher has run.
@@ -72,6 +83,9 @@ impl Traceable for PublisherMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Changed { .. } => "Changed",
+            Self::Moved { .. } => "Moved",
+            Self::Arrived { .. } => "Arrived",
+            Self::ArrivalsSent { .. } => "ArrivalsSent",
             Self::Confirm { .. } => "Confirm",
             Self::Uptime { .. } => "Uptime",
             Self::PeersChanged(_) => "PeersChanged",
@@ -81,25 +95,28 @@ impl Traceable for PublisherMsg {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Changed { id, .. } | Self::Confirm { id, .. } => Some(id),
-            Self::Uptime { .. } | Self::PeersChanged(_) => None,
+            Self::Changed { id, .. }
+            | Self::Moved { id, .. }
+            | Self::Arrived { id, .. }
+            | Self::Confirm { id, .. } => Some(id),
+            Self::ArrivalsSent { .. } | Self::Uptime { .. } | Self::PeersChanged(_) => None,
             Self::Driver(driver_message) => driver_message.object(),
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Changed { .. } | Self::Confirm { .. } => self.kind().to_owned(),
             Self::Uptime { from, uptime_us } => format!("{uptime_us} µs at {from}"),
             Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
             Self::Driver(driver_message) => driver_message.detail(),
+            _ => self.kind().to_owned(),
         }
     }
 }
 
 impl ActorMessage for PublisherMsg {
     fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Confirm { reply, .. } if reply.is_closed())
+        matches!(self, Self::Confirm { reply, .. } | Self::Arrived { reply, .. } if reply.is_closed())
     }
 }
 
@@ -154,6 +171,29 @@ impl PublisherHandle {
         }
     }
 
+    /// Reports a change that may be a move, which leaves the object's version as it is.
+    pub(crate) fn moved(&self, from: &Arc<str>, change: &RegisterChange) {
+        if let Some((committed, version)) = change.as_move()
+            && let Some(publisher) = self.publisher(&change.id)
+        {
+            let moved = PublisherMsg::Moved { id: change.id.clone(), committed, version };
+            publisher.tell(from, RequestContext::default(), moved);
+        }
+    }
+
+    /// Publishes an object that has arrived. Returns whether its holders have the copy (home rule 4).
+    pub(crate) async fn arrived(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: ObjectId,
+        state: Box<OwnershipState>,
+    ) -> bool {
+        let Some(publisher) = self.publisher(&id) else { return false };
+        let make = |reply| PublisherMsg::Arrived { id, state, reply };
+        publisher.ask(from, cx, make).await.unwrap_or(false)
+    }
+
     /// Publishes an object now. Returns whether its tombstone may be purged: its holders have
     /// responded, or none can have an older copy (home rule 9).
     pub async fn confirm(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
@@ -186,11 +226,14 @@ pub struct PublisherStatus {
     pub stats: StatusCell<PublisherStats>,
     /// The group and epoch since which this node has published everything.
     pub complete: watch::Sender<Option<(String, u64)>>,
+    sent_arrivals: SentArrivals,
+    silent: requests::SilentNodes,
 }
 
 pub struct PublisherActor {
     driver: Driver<Publisher>,
     args: PublisherArgs,
+    arrivals: Arrivals,
     stats_before: PublisherStats,
 }
 
@@ -212,7 +255,8 @@ impl Worker for PublisherActor {
         nodes.mark_unchanged();
         driver.watch(cx, nodes, PublisherMsg::PeersChanged);
         let stats_before = args.status.stats.read();
-        let mut actor = Self { driver, args: args.clone(), stats_before };
+        let mut actor =
+            Self { driver, args: args.clone(), arrivals: Arrivals::default(), stats_before };
         actor.step(cx, actor.outsiders_event());
         actor.step(cx, actor.group_event());
         actor.step(cx, actor.members_event());
@@ -232,6 +276,23 @@ impl Worker for PublisherActor {
                 return Ok(Outcome::Done("started"));
             }
             PublisherMsg::Changed { id, committed } => PublisherEvent::Changed { id, committed },
+            PublisherMsg::Moved { id, committed, version } => {
+                PublisherEvent::Moved { id, committed, at: hlc::to_wall(version) }
+            }
+            PublisherMsg::Arrived { id, state, reply } => {
+                match self.args.arrival_record(&*cx.system.clock, &id, *state) {
+                    Some(record) => self.arrivals.push(record, reply),
+                    None => reply.send(true),
+                }
+                self.send_arrivals(cx);
+                return Ok(Outcome::Done("queued"));
+            }
+            PublisherMsg::ArrivalsSent { results, bytes } => {
+                self.stats_before.bytes += bytes;
+                self.arrivals.finish(results);
+                self.send_arrivals(cx);
+                PublisherEvent::Tick
+            }
             PublisherMsg::Uptime { from, uptime_us } => PublisherEvent::Uptime { from, uptime_us },
             PublisherMsg::PeersChanged(_) => self.outsiders_event(),
             PublisherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
@@ -251,6 +312,18 @@ impl Worker for PublisherActor {
 }
 
 impl PublisherActor {
+    fn send_arrivals(&mut self, cx: &PublisherCx<'_>) {
+        while let Some(batch) = self.arrivals.take_batch() {
+            let (args, clock, me) =
+                (self.args.clone(), Arc::clone(&cx.system.clock), cx.me.clone());
+            cx.tasks.spawn(async move {
+                let (results, bytes) = args.send_arrivals(&*clock, batch).await;
+                let sent = PublisherMsg::ArrivalsSent { results, bytes };
+                me.tell(me.name(), RequestContext::default(), sent);
+            });
+        }
+    }
+
     fn group_event(&self) -> PublisherEvent {
         let view = self.args.own.view.load();
         let table = view.group().filter(|table| table.configuration().is_federated());

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 
 use super::{PublisherArgs, batch::Results, is_member};
 use nomad_core::{
@@ -12,17 +13,44 @@ use nomad_core::{
             CopyOutcome, HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject,
             StatementError,
         },
+        known_peers::closest_among,
         publisher::{PublishOutcome, PublishResult},
         signed_batch::SignedBatch,
     },
-    model::node_id::NodeId,
+    model::{node_id::NodeId, time::MonotonicUs},
 };
 use nomad_ports::{Clock, holders::ClosestNodes};
 
 /// Timeout of a request to a holder.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same while a transfer waits, and for how long such requests then avoid a silent node.
+const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
+const AVOID_US: u64 = 30_000_000;
 /// Approximate size of a batch's certificate and signature.
 const SIGNATURE_BYTES: usize = 200;
+
+/// What the requests of one batch share.
+#[derive(Clone, Copy)]
+pub(super) struct Sender<'a> {
+    pub clock: &'a dyn Clock,
+    pub credentials: &'a GroupCredentials,
+    /// Whether a transfer waits. The next closest nodes then stand in for those that were just silent:
+    /// the overlay notices a silent node only after a minute.
+    pub is_urgent: bool,
+}
+
+/// The nodes whose last request has failed, and when.
+#[derive(Debug, Default)]
+pub struct SilentNodes(Mutex<BTreeMap<NodeId, MonotonicUs>>);
+
+impl SilentNodes {
+    /// Returns those that the sender avoids.
+    pub(super) fn avoided_by(&self, sender: Sender<'_>) -> Vec<NodeId> {
+        let (now, mut nodes) = (sender.clock.monotonic(), self.0.lock());
+        nodes.retain(|_, at| now.since(*at) < AVOID_US);
+        nodes.keys().copied().filter(|_| sender.is_urgent).collect()
+    }
+}
 
 /// A copy that is ready to be sent.
 pub(super) struct Publication {
@@ -34,21 +62,56 @@ pub(super) struct Publication {
     pub other_home: Option<HomeClaim>,
 }
 
+impl Publication {
+    pub fn new(record: PublishedObject) -> Self {
+        Self { record, up_to_date: Vec::new(), other_home: None }
+    }
+}
+
 impl PublisherArgs {
+    /// Replaces the copies that members of this group hold of the objects' former homes, with records
+    /// that have no value. Returns whether enough members have stored them all (home rule 9).
+    pub(super) async fn supersede(&self, sender: Sender<'_>, records: &[PublishedObject]) -> bool {
+        let (view, avoided) = (self.own.view.load_full(), self.status.silent.avoided_by(sender));
+        let (mut tallies, mut by_member) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        for record in records {
+            let record = record.without_value().unwrap_or_else(|| record.clone());
+            let members = view.members().map(|it| it.node).filter(|it| !avoided.contains(it));
+            let members = closest_among(&record.id, members, HOLDERS);
+            tallies.insert(
+                record.id.clone(),
+                PublishOutcome::new(record.claim.clone(), members.len()),
+            );
+            for member in members {
+                by_member.entry(member).or_default().push(record.clone());
+            }
+        }
+        let sends = by_member.iter().map(|(node, records)| self.send_to(sender, *node, records));
+        for (records, (outcomes, _)) in by_member.values().zip(join_all(sends).await) {
+            for (record, outcome) in records.iter().zip(outcomes) {
+                tallies.get_mut(&record.id).into_iter().for_each(|tally| tally.add(&outcome));
+            }
+        }
+        tallies.values().all(PublishOutcome::is_done)
+    }
+
     /// Sends copies to their holders. Returns a result for each, and the bytes sent.
     pub(super) async fn send(
         &self,
-        clock: &dyn Clock,
-        credentials: &GroupCredentials,
+        sender: Sender<'_>,
         publications: Vec<Publication>,
     ) -> (Results, u64) {
-        let view = self.own.view.load_full();
+        let (view, avoided) = (self.own.view.load_full(), self.status.silent.avoided_by(sender));
         let (mut results, mut tallies) = (Results::new(), BTreeMap::new());
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
         for Publication { record, up_to_date, other_home } in publications {
             let ClosestNodes { nodes, is_guess } = self.holders.closest(&record.id).await;
             let mut holders: Vec<_> =
-                nodes.into_iter().filter(|node| !is_member(&view, node)).take(HOLDERS).collect();
+                nodes.into_iter().filter(|it| !is_member(&view, it)).collect();
+            if !holders.iter().all(|node| avoided.contains(node)) {
+                holders.retain(|node| !avoided.contains(node));
+            }
+            holders.truncate(HOLDERS);
             if holders.is_empty() {
                 results.push((record.id, PublishResult::Failed));
                 continue;
@@ -61,9 +124,7 @@ impl PublisherArgs {
                 .into_iter()
                 .for_each(|node| by_holder.entry(node).or_default().push(record.clone()));
         }
-        let sends = by_holder
-            .iter()
-            .map(|(node, records)| self.send_to(clock, credentials, *node, records));
+        let sends = by_holder.iter().map(|(node, records)| self.send_to(sender, *node, records));
         let (responses, mut bytes) = (join_all(sends).await, 0);
         for (records, (outcomes, sent_bytes)) in by_holder.values().zip(responses) {
             bytes += sent_bytes as u64;
@@ -86,20 +147,19 @@ impl PublisherArgs {
     /// Sends copies to one holder. Returns their outcomes, or none, and the bytes sent.
     async fn send_to(
         &self,
-        clock: &dyn Clock,
-        credentials: &GroupCredentials,
+        sender: Sender<'_>,
         node: NodeId,
         records: &[PublishedObject],
     ) -> (Vec<CopyOutcome>, usize) {
         let mut bytes = batch_bytes(records);
-        let mut outcomes = self.ask(credentials, node, records.to_vec()).await;
+        let mut outcomes = self.ask(sender, node, records.to_vec()).await;
         let mut pointers = Vec::new();
         for (record, outcome) in records.iter().zip(&mut outcomes) {
             match outcome {
                 // A holder without space for the value stores only its location.
                 CopyOutcome::Full => pointers.extend(record.without_value()),
                 CopyOutcome::Rival(other) => {
-                    if let Err(fault) = other.check(&record.id, clock.wall()) {
+                    if let Err(fault) = other.check(&record.id, sender.clock.wall()) {
                         self.holders.report_invalid(node, fault);
                         *outcome = CopyOutcome::Unavailable;
                     }
@@ -109,21 +169,29 @@ impl PublisherArgs {
         }
         if !pointers.is_empty() {
             bytes += batch_bytes(&pointers);
-            self.ask(credentials, node, pointers).await;
+            self.ask(sender, node, pointers).await;
         }
         (outcomes, bytes)
     }
 
     async fn ask(
         &self,
-        credentials: &GroupCredentials,
+        Sender { clock, credentials, is_urgent }: Sender<'_>,
         node: NodeId,
         records: Vec<PublishedObject>,
     ) -> Vec<CopyOutcome> {
         let count = records.len();
         let Some(batch) = SignedBatch::new(records, credentials) else { return Vec::new() };
         let request = HolderRequest::Publish(Box::new(batch));
-        match self.holders.ask(node, request, HOLDER_TIMEOUT).await {
+        // A node that is asked although it was silent has no substitute, and may only be slow.
+        let is_brief = is_urgent && !self.status.silent.0.lock().contains_key(&node);
+        let timeout = if is_brief { URGENT_TIMEOUT } else { HOLDER_TIMEOUT };
+        let response = self.holders.ask(node, request, timeout).await;
+        match response.is_ok() {
+            true => self.status.silent.0.lock().remove(&node),
+            false => self.status.silent.0.lock().insert(node, clock.monotonic()),
+        };
+        match response {
             Ok(HolderResponse::Stored(outcomes)) if outcomes.len() == count => return outcomes,
             Ok(HolderResponse::Refused { reason, .. }) | Err(reason) => {
                 tracing::debug!(holder = %node, count, reason, "a holder did not accept a batch");

@@ -41,19 +41,26 @@ impl PublisherArgs {
         after: Option<ObjectId>,
     ) -> Result<Page, StoreError> {
         let view = self.own.view.load();
-        let is_in_backlog =
-            |RegisterHead { id, version, accepted, forgotten_from, .. }: &RegisterHead| {
-                let Some(version) = version.filter(|_| !id.is_hidden()) else { return false };
-                // An object keeps its version when it arrives here. An unfinished transfer is recent.
-                let arrived = forgotten_from.unwrap_or(HomeEpoch::LAST).0;
-                let changed_at = hlc::to_wall(version.max(arrived));
-                let is_replica = |tag| {
-                    let set = view.group().map(|table| ReplicaSet::of(id, table.configuration()));
-                    set.is_some_and(|set| set.nodes().any(|(_, node)| node.tag() == tag))
-                };
-                let authors = [version.node, accepted.node];
-                backlog.contains(id, changed_at, authors, || is_primary(&view, id), is_replica)
+        let is_in_backlog = |RegisterHead {
+                                 id,
+                                 version,
+                                 position_version,
+                                 accepted,
+                                 forgotten_from,
+                                 ..
+                             }: &RegisterHead| {
+            let Some(version) = version.filter(|_| !id.is_hidden()) else { return false };
+            // An object keeps its version when it arrives here. An unfinished transfer is recent.
+            let arrived = forgotten_from.unwrap_or(HomeEpoch::LAST).0;
+            let changed_at =
+                hlc::to_wall(version.max(arrived).max(position_version.unwrap_or_default()));
+            let is_replica = |tag| {
+                let set = view.group().map(|table| ReplicaSet::of(id, table.configuration()));
+                set.is_some_and(|set| set.nodes().any(|(_, node)| node.tag() == tag))
             };
+            let authors = [version.node, accepted.node];
+            backlog.contains(id, changed_at, authors, || is_primary(&view, id), is_replica)
+        };
         let (heads, next) = filtered_page(&*self.store, after, is_in_backlog)?;
         Ok((heads.into_iter().map(|head| head.id).collect(), next))
     }

@@ -188,7 +188,7 @@ impl RegisterClient for FakeRegisters {
         let value = Value::Live(object(&id));
         self.quorum_reads.lock().push(id);
         let ownership = Ownership::implicit(&value);
-        let state = OwnershipState { value, ownership, idempotency_records: Vec::new() };
+        let state = OwnershipState { value, ownership, ..OwnershipState::default() };
         std::future::ready(RegisterOutcome::Ownership(Box::new(state))).boxed()
     }
 

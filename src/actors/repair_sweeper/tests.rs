@@ -226,9 +226,9 @@ async fn requests_from_non_members_or_other_epochs_are_refused() {
     }
     let epoch = first.view.load().epoch();
     let ask = async |from, request: &RepairRequest| {
-        let body = codec::encode(codec::WIRE_VERSION, request).unwrap();
+        let body = codec::encode(codec::ENCODING, request).unwrap();
         let response = handler.handle_request(node(from), trace, body).await.unwrap();
-        codec::decode::<RepairResponse>(codec::WIRE_VERSION, &response).unwrap()
+        codec::decode::<RepairResponse>(codec::ENCODING, &response).unwrap()
     };
     let watermark = |group: &str, epoch| RepairRequest::Watermark { group: group.into(), epoch };
     assert_eq!(

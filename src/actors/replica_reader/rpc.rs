@@ -45,7 +45,7 @@ impl ListingRpcHandler {
             let len = body.len();
             return Err(format!("the request has {len} bytes; the limit is {BODY_BYTES_MAX}"));
         }
-        let request: ListingRequest = codec::decode(codec::WIRE_VERSION, body)?;
+        let request: ListingRequest = codec::decode(codec::ENCODING, body)?;
         let view = self.view.load();
         let group = request.group();
         let table = view.group().filter(|table| table.name == group);
@@ -106,7 +106,7 @@ impl PeerHandler for ListingRpcHandler {
                 }
             };
             let response = response.map_err(|error| error.to_string())?;
-            codec::encode(codec::WIRE_VERSION, &response.map_err(|error| error.to_string())?)
+            codec::encode(codec::ENCODING, &response.map_err(|error| error.to_string())?)
         })
     }
 

@@ -63,7 +63,7 @@ async fn listing_handler_validates_peer_requests() {
     let handler =
         ListingRpcHandler::new(first.system.clone(), first.reader.clone(), Arc::clone(&first.view));
     let ask = async |from, request: &ListingRequest| {
-        let body = codec::encode(codec::WIRE_VERSION, request).unwrap();
+        let body = codec::encode(codec::ENCODING, request).unwrap();
         handler.handle_request(from, nomad_core::model::trace::TraceContext::default(), body).await
     };
     let wanted = ListingQuery { prefix: String::new(), after: None, limit: usize::MAX };
@@ -81,7 +81,7 @@ async fn listing_handler_validates_peer_requests() {
         assert!(handler.handle_request(node(2), trace, body).await.is_err());
     }
     let response = ask(node(2), &page("group-x")).await.unwrap();
-    let Ok(ListingResponse::Page(page, _)) = codec::decode(codec::WIRE_VERSION, &response) else {
+    let Ok(ListingResponse::Page(page, _)) = codec::decode(codec::ENCODING, &response) else {
         panic!("{response:?}")
     };
     assert_eq!(page.items.len(), 1);

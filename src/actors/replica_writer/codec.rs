@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use nomad_core::{
-    model::wire::WIRE_VERSION,
+    model::wire::ENCODING,
     register::{RegisterMessage, SHARDS, shard_of},
 };
 
@@ -15,7 +15,7 @@ const OVERHEAD_BYTES: usize = 256;
 /// Encodes a message of a shard. Fails only if its type has a serialization bug.
 pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
     let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + message.body.value_bytes());
-    bytes.extend_from_slice(&[WIRE_VERSION, shard]);
+    bytes.extend_from_slice(&[ENCODING, shard]);
     let bytes = postcard::to_extend(message, bytes);
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
@@ -23,10 +23,10 @@ pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
 /// Decodes an untrusted message, and checks that its objects belong to the shard that it names.
 pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
     let (shard, rest) = match bytes {
-        [WIRE_VERSION, shard, rest @ ..] if *shard < SHARDS => (*shard, rest),
-        [WIRE_VERSION, shard, ..] => return Err(format!("there is no shard {shard}")),
+        [ENCODING, shard, rest @ ..] if *shard < SHARDS => (*shard, rest),
+        [ENCODING, shard, ..] => return Err(format!("there is no shard {shard}")),
         [version, ..] => {
-            return Err(format!("unsupported encoding {version}; this node reads {WIRE_VERSION}"));
+            return Err(format!("unsupported encoding {version}; this node reads {ENCODING}"));
         }
         [] => return Err("the message is empty".into()),
     };

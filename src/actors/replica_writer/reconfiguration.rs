@@ -52,6 +52,7 @@ impl ReplicaWriter {
         match &self.state {
             WriterState::Active(active) if *active == membership => {
                 self.sync_lease(cx, &view);
+                self.sync_wire_version(cx, &view);
                 let installed_epoch =
                     self.driver.machine().as_ref().and_then(Registers::epoch).unwrap_or(0);
                 let chain = configurations_after(table, installed_epoch);
@@ -73,6 +74,13 @@ impl ReplicaWriter {
         let until = view.lease;
         if self.driver.machine().as_ref().is_some_and(|machine| machine.lease() != until) {
             self.step(cx, RegisterEvent::Leased { until });
+        }
+    }
+
+    fn sync_wire_version(&mut self, cx: &WriterCx<'_>, view: &View) {
+        let Some(version) = view.group().map(|table| table.wire_version()) else { return };
+        if self.driver.machine().as_ref().is_some_and(|machine| machine.wire_version() < version) {
+            self.step(cx, RegisterEvent::Upgraded(version));
         }
     }
 
@@ -226,7 +234,8 @@ impl ReplicaWriter {
         };
         let installed_epoch = state.as_ref().map(|state| state.configuration.epoch);
         let latest = Some(self.args.store.latest_version());
-        let machine = Registers::new(owner, state, latest, RegisterOptions::default());
+        let options = RegisterOptions { wire_version: table.wire_version(), ..Default::default() };
+        let machine = Registers::new(owner, state, latest, options);
         self.state = WriterState::Active(membership);
         self.driver.reset(cx, Some(machine));
         self.args.stats.start_generation(self.args.shard);

@@ -167,11 +167,11 @@ mod golden {
 
     #[test]
     fn messages_match() {
-        check_type("revocation-request", codec::WIRE_VERSION, |request: RevocationRequest| {
-            codec::encode(codec::WIRE_VERSION, &request).unwrap()
+        check_type("revocation-request", codec::ENCODING, |request: RevocationRequest| {
+            codec::encode(codec::ENCODING, &request).unwrap()
         });
-        check_type("revocation-response", codec::WIRE_VERSION, |response: PeerResponse| {
-            codec::encode(codec::WIRE_VERSION, &response).unwrap()
+        check_type("revocation-response", codec::ENCODING, |response: PeerResponse| {
+            codec::encode(codec::ENCODING, &response).unwrap()
         });
     }
 }

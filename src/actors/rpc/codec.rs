@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use nomad_core::model::wire::WIRE_VERSION;
+pub use nomad_core::model::wire::ENCODING;
 
 /// Encodes a message. Fails only if its type has a serialization bug.
 pub fn encode(version: u8, message: &impl Serialize) -> Result<Bytes, String> {

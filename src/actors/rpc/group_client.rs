@@ -20,7 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::codec::{self, WIRE_VERSION};
+use super::codec::{self, ENCODING};
 pub use crate::rpc::group_server::{GroupRpcHandler, GroupService};
 use crate::shared::group_view::GroupView;
 use nomad_core::{
@@ -160,7 +160,7 @@ impl GroupClient {
     ) -> Result<A, GroupCallError> {
         let (group, from) = (Arc::clone(group), self.local_group_name()?);
         let request = NeighbourRequest::Request { group: Arc::clone(&group), from, request };
-        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        let body = codec::encode(ENCODING, &request).map_err(GroupCallError::Unreachable)?;
         GroupCall { client: self, cx, group }.call_contact(member, true, body).await
     }
 
@@ -175,7 +175,7 @@ impl GroupClient {
         cx: RequestContext,
         request: NeighbourRequest<Q>,
     ) -> Result<A, GroupCallError> {
-        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        let body = codec::encode(ENCODING, &request).map_err(GroupCallError::Unreachable)?;
         let call = GroupCall { client: self, cx, group: Arc::clone(request.group()) };
         let (mut tried, mut has_searched) = (BTreeSet::new(), false);
         let mut reason = "no address of the group is known".to_owned();
@@ -281,7 +281,7 @@ impl GroupCall<'_> {
         let proof = self.client.own.membership_proof().map(Box::new).ok_or_else(no_group_error)?;
         let group = Arc::clone(&self.group);
         let request = NeighbourRequest::<()>::Introduce { group, proof };
-        let body = codec::encode(WIRE_VERSION, &request).map_err(GroupCallError::Unreachable)?;
+        let body = codec::encode(ENCODING, &request).map_err(GroupCallError::Unreachable)?;
         let timeout = self.client.time_left(self.cx).min(HANDSHAKE_TIMEOUT);
         let asked = self.client.transport.ask_address(
             contact.peer.clone(),
@@ -296,7 +296,7 @@ impl GroupCall<'_> {
             known.record_failure(now, &self.group, &contact.node);
             GroupCallError::Unreachable(error.to_string())
         })?;
-        if let Ok(NeighbourResponse::<()>::Member(signed)) = codec::decode(WIRE_VERSION, &response)
+        if let Ok(NeighbourResponse::<()>::Member(signed)) = codec::decode(ENCODING, &response)
             && signed.payload.node == node
             && signed.payload.group == self.group
             && signed.verify()
@@ -325,7 +325,7 @@ impl GroupCall<'_> {
         let mut known = self.client.known.lock();
         match result {
             Ok((node, bytes)) if node == contact.node => {
-                codec::decode(WIRE_VERSION, &bytes).map_err(GroupCallError::NoResponse)
+                codec::decode(ENCODING, &bytes).map_err(GroupCallError::NoResponse)
             }
             // Another node now has this address. It may also be a member and have executed the
             // request.

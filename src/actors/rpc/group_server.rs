@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::group_client::LocalGroup;
-use crate::rpc::codec::{self, WIRE_VERSION};
+use crate::rpc::codec::{self, ENCODING};
 use nomad_core::{
     home::{
         GroupName,
@@ -72,7 +72,7 @@ impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
         trace: TraceContext,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        let response = match codec::decode::<NeighbourRequest<S::Request>>(WIRE_VERSION, &body) {
+        let response = match codec::decode::<NeighbourRequest<S::Request>>(ENCODING, &body) {
             Err(reason) => return futures::future::ready(Err(reason)).boxed(),
             Ok(request) if !self.own.view.load().is_member_of(request.group()) => {
                 NeighbourResponse::NotMember
@@ -88,14 +88,14 @@ impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
                             true => NeighbourResponse::NotMember,
                             false => NeighbourResponse::Response(result?),
                         };
-                        codec::encode(WIRE_VERSION, &response)
+                        codec::encode(ENCODING, &response)
                     });
                     return response.boxed();
                 }
                 NeighbourResponse::UnknownCaller
             }
         };
-        futures::future::ready(codec::encode(WIRE_VERSION, &response)).boxed()
+        futures::future::ready(codec::encode(ENCODING, &response)).boxed()
     }
 
     fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}

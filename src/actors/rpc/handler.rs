@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::codec::{self, WIRE_VERSION};
+use super::codec::{self, ENCODING};
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{ActorMessage, ActorSystem, Address, Reply, RequestContext};
@@ -52,10 +52,10 @@ where
     M::Request: Serialize,
     M::Response: DeserializeOwned,
 {
-    let (transport, body) = (Arc::clone(transport), codec::encode(WIRE_VERSION, request));
+    let (transport, body) = (Arc::clone(transport), codec::encode(ENCODING, request));
     Box::pin(async move {
         let asked = transport.ask(to, M::SERVICE, trace, body?, timeout).await;
-        codec::decode(WIRE_VERSION, &asked.map_err(|error| error.to_string())?)
+        codec::decode(ENCODING, &asked.map_err(|error| error.to_string())?)
     })
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn decode<M: PeerMessage, T: DeserializeOwned>(body: &[u8]) -> Result
         let (len, max) = (body.len(), M::BODY_BYTES_MAX);
         return Err(format!("the message has {len} bytes; the limit is {max}"));
     }
-    codec::decode(WIRE_VERSION, body)
+    codec::decode(ENCODING, body)
 }
 
 impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
@@ -84,7 +84,7 @@ impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
             let cx = RequestContext { trace, deadline: Some(deadline) };
             let response =
                 actor.ask(&name, cx, |reply| M::from_request(from, request, reply)).await;
-            codec::encode(WIRE_VERSION, &response.map_err(|error| error.to_string())?)
+            codec::encode(ENCODING, &response.map_err(|error| error.to_string())?)
         })
     }
 
@@ -101,7 +101,7 @@ mod tests {
     fn decode_round_trips_and_rejects_corrupt_message() {
         let decode = decode::<MembershipMsg, MembershipRequest>;
         let request = MembershipRequest::Confirm { group: "group-x".into(), incarnation: 3 };
-        let bytes = codec::encode(WIRE_VERSION, &request).unwrap();
+        let bytes = codec::encode(ENCODING, &request).unwrap();
         assert_eq!(decode(&bytes), Ok(request));
         assert!(decode(&[]).is_err());
         assert!(decode(&[99, 0]).unwrap_err().contains("encoding 99"));

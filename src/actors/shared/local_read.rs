@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::rpc::codec;
 use nomad_core::{
-    home::{GroupName, OwnershipPhase},
+    home::{GroupName, Ownership, OwnershipPhase},
     model::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
@@ -19,8 +19,8 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
-/// Maximum number of intents that a spatial query examines.
-const INTENTS_MAX: usize = 10_000;
+/// Maximum number of locked objects that a spatial query examines.
+const LOCKED_MAX: usize = 10_000;
 
 /// One node's state of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,12 +74,12 @@ impl Fetched {
 
     /// Encodes the response for another member. Fails only if the type has a serialization bug.
     pub fn encode(&self) -> Result<Bytes, String> {
-        codec::encode(codec::WIRE_VERSION, self)
+        codec::encode(codec::ENCODING, self)
     }
 
     /// Decodes another member's response for `id`, and verifies its id and checksum.
     pub fn decode(id: &ObjectId, bytes: &[u8]) -> Result<Self, String> {
-        let fetched: Self = codec::decode(codec::WIRE_VERSION, bytes)?;
+        let fetched: Self = codec::decode(codec::ENCODING, bytes)?;
         match &fetched {
             Self::Live(object) if object.id != *id => {
                 Err(format!("the response is for another object: {}", object.id))
@@ -131,7 +131,7 @@ pub fn find_live(
     now: UnixMs,
 ) -> Result<Fetched, StoreError> {
     let mut found = find(store, id, now)?;
-    if let Fetched::Live(Object { position: position @ Some(_), .. }) = &mut found
+    if let Fetched::Live(Object { position, .. }) = &mut found
         && let Some((spot, version)) = store.live_index().get(id, now)
     {
         let live = Box::new(ObjectPosition::new(id, Some(spot), version));
@@ -156,13 +156,23 @@ pub fn lookup(
     ids.iter().map(known).collect()
 }
 
+/// Returns the objects that have an intent or a seal, sorted by id. Only a safe read shows their state
+/// (transaction rule 8, home rule 4).
+fn locks(store: &dyn ObjectStore, query: &ListingQuery) -> Vec<(ObjectId, Version)> {
+    let mut locks = store.intents(query);
+    locks.extend(store.seals(query));
+    locks.sort_unstable();
+    locks.truncate(query.limit);
+    locks
+}
+
 /// Returns a page of the group's local replicas, and the locked objects that belong in it.
 pub fn list(
     store: &dyn ObjectStore,
     query: &ListingQuery,
     now: UnixMs,
 ) -> Result<(ListingPage, Vec<ObjectId>), StoreError> {
-    let locked: Vec<_> = store.intents(query).into_iter().map(|(id, _)| id).collect();
+    let locked: Vec<_> = locks(store, query).into_iter().map(|(id, _)| id).collect();
     let mut page = store.list(Tier::Group, query, now)?;
     if let Some(last) = locked.last().filter(|_| locked.len() == query.limit) {
         page.items.retain(|item| item.id <= *last);
@@ -172,28 +182,31 @@ pub fn list(
 }
 
 /// Runs a spatial query over the local replicas. For persisted positions, it also returns the objects
-/// whose intents may change the result. There is no page if they are too many to read.
+/// whose locks may change the result. There is no page if they are too many to read.
 pub fn query(
     store: &dyn ObjectStore,
     query: &SpatialQuery,
     now: UnixMs,
     positions: Positions,
 ) -> MemberSpatialPage {
-    let limit = if positions == Positions::Persisted { INTENTS_MAX } else { 0 };
-    let intents = store.intents(&ListingQuery { prefix: query.prefix.clone(), after: None, limit });
-    let is_complete = intents.len() < INTENTS_MAX;
+    let limit = if positions == Positions::Persisted { LOCKED_MAX } else { 0 };
+    let locks = locks(store, &ListingQuery { prefix: query.prefix.clone(), after: None, limit });
+    let is_complete = locks.len() < LOCKED_MAX;
     let is_match = |value: &Value| {
         value.object().and_then(PlacedObject::of).is_some_and(|it| query.wants(&it, now))
     };
     let matters = |(id, lock): &(ObjectId, Version)| {
         let Ok(Some(register)) = store.register(id) else { return true };
-        // An intent that has just gone may not show in the spatial index yet.
+        if register.history.ownership().is_some_and(Ownership::is_sealed) {
+            return is_match(&register.value);
+        }
+        // A lock that has just gone may not show in the spatial index yet.
         register.history.intent().filter(|intent| intent.lock == *lock).is_none_or(|intent| {
             intent.next.is_some()
                 && (is_match(&register.value) || is_match(&intent.applied_to(&register.value)))
         })
     };
-    let locked: Vec<_> = intents.into_iter().filter(matters).map(|(id, _)| id).collect();
+    let locked: Vec<_> = locks.into_iter().filter(matters).map(|(id, _)| id).collect();
     let (page, locked) = match is_complete && locked.len() <= LISTED_MAX {
         true => (store.spatial_query(query, now, positions), locked),
         false => (None, Vec::new()),

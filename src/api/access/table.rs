@@ -183,6 +183,7 @@ pub static TABLE: &[(Need, &[&str])] = &[
     (
         Need::Admin,
         &[
+            "GET /nomad/v1/groups/{group}/adoption",
             "GET /nomad/v1/log-level",
             "GET /nomad/v1/revocations",
             "GET /nomad/debug/actors",

@@ -27,10 +27,11 @@ use nomad_service::GroupReports;
 
 pub static GROUPS: RestRoute = RestRoute::get(&["GET /nomad/v1/groups"]);
 pub static GROUP: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt"]);
+    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt", "/adoption"]);
 
 /// The groups of a network.
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Groups {
     /// The network's id; null if the node's group is standalone or has not joined one yet.
     network: Option<String>,
@@ -39,6 +40,9 @@ pub struct Groups {
     /// The group that commits changes to the table. A standalone group is its own root; otherwise
     /// null without a table.
     root: Option<String>,
+    /// The wire version that all nodes are known to speak. It rises at the end of an upgrade. Null while
+    /// the node has no group, or its group has not joined the network.
+    wire_version: Option<u8>,
     /// The node's own group, then the table's others by name, then those that are only advertised.
     /// Groups that have ended are omitted.
     groups: Vec<GroupSummary>,
@@ -164,7 +168,12 @@ impl Groups {
             GroupSummary::of(group, &view, &known, advert)
         };
         let root = table.map(|table| &**table.root()).or(own.filter(|_| !view.is_federated()));
+        let standalone = view.group().filter(|_| !view.is_federated()).map(|it| it.wire_version());
         Self {
+            wire_version: table
+                .map(|table| table.header.wire_version)
+                .or(standalone)
+                .map(|it| it.0),
             network: table.map(|table| table.network().to_string()),
             version: table.map_or(0, |table| table.version().number),
             root: root.map(str::to_owned),

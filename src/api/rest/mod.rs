@@ -12,6 +12,7 @@
 
 mod actors;
 mod adopt;
+mod adoption_report;
 mod area_json;
 mod batch;
 mod batch_edits;
@@ -298,6 +299,7 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &status::STATUS, status::status),
         route(shared, &groups::GROUPS, groups::groups),
         route(shared, &adopt::ADOPT, adopt::adopt),
+        route(shared, &adoption_report::ADOPTION, adoption_report::adoption),
         route(shared, &groups::GROUP, groups::group),
         route(shared, &leave::LEAVE, leave::leave),
         route(shared, &log_level::LOG_LEVEL, log_level::level),

@@ -16,8 +16,8 @@ use utoipa::{
 use warp::reply::Response;
 
 use super::{
-    actors, adopt, batch, compat, conflicts, edits, groups, leave, listing, location, log_level,
-    nearby, objects, pipeline, positions, repair,
+    actors, adopt, adoption_report, batch, compat, conflicts, edits, groups, leave, listing,
+    location, log_level, nearby, objects, pipeline, positions, repair,
     request::RestRequest,
     response::{self, Problem},
     route::RestRoute,
@@ -46,7 +46,7 @@ pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
         nearby::nearby, nearby::within_box, nearby::within, watch::watch, watch::watch_area,
         pipeline::pipeline,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
-        conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
+        conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt, adoption_report::adoption,
         compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,
         status::storage_health, listing::peer_ledger, listing::object_ledger,
         compat::fast_put, compat::safe_put, compat::fast_get, compat::parallel_get, compat::safe_get,

@@ -24,7 +24,7 @@ pub struct RegisterChange {
     pub chosen: Option<Value>,
     /// The chosen value that the round started from; `None` if the replicas differed.
     pub prior: Option<PriorState>,
-    /// Whether the round may have changed what a published copy shows.
+    /// Whether the round may have changed more than the position.
     pub is_write: bool,
     /// The version that a write has decided, if it identifies the register's content.
     pub committed: Option<Version>,
@@ -34,6 +34,14 @@ impl RegisterChange {
     /// Returns the change for a round with an unknown outcome.
     pub fn unknown(id: ObjectId, is_write: bool) -> Self {
         Self { id, chosen: None, prior: None, is_write, committed: None }
+    }
+
+    /// Returns the versions of the value and of the position, if the round may have moved the object.
+    pub fn as_move(&self) -> Option<(Version, Version)> {
+        let object = self.chosen.as_ref()?.object()?;
+        let version = object.position.as_ref()?.version;
+        let is_new = self.prior.is_none_or(|prior| prior.position_version != Some(version));
+        (is_new && version != object.version).then_some((object.version, version))
     }
 }
 

@@ -68,7 +68,7 @@ impl From<ReleasedTable> for GroupTable {
             unreachable: BTreeMap::new(),
             is_published: false,
             plane_size: None,
-            world: None,
+            tail: Default::default(),
             draining_into: None,
         }
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     group::{Member, ReplicationFactorError, SettingChange, Settings},
     home::HomeEpoch,
-    model::node_id::NodeId,
+    model::{node_id::NodeId, wire::CommonVersion},
     network::TableVersion,
     world::{Position, World},
 };
@@ -152,8 +152,42 @@ pub struct GroupTable {
     pub(super) plane_size: Option<(f64, f64)>,
     /// The successor group that receives the objects while this one drains (home rule 19).
     pub draining_into: Option<String>,
-    /// See [`world`](Self::world).
-    pub(super) world: Option<World>,
+    pub(super) tail: Tail,
+}
+
+/// The last fields of a table. While the wire version is the oldest, they encode like the world alone.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedTail", into = "EncodedTail")]
+pub(super) struct Tail {
+    world: Option<World>,
+    wire_version: CommonVersion,
+}
+
+/// Variant order is part of the format: the first two encode like `Option<World>`.
+#[derive(Serialize, Deserialize)]
+enum EncodedTail {
+    Empty,
+    World(World),
+    Versioned(Option<World>, CommonVersion),
+}
+
+impl From<Tail> for EncodedTail {
+    fn from(Tail { world, wire_version }: Tail) -> Self {
+        match wire_version {
+            CommonVersion::OLDEST => world.map_or(Self::Empty, Self::World),
+            _ => Self::Versioned(world, wire_version),
+        }
+    }
+}
+
+impl From<EncodedTail> for Tail {
+    fn from(tail: EncodedTail) -> Self {
+        match tail {
+            EncodedTail::Empty => Self::default(),
+            EncodedTail::World(world) => Self { world: Some(world), ..Self::default() },
+            EncodedTail::Versioned(world, wire_version) => Self { world, wire_version },
+        }
+    }
 }
 
 /// Record of a group's dissolution.
@@ -226,6 +260,8 @@ pub enum TableCommand {
     },
     /// Raises a federated group's table floor, or moves it to another network.
     RaiseTableFloor { floor: TableVersion },
+    /// Records that all members of this stable epoch speak a wire version (network rule 14).
+    RaiseWireVersion { epoch: u64, version: CommonVersion },
 }
 
 /// Result of applying a command.
@@ -367,6 +403,18 @@ impl Configuration {
                 || loses_majority(&self.members, self.replication_factor, &lost))
     }
 
+    /// Returns the `silent` nodes that this joint configuration adds, if objects lack a majority with
+    /// them and have all their majorities without them (rule 14).
+    pub fn joiners_to_abandon(&self, silent: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+        let old = self.old.as_ref()?;
+        let joiners = &(&self.members - &old.members) & silent;
+        let (lost, factor) = (&old.lost | silent, self.replication_factor);
+        let is_remedy = loses_majority(&self.members, factor, &lost)
+            && !loses_majority(&(&self.members - &joiners), factor, &lost)
+            && !loses_majority(&old.members, old.replication_factor, &lost);
+        is_remedy.then_some(joiners)
+    }
+
     /// Builds the joint configuration that follows this stable one.
     fn joint(&self, members: BTreeSet<NodeId>, replication_factor: u32) -> Self {
         let old = OldConfiguration {
@@ -466,7 +514,7 @@ impl GroupTable {
             unreachable: BTreeMap::new(),
             is_published: false,
             plane_size: None,
-            world: None,
+            tail: Tail::default(),
             draining_into: None,
         }
     }
@@ -487,13 +535,24 @@ impl GroupTable {
 
     #[must_use]
     pub fn with_world(mut self, world: World) -> Self {
-        self.world = Some(world);
+        self.tail.world = Some(world);
         self
+    }
+
+    #[must_use]
+    pub fn with_wire_version(mut self, version: CommonVersion) -> Self {
+        self.tail.wire_version = version;
+        self
+    }
+
+    /// Returns the wire version that all members speak.
+    pub fn wire_version(&self) -> CommonVersion {
+        self.tail.wire_version
     }
 
     /// Returns the members' world; `None` in tables of release af6396f.
     pub fn world(&self) -> Option<World> {
-        self.world.or(self.plane_size.map(|(width, height)| World::plane(width, height)))
+        self.tail.world.or(self.plane_size.map(|(width, height)| World::plane(width, height)))
     }
 
     /// Returns the current configuration. The chain is never empty; the fallback is the empty
@@ -563,6 +622,9 @@ impl GroupTable {
             TableCommand::Federate { floor } => self.federate(*floor),
             TableCommand::Drain { into } => self.drain(into),
             TableCommand::RaiseTableFloor { floor } => self.raise_table_floor(*floor),
+            TableCommand::RaiseWireVersion { epoch, version } => {
+                self.raise_wire_version(*epoch, *version)
+            }
             // A standalone group publishes nothing to holders.
             TableCommand::Published => {
                 let is_federated = self.configuration().is_federated();
@@ -645,6 +707,20 @@ impl GroupTable {
         let joint = last.joint(last.members.clone(), last.replication_factor);
         self.push(Configuration { table_floor: Some(floor), ..joint });
         Ok(true)
+    }
+
+    fn raise_wire_version(
+        &mut self,
+        given: u64,
+        version: CommonVersion,
+    ) -> Result<bool, TableRefusal> {
+        let epoch = self.stable()?.epoch;
+        if given != epoch {
+            return Err(TableRefusal::StaleEpoch { given, epoch });
+        }
+        let is_higher = version > self.tail.wire_version;
+        self.tail.wire_version = version.max(self.tail.wire_version);
+        Ok(is_higher)
     }
 
     /// Irreversible: from now on, vacant registers count as having refused every home epoch.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{
     GroupName,
     event::{HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
-    group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+    group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
     operation::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
     request_handler,
     unreachable_groups::UnreachableGroups,
@@ -21,6 +21,8 @@ use crate::{
 
 /// Maximum number of concurrent background transfers, which no request waits for.
 const BACKGROUND_TRANSFERS_MAX: usize = 32;
+/// Maximum number of queued ones. A later scan finds the others again.
+const QUEUED_TRANSFERS_MAX: usize = 8_192;
 
 type HomeOpId = u64;
 
@@ -185,15 +187,13 @@ impl StateMachine for HomeCoordinator {
             HomeEvent::GroupRequest { op, from, request, deadline } => {
                 coordinator.on_group_request(op, &from, request, deadline);
             }
-            HomeEvent::UnfinishedTransfers { ids } => {
-                coordinator.coordinator.unfinished_transfers = ids.into()
-            }
+            HomeEvent::UnfinishedTransfers { ids } => coordinator.queue_transfers(ids),
             HomeEvent::RivalHome { id, home }
                 if !coordinator.coordinator.options.faults().ignores_forks =>
             {
                 coordinator.start_transfer(&id, Transfer::fork_check(home, true));
             }
-            HomeEvent::LoserPersisted { ticket, is_persisted } => {
+            HomeEvent::Persisted { ticket, is_persisted } => {
                 coordinator.on_input(ticket, HomeOpInput::Persisted(is_persisted))
             }
             HomeEvent::RecordDelete { op, id, epoch, version, deadline } => {
@@ -445,6 +445,13 @@ impl CoordinatorStep<'_> {
         }
     }
 
+    /// Queues background transfers ahead of the earlier ones.
+    fn queue_transfers(&mut self, ids: Vec<ObjectId>) {
+        let (queue, mut seen) = (&mut self.coordinator.unfinished_transfers, BTreeSet::new());
+        let all = ids.into_iter().chain(queue.drain(..)).filter(|id| seen.insert(id.clone()));
+        *queue = all.take(QUEUED_TRANSFERS_MAX).collect();
+    }
+
     /// Starts queued background transfers, up to `BACKGROUND_TRANSFERS_MAX` at a time.
     fn resume_transfers(&mut self) {
         while self.coordinator.transfers.len() < BACKGROUND_TRANSFERS_MAX
@@ -508,6 +515,9 @@ impl CoordinatorStep<'_> {
         };
         let kind = match *request {
             GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
+            GroupRequest::InstallWithVector(payload, version_vector) => {
+                HomeOpKind::TransferIn(Box::new(TransferPayload { version_vector, ..*payload }))
+            }
             GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
                 HomeOpKind::TransferOut(Transfer::from_local(to))
             }

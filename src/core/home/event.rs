@@ -6,7 +6,7 @@ use super::{
     Adopted, GroupName, HomeEpoch, HomeFaults,
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     holder_message::{HomeClaim, PublishedObject},
-    ownership::Ownership,
+    ownership::{Ownership, OwnershipState},
 };
 use crate::{
     model::{
@@ -49,7 +49,7 @@ pub enum HomeEvent {
         request: Box<GroupRequest>,
         deadline: MonotonicUs,
     },
-    /// All objects in this node's care whose transfer from or to this group is not acknowledged
+    /// Objects in this node's care whose transfer from or to this group is not acknowledged
     /// yet. Possibly no operation is driving them.
     UnfinishedTransfers {
         ids: Vec<ObjectId>,
@@ -91,8 +91,8 @@ pub enum HomeEvent {
         ticket: Ticket,
         outcome: RegisterOutcome,
     },
-    /// Completion of [`HomeEffect::PersistLoser`].
-    LoserPersisted {
+    /// Completion of [`HomeEffect::PersistLoser`], [`HomeEffect::Publish`] or [`HomeEffect::Adopted`].
+    Persisted {
         ticket: Ticket,
         is_persisted: bool,
     },
@@ -105,7 +105,7 @@ impl Traceable for HomeEvent {
             Self::CopiesRead { .. } => "CopiesRead",
             Self::GroupResponded { .. } => "GroupResponded",
             Self::Executed { .. } => "Executed",
-            Self::LoserPersisted { .. } => "LoserPersisted",
+            Self::Persisted { .. } => "Persisted",
             _ => "Other",
         }
     }
@@ -149,7 +149,7 @@ pub enum HomeEffect {
         deadline: MonotonicUs,
     },
     /// Persist this group's value of an object as a conflict loser. Completes with
-    /// [`HomeEvent::LoserPersisted`].
+    /// [`HomeEvent::Persisted`].
     PersistLoser {
         ticket: Ticket,
         id: ObjectId,
@@ -159,18 +159,42 @@ pub enum HomeEffect {
         /// The group that has the winner.
         home: GroupName,
     },
+    /// Send a copy of an object that has arrived to its holders. Completes with
+    /// [`HomeEvent::Persisted`].
+    Publish { ticket: Ticket, id: ObjectId, state: Box<OwnershipState> },
     /// Report that the object had two homes and that this group has yielded (home rule 18).
     Yielded {
         id: ObjectId,
         /// The surviving home.
         home: GroupName,
     },
-    /// Report that this group has adopted an object from a lost group.
-    Adopted { id: ObjectId, adopted: Adopted },
+    /// Record that this group has adopted an object from a lost group. Completes with
+    /// [`HomeEvent::Persisted`].
+    Adopted { ticket: Ticket, adoption: Adoption },
     /// Complete a local request.
     Complete { op: OpId, outcome: HomeOutcome },
     /// Respond to another group.
     Respond { op: OpId, response: GroupResponse },
+}
+
+/// The adoption of one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Adoption {
+    pub id: ObjectId,
+    pub lost: GroupName,
+    /// The new home epoch.
+    pub epoch: HomeEpoch,
+    pub found: FoundValue,
+}
+
+/// What an adoption has found of its object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FoundValue {
+    Whole,
+    Deleted,
+    /// A copy without the value.
+    Pointer,
+    Nothing,
 }
 
 /// Result of a request to the home coordinator.
@@ -215,6 +239,11 @@ pub trait HomeEnv {
     /// again.
     fn has_ended(&self, group: &str) -> bool {
         self.table().is_some_and(|table| table.has_ended(group))
+    }
+
+    /// Returns whether this node's probes of a group fail.
+    fn is_unreachable(&self, _: &str) -> bool {
+        false
     }
 
     /// Returns the successor of this node's group, if the group is draining.

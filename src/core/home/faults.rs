@@ -6,6 +6,8 @@
 pub struct HomeFaults {
     /// Home rule 4: the source continues to serve an object during its transfer.
     pub transfers_unsealed: bool,
+    /// Home rule 4: the target confirms a transfer before the holders have a copy.
+    pub installs_unpublished: bool,
     /// Home rule 5: a transferred object is installed without a claim.
     pub arrives_unclaimed: bool,
     /// Home rule 5: an object is created without a claim.
@@ -45,6 +47,7 @@ impl HomeFaults {
     /// All flags off.
     pub const NONE: Self = Self {
         transfers_unsealed: false,
+        installs_unpublished: false,
         arrives_unclaimed: false,
         creates_unclaimed: false,
         newest_claim_only: false,

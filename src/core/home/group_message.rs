@@ -19,8 +19,8 @@ use crate::{
     },
     network::directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
     register::{
-        IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue,
-        Value,
+        GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp,
+        RegisterOutcome, SalvagedValue, Value,
     },
     transaction::TransactionStep,
     world::Position,
@@ -78,6 +78,8 @@ pub enum GroupRequest {
     /// From the own group: if the object has a second home under this claim, end one of them (home
     /// rule 18). Response: [`GroupResponse::Executed`].
     ResolveFork { id: ObjectId, rival: HomeClaim },
+    /// Like `Install`, with the object's version vector (home rule 14). Since wire version 9.
+    InstallWithVector(Box<TransferPayload>, GroupVersionVector),
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -92,6 +94,9 @@ pub struct TransferPayload {
     pub value: Value,
     /// The most recent idempotent writes.
     pub idempotency_records: Vec<IdempotencyRecord>,
+    /// It travels beside the payload: see [`GroupRequest::InstallWithVector`].
+    #[serde(skip)]
+    pub version_vector: GroupVersionVector,
 }
 
 /// The response to a [`GroupRequest`].
@@ -125,7 +130,7 @@ pub struct OwnershipStatus {
 pub enum HomeError {
     /// A group that may be the home is unreachable.
     #[error(
-        "the group {group} may have the object, and none of its members answers; try again when \
+        "the group {group} may have the object, and too few of its members answer; try again when \
          they are back, or, if they are gone for good, let other groups adopt its objects with \
          `nomad adopt {group}`"
     )]
@@ -205,6 +210,14 @@ impl ObjectOp {
         matches!(self, Self::Change(Change::Write { condition: Condition::Absent, .. }))
     }
 
+    /// Returns whether the operation delivers a write that is acknowledged already, and so is retried.
+    pub(super) fn is_delivery(&self) -> bool {
+        matches!(
+            self,
+            Self::Merge(_) | Self::Salvage(_) | Self::Change(Change::Move { version: Some(_), .. })
+        )
+    }
+
     /// Returns the value that the operation delivers to the home.
     pub(super) fn incoming_value(&self) -> Option<&Value> {
         match self {
@@ -254,6 +267,17 @@ impl GroupRequest {
         Self::QueryOwnership { id: ObjectId::probe(), refuse: HomeEpoch::NONE }
     }
 
+    /// Returns the request that installs an object, in a form that all nodes of the network read.
+    pub(super) fn install(mut payload: Box<TransferPayload>, is_upgraded: bool) -> Self {
+        let version_vector = std::mem::take(&mut payload.version_vector);
+        if is_upgraded {
+            return Self::InstallWithVector(payload, version_vector);
+        }
+        let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());
+        payload.idempotency_records = History::retained_records(records);
+        Self::Install(payload)
+    }
+
     /// Returns whether the request may be retried after its response was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
@@ -261,7 +285,10 @@ impl GroupRequest {
                 operation.is_repeatable()
             }
             Self::QueryOwnership { .. } | Self::Directory(_) => true,
-            Self::Install(_) | Self::Release { .. } | Self::ResolveFork { .. } => false,
+            Self::Install(_)
+            | Self::InstallWithVector(..)
+            | Self::Release { .. }
+            | Self::ResolveFork { .. } => false,
         }
     }
 
@@ -274,7 +301,7 @@ impl GroupRequest {
             | Self::Release { id, .. }
             | Self::ResolveFork { id, .. }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
-            Self::Install(payload) => Some(&payload.id),
+            Self::Install(payload) | Self::InstallWithVector(payload, _) => Some(&payload.id),
             Self::Directory(_) => None,
         }
     }
@@ -297,7 +324,8 @@ impl GroupRequest {
             }
             // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
-            Self::Install(payload) => {
+            Self::InstallWithVector(_, vector) if !vector.is_valid() => false,
+            Self::Install(payload) | Self::InstallWithVector(payload, _) => {
                 payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
                     && *payload.from.group == *from
                     && payload.from.epoch < payload.next

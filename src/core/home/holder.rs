@@ -99,9 +99,10 @@ pub fn is_rival(other: &HomeClaim, own: &HomeClaim) -> bool {
     other.group != own.group && other.epoch >= own.epoch
 }
 
-/// Sort key of published records: home first, then version, then publication time.
-fn recency(record: &PublishedObject) -> (&HomeClaim, Version, UnixMs) {
-    (&record.claim, record.version, record.at)
+/// Sort key of published records: home first, then the versions of value and position, then
+/// publication time.
+fn recency(record: &PublishedObject) -> (&HomeClaim, Version, Version, UnixMs) {
+    (&record.claim, record.version, record.position_version(), record.at)
 }
 
 /// Returns whether holders still have a copy that was published at this time (home rule 16).

@@ -262,6 +262,12 @@ impl PublishedObject {
         Some(Self { id: self.id.clone(), claim: self.claim.clone(), copy, ..*self })
     }
 
+    /// Returns the version of the copy's position; the lowest if it has none.
+    pub fn position_version(&self) -> Version {
+        let PublishedValue::Whole(object) = &self.copy else { return Version::default() };
+        object.position.as_ref().map(|position| position.version).unwrap_or_default()
+    }
+
     /// Returns whether the record matches its object. Hidden objects are internal to one group.
     pub(super) fn is_consistent(&self) -> bool {
         let is_copy = match &self.copy {

@@ -126,7 +126,8 @@ impl OverlayRead {
     fn add_copy(&mut self, node: NodeId, record: PublishedObject) {
         self.undelivered.remove(&node);
         self.votes.entry(record.claim.group.clone()).or_default().insert(node);
-        let rank = |record: &PublishedObject| (record.version, is_complete(record), record.at);
+        let rank =
+            |it: &PublishedObject| (it.version, is_complete(it), it.position_version(), it.at);
         if self.copies.get(&record.claim).is_none_or(|held| rank(held) < rank(&record)) {
             self.copies.insert(record.claim.clone(), record);
         }
@@ -153,9 +154,12 @@ impl OverlayRead {
     pub fn into_copies(self) -> Option<Vec<PublishedObject>> {
         let is_missing =
             |node: &&NodeId| !self.responders.contains_key(node) || self.undelivered.contains(node);
-        let may_miss_newest = self.required.iter().filter(is_missing).count() > 1;
+        let missing = self.required.iter().filter(is_missing).count();
+        let may_miss_newest = missing > 1;
         let has_failed_download = self.copies.is_empty() && !self.votes.is_empty();
-        let have_all_responded = self.asked > 0 && self.responders.len() == self.asked;
+        // The lost group's own nodes stay in the routing table for minutes.
+        let have_all_responded = self.asked > 0 && self.responders.len() == self.asked
+            || !self.required.is_empty() && missing == 0;
         let is_conclusive = !self.copies.is_empty() || have_all_responded || self.covers_holders();
         (is_conclusive && !has_failed_download && !may_miss_newest)
             .then(|| self.copies.into_values().collect())

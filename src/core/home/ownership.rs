@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::HomeEpoch;
 use crate::{
     model::{object::Version, time::UnixMs},
-    register::{IdempotencyRecord, Value},
+    register::{GroupVersionVector, IdempotencyRecord, Value},
 };
 
 /// A group's name. Never reused.
@@ -99,6 +99,9 @@ pub enum OwnershipChange {
         value: Value,
         /// The idempotency records of the sealed register.
         idempotency_records: Vec<IdempotencyRecord>,
+        /// Its version vector. A change is never sent to another node.
+        #[serde(skip)]
+        version_vector: GroupVersionVector,
     },
     /// Promise never to become the home at this epoch (home rule 6). With [`HomeEpoch::NONE`] it is
     /// a read-only query.
@@ -150,6 +153,9 @@ pub struct OwnershipState {
     pub ownership: Ownership,
     /// The most recent idempotent writes. They are transferred with the object.
     pub idempotency_records: Vec<IdempotencyRecord>,
+    /// The writes of other groups that the value includes. Only this node reads it.
+    #[serde(skip)]
+    pub version_vector: GroupVersionVector,
 }
 
 impl OwnershipChange {
@@ -187,6 +193,10 @@ impl Ownership {
     /// Returns whether this group is the home, given the register's value.
     pub fn is_home(&self, value: &Value) -> bool {
         self.phase == OwnershipPhase::Open && *value != Value::Absent
+    }
+
+    pub fn is_sealed(&self) -> bool {
+        matches!(self.phase, OwnershipPhase::Sealed { .. })
     }
 
     /// Returns whether the register may become the home at this epoch (home rule 3).
@@ -277,8 +287,7 @@ impl Ownership {
     /// Returns the lowest group floor at which a register without an object may be purged (home
     /// rule 9); `None` while a transfer is unfinished or unacknowledged.
     pub fn gc_floor(&self) -> Option<HomeEpoch> {
-        let is_sealed = matches!(self.phase, OwnershipPhase::Sealed { .. });
-        (self.receipts.is_empty() && !is_sealed).then_some(self.top)
+        (self.receipts.is_empty() && !self.is_sealed()).then_some(self.top)
     }
 
     /// Returns the target of a pending or completed transfer.
@@ -321,6 +330,7 @@ mod tests {
     fn arrive(time: u64) -> OwnershipChange {
         let idempotency_records = Vec::new();
         OwnershipChange::Arrive {
+            version_vector: GroupVersionVector::default(),
             from: "a".into(),
             epoch: epoch(time),
             value: tombstone(3),

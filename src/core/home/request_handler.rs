@@ -18,6 +18,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
             Some(RegisterOp::ChangeOwnership(OwnershipChange::Release { receipt: receipt.clone() }))
         }
         GroupRequest::Install(_)
+        | GroupRequest::InstallWithVector(..)
         | GroupRequest::ExecuteOrCreate { .. }
         | GroupRequest::Directory(_)
         | GroupRequest::ResolveFork { .. } => None,

@@ -44,6 +44,12 @@ impl UnreachableGroups {
         known.map_or(0, |(since, _)| now.since(*since))
     }
 
+    /// Returns whether a group is backing off after failures that span at least `for_us`.
+    pub fn keeps_failing(&self, now: MonotonicUs, group: &GroupName, for_us: u64) -> bool {
+        let span = self.groups.get(group).map(|(since, last)| last.since(*since));
+        span >= Some(for_us) && self.is_backing_off(now, group)
+    }
+
     /// Returns whether a group has failed within the backoff period.
     pub fn is_backing_off(&self, now: MonotonicUs, group: &GroupName) -> bool {
         self.groups.get(group).is_some_and(|(_, last)| now.since(*last) < BACKOFF_US)

@@ -23,7 +23,7 @@ use crate::{
     model::{
         hlc,
         object::{ObjectId, Version},
-        position::Spot,
+        position::{ObjectPosition, Spot},
         time::{MonotonicUs, UnixMs},
     },
     state_machine::{Now, StateMachine},
@@ -74,6 +74,11 @@ pub struct KnownObject {
 pub trait LiveEnv {
     /// Returns an object if this node has a replica of it with a position.
     fn replica(&self, id: &ObjectId) -> Option<KnownObject>;
+
+    /// Returns the object's fast move in this node's outbox, which no replica may have yet.
+    fn queued_move(&self, _: &ObjectId) -> Option<ObjectPosition> {
+        None
+    }
 }
 
 /// The reason why a move was not taken.
@@ -149,6 +154,8 @@ struct MovingObject {
     persisting: Option<(Version, Position, HomeKey)>,
     /// The time at which a moving object is next persisted.
     persist_at: MonotonicUs,
+    /// The time of its entry in `timers`, if it has one.
+    timer_at: MonotonicUs,
     /// Since when the home has lacked the object.
     missing_since: Option<MonotonicUs>,
 }
@@ -183,7 +190,8 @@ impl StateMachine for LivePositions {
             LiveEvent::Persisted { id, outcome } => self.on_persisted(time, &id, outcome),
             LiveEvent::Stop => {
                 self.is_stopping = true;
-                self.timers = self.timers.iter().map(|(_, slot)| (time, *slot)).collect();
+                let timers = std::mem::take(&mut self.timers);
+                timers.into_iter().for_each(|(_, slot)| self.set_timer(slot, time));
             }
             LiveEvent::Tick => {}
         }
@@ -242,7 +250,7 @@ impl LivePositions {
         let (replica, slot) = (env.replica(id), self.slots.get(id).copied());
         let has_replica = replica.is_some();
         let own = slot.and_then(|slot| self.objects.get(slot));
-        let known = match (replica.or(found), own) {
+        let mut known = match (replica.or(found), own) {
             (Some(known), _) => known,
             (None, Some(own)) if !own.has_replica && own.missing_since.is_none() => {
                 let LiveMove { spot, persisted, version, .. } = &own.newest;
@@ -251,6 +259,10 @@ impl LivePositions {
             }
             (None, _) => return Err(LiveRefusal::Unknown),
         };
+        if let Some(queued) = env.queued_move(id).filter(|queued| queued.version > known.version) {
+            known.version = queued.version;
+            known.persisted.take_if(|_| queued.spot.is_none());
+        }
         let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
         let previous = own.map(|own| own.spot.at).or(known.at);
         let version = self.next_version(now.wall, own.map_or(known.version, |own| own.version));
@@ -287,17 +299,19 @@ impl LivePositions {
             Some((slot, object)) => {
                 let previous =
                     if object.is_unsent { object.newest.previous } else { taken.previous };
+                // No query finds an object without a persisted position.
+                let is_unplaced = object.newest.persisted.is_some() && taken.persisted.is_none();
                 object.newest = LiveMove { previous, ..taken.clone() };
                 (object.home, object.has_replica, object.moved_at) = (home, has_replica, now);
                 if !std::mem::replace(&mut object.is_unsent, true) {
                     self.unsent.push(slot);
                 }
-                // The object exists again, so its backoff ends.
-                if object.missing_since.take().is_some()
-                    && self.timers.remove(&(object.persist_at, slot))
-                {
+                // If the object exists again, its backoff ends.
+                if object.missing_since.take().is_some() || is_unplaced {
                     object.persist_at = now;
-                    self.timers.insert((now, slot));
+                    if self.timers.remove(&(object.timer_at, slot)) {
+                        self.set_timer(slot, now);
+                    }
                 }
             }
             None if self.slots.len() >= self.options.objects_max => return Err(LiveRefusal::Full),
@@ -311,10 +325,11 @@ impl LivePositions {
                     persisted: Version::default(),
                     persisting: None,
                     persist_at: now,
+                    timer_at: now,
                     missing_since: None,
                 });
                 self.slots.insert(taken.id.clone(), slot);
-                self.timers.insert((now, slot));
+                self.set_timer(slot, now);
                 self.unsent.push(slot);
             }
         }
@@ -347,11 +362,11 @@ impl LivePositions {
             } else if is_persisted {
                 // Another move may come, and may be due before the object is at rest.
                 let next = due.max(now.plus_us(self.options.tick_us));
-                self.timers.insert((next, slot));
+                self.set_timer(slot, next);
             } else if due <= now || self.is_stopping {
                 self.due.push(object.home.clone(), slot);
             } else {
-                self.timers.insert((due, slot));
+                self.set_timer(slot, due);
             }
         }
     }
@@ -381,7 +396,7 @@ impl LivePositions {
                 self.stats.persists += 1;
                 (object.persisted, object.newest.persisted) = (version, Some(at));
                 (object.home, object.missing_since) = (home, None);
-                self.timers.insert((now, slot));
+                self.set_timer(slot, now);
                 return;
             }
             _ if self.is_stopping => return self.remove(slot),
@@ -395,7 +410,14 @@ impl LivePositions {
             }
         };
         object.persist_at = retry_at;
-        self.timers.insert((retry_at, slot));
+        self.set_timer(slot, retry_at);
+    }
+
+    fn set_timer(&mut self, slot: usize, at: MonotonicUs) {
+        if let Some(object) = self.objects.get_mut(slot) {
+            object.timer_at = at;
+            self.timers.insert((at, slot));
+        }
     }
 
     fn remove(&mut self, slot: usize) {

@@ -27,7 +27,10 @@ impl Harness {
         Self {
             live: LivePositions::new(options, 7),
             now_ms: 0,
-            replica: Replica(Some(KnownObject::default())),
+            replica: Replica(Some(KnownObject {
+                persisted: Some(Position::default()),
+                ..KnownObject::default()
+            })),
             outcome: PersistOutcome::Done(None),
             persisted: Vec::new(),
             sent: Vec::new(),

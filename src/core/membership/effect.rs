@@ -166,6 +166,8 @@ pub enum MembershipReport {
         /// `true` when the fault begins, `false` when it ends.
         is_active: bool,
     },
+    /// A node was not admitted, because its release is older than the members'.
+    OldRelease { node: NodeId },
     /// The group was dissolved.
     Dissolved {
         group: String,

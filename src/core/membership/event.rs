@@ -14,7 +14,7 @@ use crate::{
         table::{Applied, TableCommand},
     },
     model::node_id::NodeId,
-    model::trace::Traceable,
+    model::{trace::Traceable, wire::CommonVersion},
     network::{FloorChange, table::NetworkTable},
     state_machine::Ticket,
     world::{Extent, Position},
@@ -39,6 +39,8 @@ pub enum MembershipEvent {
     LinkUp(NodeId),
     /// An open link went down, or a maintained link could not be opened.
     LinkDown(NodeId),
+    /// The link to a node has this wire version, until it goes down.
+    Negotiated(NodeId, CommonVersion),
     /// A request from another node. Each gets exactly one response.
     Request {
         /// The authenticated sender.

@@ -17,6 +17,7 @@ use crate::{
         view::RoleState,
     },
     model::node_id::NodeId,
+    model::wire::CommonVersion,
     state_machine::Ticket,
 };
 
@@ -226,7 +227,7 @@ impl Membership {
         let found =
             if self.knows_other_groups() { GroupTable::found_federated } else { GroupTable::found };
         let table = found(name, self.own_entry(), self.config.settings, self.config.capacity);
-        let table = table.with_world(self.config.world);
+        let table = table.with_world(self.config.world).with_wire_version(CommonVersion::NEWEST);
         self.has_log = true;
         let ticket = self.wait_for(SwitchStep::FoundLog);
         self.out.push(MembershipEffect::FoundLog { ticket, table: Box::new(table) });

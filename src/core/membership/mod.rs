@@ -80,6 +80,7 @@ use crate::{
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixSecs},
+        wire::CommonVersion,
     },
     network::{FloorChange, table::NetworkTable},
     state_machine::{Now, StateMachine, Ticket},
@@ -121,6 +122,8 @@ pub struct Membership {
     /// Whether a log may exist. It must be deleted before the node joins another group.
     has_log: bool,
     detector: FailureDetector,
+    /// The wire version of each link that is up.
+    wire_versions: BTreeMap<NodeId, CommonVersion>,
     /// `Some` only on the super-peer.
     lead: Option<LeaderState>,
     avoid: BTreeMap<String, AvoidedGroup>,
@@ -332,6 +335,7 @@ impl Membership {
             log: LogState::default(),
             has_log: true,
             detector: FailureDetector::default(),
+            wire_versions: BTreeMap::new(),
             lead: None,
             avoid: BTreeMap::new(),
             join_penalty: 0,
@@ -365,6 +369,9 @@ impl Membership {
             MembershipEvent::Found { ticket, found } => self.on_found(ticket, found),
             MembershipEvent::LinkUp(node) => self.on_link(node, true),
             MembershipEvent::LinkDown(node) => self.on_link(node, false),
+            MembershipEvent::Negotiated(node, version) => {
+                self.wire_versions.insert(node, version);
+            }
             MembershipEvent::Request { from, request_id, request } => {
                 self.on_request(from, request_id, request)
             }
@@ -472,6 +479,7 @@ impl Membership {
         if is_up {
             self.detector.link_up(node);
         } else {
+            self.wire_versions.remove(&node);
             self.detector.link_down(node);
             self.record_contact(node);
         }

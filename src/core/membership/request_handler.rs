@@ -23,7 +23,15 @@ impl Membership {
         request_id: RequestId,
         request: MembershipRequest,
     ) {
-        if from == self.node() || !request.is_well_formed(from) {
+        let is_joining = matches!(
+            request,
+            MembershipRequest::Join { .. } | MembershipRequest::ReserveCapacity { .. }
+        );
+        let is_too_old = is_joining && self.is_too_old(&from);
+        if is_too_old {
+            self.report(MembershipReport::OldRelease { node: from });
+        }
+        if from == self.node() || !request.is_well_formed(from) || is_too_old {
             self.reply(request_id, MembershipResponse::Refused(MembershipRefusal::Malformed));
             return;
         }

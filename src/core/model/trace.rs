@@ -69,6 +69,9 @@ fn part_hash(id_hash: u64, index: usize) -> u64 {
 }
 
 impl KeyDigest {
+    /// Stands for no request.
+    pub const NONE: Self = Self(0);
+
     /// Returns the half that all keys with the same request id share.
     pub fn id_hash(self) -> u64 {
         (self.0 >> 64) as u64

@@ -1,14 +1,19 @@
 //! The version of all messages between nodes, and its negotiation.
 //!
-//! A release that changes a message raises [`WIRE_VERSION`] and still speaks the version before, so
-//! that a network can be upgraded node by node.
+//! A release that adds a message or a record raises [`WIRE_VERSION`] and still speaks the version
+//! before, so that a network can be upgraded node by node. The additions are used only once the group
+//! table, or the network table, records that all nodes concerned speak it (network rule 14).
 
 use std::{fmt, str::FromStr};
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The newest wire version that this release speaks.
-pub const WIRE_VERSION: u8 = 8;
+pub const WIRE_VERSION: u8 = 9;
+
+/// The oldest one. It is also the first byte of every message, since version 9 only adds variants.
+pub const ENCODING: u8 = 8;
 
 /// The first negotiated version. Releases before it speak only their own.
 pub const FIRST_NEGOTIATED: u32 = 8;
@@ -28,6 +33,27 @@ pub struct WireMismatch {
     ours: WireVersions,
 }
 
+/// The wire version that all nodes of a group or a network speak, according to its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommonVersion(pub u8);
+
+impl CommonVersion {
+    /// That of a table which records none.
+    pub const OLDEST: Self = Self(ENCODING);
+    pub const NEWEST: Self = Self(WIRE_VERSION);
+
+    /// Returns whether all messages and records of this release may be used.
+    pub fn is_newest(self) -> bool {
+        self >= Self::NEWEST
+    }
+}
+
+impl Default for CommonVersion {
+    fn default() -> Self {
+        Self::OLDEST
+    }
+}
+
 /// The way out when the other node's release predates negotiation.
 pub const STOP_ALL_REMEDY: &str =
     "these releases cannot run together: stop all, start all on the new release";
@@ -44,7 +70,7 @@ impl WireMismatch {
 
 impl WireVersions {
     /// The versions that this release speaks.
-    pub const SPOKEN: Self = Self { min: WIRE_VERSION as u32, max: WIRE_VERSION as u32 };
+    pub const SPOKEN: Self = Self { min: ENCODING as u32, max: WIRE_VERSION as u32 };
 
     /// Returns the highest version in both ranges.
     pub fn negotiate(self, theirs: Self) -> Result<u32, WireMismatch> {

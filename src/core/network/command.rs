@@ -15,7 +15,12 @@ use super::{
         TableHeader,
     },
 };
-use crate::{group::advert::is_group_name, home::GroupName, model::time::UnixMs, world::Geometry};
+use crate::{
+    group::advert::is_group_name,
+    home::GroupName,
+    model::{time::UnixMs, wire::CommonVersion},
+    world::Geometry,
+};
 
 /// Maximum length of a listener's address.
 const ADDRESS_BYTES_MAX: usize = 262;
@@ -23,7 +28,7 @@ const ADDRESS_BYTES_MAX: usize = 262;
 /// A group's request to change the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum NetworkCommand {
-    /// Lists the sender as importing, or updates its entry.
+    /// Updates the sender's entry. Lists the sender as importing, unless the network is upgraded.
     Describe {
         info: GroupInfo,
         /// The sender's membership epoch, which orders its descriptions.
@@ -71,6 +76,19 @@ pub enum NetworkCommand {
     /// All objects of which the sender's members have copies from the `lost` lost groups are adopted.
     Adopted {
         lost: u32,
+    },
+    /// All members of these groups speak this wire version (network rule 14).
+    RaiseWireVersion {
+        version: CommonVersion,
+        groups: Vec<GroupName>,
+    },
+    /// Lists the sender in an upgraded network. Only an upgraded group sends it.
+    Enlist {
+        info: GroupInfo,
+        epoch: u64,
+        former: Vec<(GroupName, FormerState)>,
+        /// Whether the sender has no objects, and so nothing to import (network rule 9).
+        is_empty: bool,
     },
 }
 
@@ -132,8 +150,25 @@ impl<'a> TableDraft<'a> {
     ) -> Result<(), NetworkError> {
         let version = self.header.version;
         match command {
+            NetworkCommand::Describe { .. }
+                if self.header.wire_version.is_newest() && !self.groups.contains_key(from) =>
+            {
+                return Err(NetworkError::Busy);
+            }
             NetworkCommand::Describe { info, epoch, former } => {
                 return self.describe(from, (info, *epoch), former);
+            }
+            NetworkCommand::Enlist { info, epoch, former, is_empty } => {
+                let is_active = *is_empty && !self.groups.contains_key(from);
+                self.describe(from, (info, *epoch), former)?;
+                if let Some(entry) = self.groups.get_mut(from).filter(|_| is_active) {
+                    entry.state = EntryState::Active;
+                }
+            }
+            NetworkCommand::RaiseWireVersion { version, groups } => {
+                if self.groups.iter().all(|(group, it)| !it.is_live() || groups.contains(group)) {
+                    self.header.wire_version = self.header.wire_version.max(*version);
+                }
             }
             NetworkCommand::End => return self.end(from),
             NetworkCommand::DeclareLost { groups, at } => return self.declare_lost(groups, *at),
@@ -357,6 +392,10 @@ impl<'a> TableDraft<'a> {
         };
         if !is_lower || !other.groups().iter().all(is_valid) {
             return Err(NetworkError::Malformed);
+        }
+        if other.header.wire_version < self.header.wire_version {
+            // Some of its nodes could not read this table.
+            return Err(NetworkError::Busy);
         }
         self.check_geometry(other.geometry())?;
         self.check_capacity(other.live_groups().map(|(group, _)| group), other.groups().len())?;

@@ -16,7 +16,9 @@ use crate::{
         group_message::{GroupRequest, GroupResponse},
         holder_message::Signed,
     },
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs, trace::Traceable},
+    model::{
+        node_id::NodeId, object::ObjectId, time::UnixMs, trace::Traceable, wire::CommonVersion,
+    },
     register::{OpId, RegisterOp, RegisterOutcome},
     state_machine::{NoResponse, Ticket},
 };
@@ -129,6 +131,7 @@ pub struct GroupFacts {
     pub is_unpublished: bool,
     /// Whether it is draining and has transferred all its objects. Known only to the leader.
     pub is_drained: bool,
+    pub wire_version: CommonVersion,
 }
 
 /// State outside the state machine that a step may read.

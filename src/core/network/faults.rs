@@ -22,6 +22,8 @@ pub struct NetworkFaults {
     pub takeover_without_promises: bool,
     /// Network rule 9: importing groups are not asked for objects.
     pub ignores_importing: bool,
+    /// Network rule 9: a group with objects is listed as empty.
+    pub skips_import: bool,
 }
 
 impl NetworkFaults {
@@ -36,5 +38,6 @@ impl NetworkFaults {
         reporter_keeps_serving: false,
         takeover_without_promises: false,
         ignores_importing: false,
+        skips_import: false,
     };
 }

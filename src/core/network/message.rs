@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     home::GroupName,
-    model::{node_id::NodeId, time::UnixMs},
+    model::{node_id::NodeId, time::UnixMs, wire::CommonVersion},
 };
 
 /// Maximum number of unreachable groups that a message names.
@@ -42,6 +42,9 @@ pub enum NetworkRequest {
     Promise { floor: TableVersion, head: TableVersion },
     /// To a member. Response: [`NetworkResponse::Scanned`].
     Scan(ScanRequest),
+    /// From the root (network rule 14). Response: [`NetworkResponse::WireVersion`], or none from a node
+    /// that speaks only the oldest.
+    WireVersion,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -55,6 +58,8 @@ pub enum NetworkResponse {
     },
     /// `None` if the member cannot read its store in that configuration.
     Scanned(Option<ScanPage>),
+    /// The wire version in the table of the responder's group.
+    WireVersion(CommonVersion),
 }
 
 /// One side's state in a comparison of tables.

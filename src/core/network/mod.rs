@@ -16,6 +16,7 @@
 mod balance;
 pub mod command;
 pub mod directory;
+mod encoded_header;
 pub mod event;
 mod faults;
 pub mod message;

@@ -11,10 +11,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{NetworkId, TableVersion, slot::SlotRange};
+use super::{NetworkId, TableVersion, encoded_header::EncodedHeader, slot::SlotRange};
 use crate::{
     home::GroupName,
-    model::{node_id::NodeId, time::UnixMs},
+    model::{node_id::NodeId, time::UnixMs, wire::CommonVersion},
     world::{Geometry, Position, World},
 };
 
@@ -38,6 +38,7 @@ pub struct NetworkTable {
 
 /// The part of a table that does not describe a single group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedHeader", into = "EncodedHeader")]
 pub struct TableHeader {
     pub version: TableVersion,
     /// The group that commits changes.
@@ -50,6 +51,8 @@ pub struct TableHeader {
     pub is_yielding: bool,
     /// The networks that have joined this one.
     pub absorbed: BTreeSet<NetworkId>,
+    /// The wire version that all members of all live groups speak (network rule 14).
+    pub wire_version: CommonVersion,
 }
 
 /// A group's entry in the table.
@@ -267,6 +270,7 @@ impl NetworkTable {
             weight: 0,
             is_yielding: false,
             absorbed: BTreeSet::new(),
+            wire_version: CommonVersion::OLDEST,
         };
         Self::from_parts(header, BTreeMap::from([(founder, entry)]))
     }
@@ -285,6 +289,11 @@ impl NetworkTable {
 
     pub fn root(&self) -> &GroupName {
         &self.header.root
+    }
+
+    /// Returns whether all nodes understand every message of this release (network rule 14).
+    pub fn is_upgraded(&self) -> bool {
+        self.header.wire_version.is_newest()
     }
 
     /// Returns the kind of world of all its groups (network rule 12).

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     home::{GroupName, holder_message::Signed},
+    model::wire::CommonVersion,
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
     world::{Position, World},
 };
@@ -282,4 +283,35 @@ fn table_refuses_another_kind_of_world() {
     }
     apply(&mut table, 1, &describe(on_earth));
     assert!(table.is_live("g1"));
+}
+
+#[test]
+fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
+    let raise = |count| NetworkCommand::RaiseWireVersion {
+        version: CommonVersion::NEWEST,
+        groups: (0..count).map(name).collect(),
+    };
+    let describe = NetworkCommand::Describe { info: info(3), epoch: 1, former: Vec::new() };
+    let mut table = NetworkTable::found(NetworkId(7), name(0), info(3));
+    let mut older = NetworkTable::found(NetworkId(1), name(9), info(3));
+    apply(&mut table, 1, &describe);
+    apply(&mut table, 0, &raise(1));
+    assert!(!table.is_upgraded());
+    apply(&mut table, 0, &raise(2));
+    assert!(table.is_upgraded());
+    older.header.is_yielding = true;
+    for command in [describe, NetworkCommand::Absorb(Box::new(older))] {
+        let result = TableDraft::new(&table, NetworkFaults::NONE).apply(&name(2), &command);
+        assert_eq!(result, Err(NetworkError::Busy));
+    }
+    for (group, is_empty) in [(2, true), (3, false)] {
+        let former = Vec::new();
+        apply(
+            &mut table,
+            group,
+            &NetworkCommand::Enlist { info: info(3), epoch: 1, former, is_empty },
+        );
+    }
+    assert_eq!((table.live_groups().count(), table.importing().contains(&name(2))), (4, false));
+    assert!(table.importing().contains(&name(3)));
 }

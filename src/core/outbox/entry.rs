@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::{
+    home::GroupName,
     model::{object::Version, time::MonotonicUs, trace::TraceContext},
     register::Value,
 };
@@ -39,6 +40,8 @@ pub struct OutboxEntry {
     pub trace: Option<TraceContext>,
     /// Consecutive failed merges.
     pub attempts: u32,
+    /// The group in whose backlog it is.
+    pub backlog: Option<GroupName>,
     /// Its key in the merge queue.
     pub due: Option<MonotonicUs>,
     /// Its key in the index by oldest version.
@@ -61,6 +64,7 @@ impl OutboxEntry {
             missing_since: None,
             trace: None,
             attempts: 0,
+            backlog: None,
             due: None,
             indexed: None,
         }

@@ -4,9 +4,11 @@ use thiserror::Error;
 
 use super::OutboxLimits;
 use crate::{
+    home::GroupName,
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
+        time::MonotonicUs,
         trace::TraceContext,
     },
     register::{GroupVersionVector, OpId, RegisterOutcome, Value},
@@ -55,6 +57,14 @@ pub enum OutboxEvent {
     },
     /// Cancels all backoff, because merges may succeed again.
     RetryNow,
+    /// Refuses writes until this time, and cancels all backoff.
+    Close {
+        until: MonotonicUs,
+    },
+    /// Undoes the `Close` with this time, unless a later one has followed.
+    Reopen {
+        until: MonotonicUs,
+    },
     Tick,
 }
 
@@ -65,6 +75,21 @@ pub struct FastWrite {
     /// The newest value of the object that this node can read. It need not reflect the outbox's own
     /// entry.
     pub seen: Value,
+    /// The group that its merge is likely to wait for.
+    pub unreachable_home: Option<GroupName>,
+}
+
+/// The entries of an outbox that is to become empty.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "{entries} fast writes are only on this node, waiting for {}; it stays a member. Try again when \
+     they are replicated, or after `nomad adopt` for a group that is gone for good",
+    if groups.is_empty() { "their replicas".to_owned() } else { groups.join(", ") }
+)]
+pub struct Undrained {
+    pub entries: u64,
+    /// The groups that do not respond.
+    pub groups: Vec<GroupName>,
 }
 
 /// An entry recovered from disk.
@@ -76,12 +101,14 @@ pub struct LoadedEntry {
     pub bytes: usize,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MergeOutcome {
     /// A quorum has this version or a newer one.
     Done,
     /// No quorum responded in time. The merge may still have taken effect.
     NoQuorum,
+    /// Like `NoQuorum`, because of this other group.
+    Stalled(GroupName),
     /// The shard is overloaded, or has lost the request.
     Busy,
     /// This node is not a member yet.
@@ -125,6 +152,19 @@ pub enum OutboxRefusal {
         limits.entries, limits.bytes
     )]
     Full { entries: u64, bytes: u64, limits: OutboxLimits },
+    /// The writes for groups that do not respond have used their half of the limits.
+    #[error(
+        "the group {group} does not respond, and {entries} fast writes with {bytes} bytes wait for \
+         such groups on this node: half of what limits.outboxEntries and limits.outboxBytes allow. \
+         Try again when it is back, or, if it is gone for good, run `nomad adopt {group}`"
+    )]
+    BacklogFull { group: GroupName, entries: u64, bytes: u64 },
+    /// The node is about to leave its group.
+    #[error("this node is leaving its group; use another node, or write in safe mode")]
+    Closed,
+    /// The node cannot leave yet.
+    #[error(transparent)]
+    Undrained(Undrained),
     /// Recovery has not finished.
     #[error("this node has not loaded its outbox yet; try again in a moment")]
     NotLoaded,

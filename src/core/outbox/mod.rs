@@ -9,6 +9,7 @@
 //! Invariants: no merge starts before its entry is durable; at most one merge per entry is in
 //! flight; no version is issued twice.
 
+mod backlog;
 mod entry;
 mod event;
 mod position_update;
@@ -18,13 +19,14 @@ mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::entry::OutboxEntry;
 pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
-    OutboxStats,
+    OutboxStats, Undrained,
 };
 pub use self::position_update::as_move;
+use self::{backlog::Backlog, entry::OutboxEntry};
 use crate::{
+    home::GroupName,
     model::{
         backoff,
         change::{Change, WriteDecision, Written},
@@ -36,7 +38,7 @@ use crate::{
     state_machine::{Now, StateMachine, Ticket},
 };
 
-/// Maximum number of merges in flight.
+/// Maximum number of merges in flight, apart from those of backlogs.
 pub const IN_FLIGHT_MAX: usize = 64;
 /// Maximum number of entries in one removal.
 const REMOVED_MAX: usize = 1_024;
@@ -96,6 +98,10 @@ pub struct Outbox {
     entries: BTreeMap<ObjectId, OutboxEntry>,
     /// Entries that wait for a merge, by due time.
     due: BTreeSet<(MonotonicUs, ObjectId)>,
+    /// The entries that wait for a group which does not respond. They are not in `due` or `in_flight`.
+    backlogs: BTreeMap<GroupName, Backlog>,
+    /// No write is accepted before this time, because the node is about to leave.
+    closed_until: MonotonicUs,
     /// All entries, by the oldest version that each could still submit.
     oldest: BTreeSet<(Version, ObjectId)>,
     bytes: u64,
@@ -145,10 +151,12 @@ impl StateMachine for Outbox {
         match self.phase {
             LoadPhase::New => Some(MonotonicUs(0)),
             LoadPhase::Failed(at) => Some(at),
-            LoadPhase::Ready if self.in_flight < IN_FLIGHT_MAX => {
-                self.due.first().map(|(at, _)| (*at).max(self.next_merge_at()))
+            LoadPhase::Ready => {
+                let first = self.due.first().filter(|_| self.in_flight < IN_FLIGHT_MAX);
+                let backlogs = self.backlogs.values().filter_map(Backlog::next_due);
+                Some(backlogs.chain(first.map(|(at, _)| *at)).min()?.max(self.next_merge_at()))
             }
-            LoadPhase::Loading | LoadPhase::Ready => None,
+            LoadPhase::Loading => None,
         }
     }
 }
@@ -164,6 +172,8 @@ impl Outbox {
             held: Vec::new(),
             entries: BTreeMap::new(),
             due: BTreeSet::new(),
+            backlogs: BTreeMap::new(),
+            closed_until: MonotonicUs(0),
             oldest: BTreeSet::new(),
             bytes: 0,
             in_flight: 0,
@@ -196,10 +206,20 @@ impl Outbox {
             entries: self.entries.len() as u64,
             bytes: self.bytes,
             oldest: self.oldest.first().map(|(version, _)| *version),
-            in_flight: self.in_flight as u64,
+            in_flight: self.backlogs.values().fold(self.in_flight, |sum, it| sum + it.in_flight)
+                as u64,
             drained: self.drained,
             retried: self.retried,
         }
+    }
+
+    /// Returns what is not replicated yet; `None` before the entries are loaded. A move whose object was
+    /// found missing does not count: it waits a minute only to be dropped.
+    pub fn undrained(&self) -> Option<Undrained> {
+        let entries = self.entries.values().filter(|entry| entry.missing_since.is_none());
+        let (entries, groups) = (entries.count() as u64, self.backlogs.keys().cloned());
+        matches!(self.phase, LoadPhase::Ready)
+            .then(|| Undrained { entries, groups: groups.collect() })
     }
 
     fn handle_event(&mut self, now: Now, event: OutboxEvent, env: &dyn OutboxEnv) {
@@ -236,7 +256,14 @@ impl Outbox {
             OutboxEvent::LoadFailed => self.on_load_failed(now),
             OutboxEvent::Merged { id, end } => self.on_merged(now, &id, end),
             OutboxEvent::RetryNow => self.on_retry_now(now),
-            OutboxEvent::Tick => {}
+            OutboxEvent::Close { until } if until > self.closed_until => {
+                self.closed_until = until;
+                self.on_retry_now(now);
+            }
+            OutboxEvent::Reopen { until } if until == self.closed_until => {
+                self.closed_until = MonotonicUs(0);
+            }
+            OutboxEvent::Close { .. } | OutboxEvent::Reopen { .. } | OutboxEvent::Tick => {}
         }
     }
 
@@ -248,7 +275,10 @@ impl Outbox {
         write: FastWrite,
         env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
-        let FastWrite { change, seen } = write;
+        let FastWrite { change, seen, unreachable_home } = write;
+        if now.monotonic < self.closed_until {
+            return Err(OutboxRefusal::Closed);
+        }
         if change.expires_at().is_some() && !now.clock.is_confirmed() {
             return Err(OutboxRefusal::Clock);
         }
@@ -258,6 +288,11 @@ impl Outbox {
         let bytes = entry_bytes(&id, change.value_bytes());
         let entry_id = if change.is_move() { id.of_move() } else { id.clone() };
         self.check_capacity(&entry_id, bytes)?;
+        if let Some(group) = unreachable_home.filter(|_| !self.entries.contains_key(&entry_id)) {
+            self.check_backlogs(&group, bytes)?;
+            self.entries.insert(entry_id.clone(), OutboxEntry::empty());
+            self.set_backlog(&entry_id, Some(group));
+        }
         self.clock.observe(env.latest_version());
         self.correct_clock(now);
         let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
@@ -298,10 +333,10 @@ impl Outbox {
         (version, bytes): (Version, u64),
     ) -> OutboxEffect {
         let entry = self.entries.entry(id.clone()).or_insert_with(OutboxEntry::empty);
-        self.bytes = self.bytes - entry.bytes + bytes;
-        entry.bytes = bytes;
+        entry.missing_since = None;
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;
+        self.set_bytes(&id, bytes);
         self.fresh.remove(&id);
         self.reindex(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
@@ -387,6 +422,7 @@ impl Outbox {
         if self.next_merge_at() > now.monotonic {
             return;
         }
+        self.begin_backlog_merges(now, env);
         while self.in_flight < IN_FLIGHT_MAX {
             let Some((at, _)) = self.due.first() else { return };
             if *at > now.monotonic {
@@ -435,14 +471,16 @@ impl Outbox {
         entry.merging = entry.persisted;
         entry.merge_started_at = now.monotonic;
         let trace = entry.trace.take();
+        let backlog = entry.backlog.clone();
         if entry.pending.is_empty() {
-            let bytes = entry_bytes(&id, value.as_ref().map_or(0, Value::len_bytes));
-            self.bytes = self.bytes - entry.bytes + bytes;
-            entry.bytes = bytes;
+            self.set_bytes(&id, entry_bytes(&id, value.as_ref().map_or(0, Value::len_bytes)));
         }
         self.reindex(&id);
         let value = value?;
-        self.in_flight += 1;
+        match backlog.and_then(|group| self.backlogs.get_mut(&group)) {
+            Some(backlog) => backlog.in_flight += 1,
+            None => self.in_flight += 1,
+        }
         Some(OutboxEffect::Merge { id, value, trace })
     }
 
@@ -470,8 +508,14 @@ impl Outbox {
             (self.is_behind_its_object(id), self.earliest_merge_at(id, now.monotonic));
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(version) = entry.merging.take() else { return };
-        self.in_flight -= 1;
-        self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
+        let backlog = entry.backlog.clone();
+        match backlog.as_ref().and_then(|group| self.backlogs.get_mut(group)) {
+            Some(backlog) => backlog.in_flight -= 1,
+            None => self.in_flight -= 1,
+        }
+        if !matches!(end, MergeOutcome::Stalled(_)) {
+            self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
+        }
         let mut at = turn;
         let end = match end {
             // The write that creates the object is still in this outbox.
@@ -495,6 +539,14 @@ impl Outbox {
                     entry.is_removing = true;
                     self.done.push((id.clone(), version));
                 }
+                self.set_backlog(id, None);
+                backlog.inspect(|group| self.wake_backlog(now.monotonic, group));
+            }
+            MergeOutcome::Stalled(group) => {
+                self.retried += 1;
+                entry.attempts += 1;
+                at = at.plus_us(backoff_us(entry.attempts, now.entropy));
+                self.set_backlog(id, Some(group));
             }
             MergeOutcome::NoQuorum | MergeOutcome::FutureVersion(_) => {
                 if let MergeOutcome::FutureVersion(here) = end {
@@ -520,13 +572,19 @@ impl Outbox {
     fn on_retry_now(&mut self, now: Now) {
         self.backoff_until = now.monotonic;
         self.backoffs = 0;
-        let waiting = std::mem::take(&mut self.due);
+        let mut waiting = std::mem::take(&mut self.due);
+        self.backlogs.values_mut().for_each(|backlog| waiting.append(&mut backlog.due));
+        self.retry(now.monotonic, waiting);
+    }
+
+    /// Queues entries that were taken from their queue for now.
+    fn retry(&mut self, now: MonotonicUs, waiting: BTreeSet<(MonotonicUs, ObjectId)>) {
         for (_, id) in waiting {
             if let Some(entry) = self.entries.get_mut(&id) {
                 entry.due = None;
                 entry.attempts = 0;
             }
-            self.schedule(&id, now.monotonic);
+            self.schedule(&id, now);
         }
     }
 
@@ -575,7 +633,8 @@ impl Outbox {
     fn schedule(&mut self, id: &ObjectId, at: MonotonicUs) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.due = Some(at);
-            self.due.insert((at, id.clone()));
+            let backlog = entry.backlog.as_ref().and_then(|group| self.backlogs.get_mut(group));
+            backlog.map_or(&mut self.due, |backlog| &mut backlog.due).insert((at, id.clone()));
         }
     }
 
@@ -596,6 +655,7 @@ impl Outbox {
             }
             None => {
                 self.bytes -= entry.bytes;
+                self.set_backlog(id, None);
                 self.entries.remove(id);
                 self.fresh.remove(id);
             }

@@ -3,12 +3,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
+    adoption_report::AdoptionReport,
     listing::{ListingPage, ListingQuery},
     network_listing::QuorumPage,
 };
 use crate::{
     group::view::View,
-    home::remote_groups::{MemberPosition, ReplicaLocation},
+    home::{
+        GroupName,
+        remote_groups::{MemberPosition, ReplicaLocation},
+    },
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
@@ -36,6 +40,9 @@ pub enum GroupReadRequest {
     },
     /// Asks for an object from one replica. Response: [`GroupReadResponse::Object`].
     Object(ObjectId),
+    /// Asks for the group's part of the report on a lost group. Response:
+    /// [`GroupReadResponse::Adoption`]. Since wire version 9.
+    Adoption { lost: GroupName, after: Option<String> },
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -47,6 +54,7 @@ pub enum GroupReadResponse {
     Quorum(QuorumPage),
     /// `None` does not show that the object is absent.
     Object(Option<Object>),
+    Adoption(AdoptionReport),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

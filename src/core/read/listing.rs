@@ -192,7 +192,7 @@ pub struct ListingMerge {
     found: BTreeMap<ObjectId, Candidates>,
     responded: BTreeSet<NodeId>,
     rows: BTreeMap<ObjectId, ListingEntry>,
-    /// The objects that a transaction has locked at some member.
+    /// The objects that have an intent or a seal at some member.
     locked: BTreeSet<ObjectId>,
 }
 

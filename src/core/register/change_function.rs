@@ -247,7 +247,11 @@ impl Registers {
                     (None, false)
                 }
             };
-            let effect = RecordedEffect::new(created, number);
+            let is_resent = key.is_some_and(|key| key.resend.is_some());
+            let effect = match is_resent && self.options.wire_version.is_newest() {
+                true => RecordedEffect::Resent { created, number },
+                false => RecordedEffect::new(created, number),
+            };
             let record = key.map(|key| IdempotencyRecord {
                 key: key.digest,
                 version: Some(version),

@@ -9,6 +9,7 @@ use crate::{
     feed::RegisterChange,
     group::table::Configuration,
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipState},
+    model::wire::CommonVersion,
     model::{
         change::{Change, WriteRefusal},
         node_id::NodeId,
@@ -91,6 +92,8 @@ pub enum RegisterEvent {
     Leased {
         until: Option<MonotonicUs>,
     },
+    /// The group's table records a higher wire version.
+    Upgraded(CommonVersion),
     Tick,
 }
 

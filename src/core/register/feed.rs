@@ -18,8 +18,8 @@ use crate::{
 type Results<'a> = &'a [(OpId, RegisterOutcome)];
 
 impl RoundTask {
-    /// Returns whether the task may have changed what a published copy shows. A copy retains the
-    /// position that it had when it was published.
+    /// Returns whether the task may have changed more than the position. Moves are published
+    /// later than such writes (home rule 15).
     fn is_write(&self, results: Results<'_>) -> bool {
         let may_write = match self {
             Self::Changes(changes) => changes.iter().any(|(_, change)| !change.is_move()),

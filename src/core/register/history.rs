@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Ballot, GroupVersionVector, RegisterOutcome, Value};
 use crate::{
-    home::Ownership,
+    home::{HomeEpoch, Ownership},
     model::{
         hlc,
         object::Version,
@@ -31,8 +31,35 @@ const INCREMENT_RECORDS_MAX: usize = 128;
 const OTHER_RECORDS_MAX: usize = 8;
 /// The same for transactions, which have a record per operation.
 const TRANSACTION_RECORDS_MAX: usize = 256;
+/// The same for changes that a resend executed. Their first attempts may still arrive.
+const RESENT_RECORDS_MAX: usize = 128;
 pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize =
-    INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX + TRANSACTION_RECORDS_MAX;
+    INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX + TRANSACTION_RECORDS_MAX + RESENT_RECORDS_MAX + 1;
+
+/// The records of each class are evicted in order, independently of the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RecordClass {
+    Other,
+    Increment,
+    Transaction,
+    Resent,
+    Adoption,
+}
+
+impl RecordClass {
+    const ALL: [Self; 5] =
+        [Self::Other, Self::Increment, Self::Transaction, Self::Resent, Self::Adoption];
+
+    fn limit(self) -> usize {
+        match self {
+            Self::Other => OTHER_RECORDS_MAX,
+            Self::Increment => INCREMENT_RECORDS_MAX,
+            Self::Transaction => TRANSACTION_RECORDS_MAX,
+            Self::Resent => RESENT_RECORDS_MAX,
+            Self::Adoption => 1,
+        }
+    }
+}
 
 /// A bounded summary of a value's lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -88,6 +115,26 @@ pub enum RecordedEffect {
         created: bool,
         number: Option<i64>,
     },
+    /// A change that a resend executed. Since wire version 9.
+    Resent {
+        created: bool,
+        number: Option<i64>,
+    },
+    /// No request: the object was adopted, and all earlier records are lost. Since wire version 9.
+    Adopted,
+}
+
+impl IdempotencyRecord {
+    /// Returns the record that marks an adoption at this home epoch.
+    pub(crate) fn of_adoption(epoch: HomeEpoch) -> Self {
+        Self { key: KeyDigest::NONE, version: Some(epoch.0), effect: RecordedEffect::Adopted }
+    }
+
+    /// Returns what a node of the oldest wire version can store of this record.
+    pub(crate) fn downgraded(self) -> Option<Self> {
+        let effect = self.effect.without_resend();
+        (effect != RecordedEffect::Adopted).then_some(Self { effect, ..self })
+    }
 }
 
 impl RecordedEffect {
@@ -101,20 +148,28 @@ impl RecordedEffect {
 
     /// Returns the request's outcome. `version` is `None` for a deletion.
     pub fn outcome(self, version: Option<Version>) -> RegisterOutcome {
-        match (self, version) {
+        match (self.without_resend(), version) {
             (Self::Incremented { created, number }, Some(version)) => {
                 RegisterOutcome::Incremented { version, created, number }
             }
-            _ => RegisterOutcome::Written { version, created: self == Self::Created },
+            (effect, _) => RegisterOutcome::Written { version, created: effect == Self::Created },
         }
     }
 
-    /// Returns how many records of this kind are retained. Each kind has another limit.
-    fn limit(self) -> usize {
+    fn without_resend(self) -> Self {
         match self {
-            Self::Changed | Self::Created => OTHER_RECORDS_MAX,
-            Self::Incremented { .. } => INCREMENT_RECORDS_MAX,
-            Self::Transaction { .. } => TRANSACTION_RECORDS_MAX,
+            Self::Resent { created, number } => Self::new(created, number),
+            effect => effect,
+        }
+    }
+
+    fn class(self) -> RecordClass {
+        match self {
+            Self::Changed | Self::Created => RecordClass::Other,
+            Self::Incremented { .. } => RecordClass::Increment,
+            Self::Transaction { .. } => RecordClass::Transaction,
+            Self::Resent { .. } => RecordClass::Resent,
+            Self::Adopted => RecordClass::Adoption,
         }
     }
 }
@@ -161,15 +216,24 @@ impl History {
         idempotency_records: impl IntoIterator<Item = IdempotencyRecord>,
     ) {
         self.idempotency_records.extend(idempotency_records);
-        for max in [OTHER_RECORDS_MAX, INCREMENT_RECORDS_MAX, TRANSACTION_RECORDS_MAX] {
-            let is_of_kind = |record: &IdempotencyRecord| record.effect.limit() == max;
+        for class in RecordClass::ALL {
+            let is_of_kind = |record: &IdempotencyRecord| record.effect.class() == class;
             let mut count = self.idempotency_records.iter().filter(|it| is_of_kind(it)).count();
             self.idempotency_records.retain(|record| {
-                let is_evicted = count > max && is_of_kind(record);
+                let is_evicted = count > class.limit() && is_of_kind(record);
                 count -= usize::from(is_evicted);
                 !is_evicted
             });
         }
+    }
+
+    /// Returns those of the records that a history would retain.
+    pub(crate) fn retained_records(
+        records: impl IntoIterator<Item = IdempotencyRecord>,
+    ) -> Vec<IdempotencyRecord> {
+        let mut history = Self::default();
+        history.add_idempotency_records(records);
+        history.idempotency_records
     }
 
     pub(super) fn idempotency_records(&self) -> &[IdempotencyRecord] {
@@ -184,8 +248,9 @@ impl History {
             .copied()
     }
 
-    /// Returns whether a key that has no record may have had one of this kind, which was evicted.
-    /// Records are evicted in order, so one that is older than the first attempt shows that it was not.
+    /// Returns whether a key that has no record may have had one of this kind, which was evicted or
+    /// lost with a group. Records are in order, so it would follow every one that is older than the first
+    /// attempt.
     pub(crate) fn may_have_evicted(&self, key: IdempotencyKey, kind: RecordedEffect) -> bool {
         let Some(resend) = key.resend else { return false };
         let is_older = |record: &IdempotencyRecord| {
@@ -199,9 +264,15 @@ impl History {
             resend.is_previous(record.key)
                 || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
         };
-        let mut records =
-            self.idempotency_records.iter().filter(|it| it.effect.limit() == kind.limit());
-        records.clone().count() >= kind.limit() && !records.any(is_older)
+        let records = &self.idempotency_records;
+        let later = records.rsplit(is_older).next().unwrap_or_default();
+        let is_full = |class: RecordClass| {
+            later.iter().filter(|it| it.effect.class() == class).count() >= class.limit()
+        };
+        let is_change = kind.class() != RecordClass::Transaction;
+        is_full(kind.class())
+            || is_full(RecordClass::Adoption)
+            || is_change && is_full(RecordClass::Resent)
     }
 
     /// Returns the versions merged from former groups.
@@ -392,7 +463,8 @@ mod tests {
     }
 
     /// A model of one lineage. Clients write in turn, and each loses some requests and some responses.
-    /// Returns how many resends were applied twice, were refused, and were applied for the first time.
+    /// A lost request arrives 100 steps after its resend, and now and then an adoption loses all records.
+    /// Returns how many requests were applied twice, were refused, and were applied for the first time.
     fn run_resends(seed: u64, announces_resends: bool) -> [u32; 3] {
         use crate::model::{time::UnixMs, trace::Resend};
         use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
@@ -401,10 +473,20 @@ mod tests {
         let (rng, mut history) = (&mut SmallRng::seed_from_u64(seed), History::default());
         let mut clients = [(None::<(IdempotencyKey, RecordedEffect, bool)>, None); 12];
         let (mut now, mut counts) = (1_000, [0; 3]);
+        let mut late = std::collections::VecDeque::<(u128, IdempotencyKey)>::new();
         for step in 1..=2_000 {
+            if let Some((_, key)) = late.pop_front_if(|(at, _)| *at <= step) {
+                counts[0] += u32::from(history.find(key).is_none());
+            }
             now += rng.random_range(0..=seed % 8);
             let mut clock = || now + rng.random_range(0..=2 * SKEW_MS) - SKEW_MS;
             let (at_edge, at_home) = (clock(), clock());
+            let version = Version { time: hlc::from_wall(UnixMs(at_home)), node: 1 };
+            if step % 700 == 0 {
+                (history, late) = Default::default();
+                history
+                    .add_idempotency_records([IdempotencyRecord::of_adoption(HomeEpoch(version))]);
+            }
             // Clients with a high number wait long before they resend.
             let (unresolved, previous) =
                 &mut clients[rng.random::<u32>().trailing_zeros() as usize % 12];
@@ -420,7 +502,9 @@ mod tests {
                     continue;
                 }
                 counts[if was_applied { 0 } else { 2 }] += u32::from(is_resend);
-                let version = Some(Version { time: hlc::from_wall(UnixMs(at_home)), node: 1 });
+                late.extend(is_resend.then_some((step + 100, key)));
+                let resent = RecordedEffect::Resent { created: false, number: None };
+                let (version, effect) = (Some(version), key.resend.map_or(effect, |_| resent));
                 history.add_idempotency_records([IdempotencyRecord {
                     key: key.digest,
                     version,

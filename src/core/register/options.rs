@@ -1,6 +1,9 @@
 //! Options of a register shard: owner, limits, timing and fault flags.
 
-use crate::{model::node_id::NodeId, transaction::TransactionFaults};
+use crate::{
+    model::{node_id::NodeId, wire::CommonVersion},
+    transaction::TransactionFaults,
+};
 
 /// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +61,8 @@ pub struct RegisterOptions {
     pub backoff_us: u64,
     /// Maximum backoff.
     pub backoff_max_us: u64,
+    /// The wire version of the group, which limits the kinds of records that are written.
+    pub wire_version: CommonVersion,
     /// Planted bugs.
     #[cfg(test)]
     pub faults: RegisterFaults,
@@ -86,6 +91,7 @@ impl Default for RegisterOptions {
             combine_window_us: 1_000_000,
             backoff_us: 2_000,
             backoff_max_us: 1_000_000,
+            wire_version: CommonVersion::NEWEST,
             #[cfg(test)]
             faults: RegisterFaults::NONE,
         }

@@ -5,7 +5,7 @@
 //! register.
 
 use super::{
-    History, OpId, RegisterOutcome, Registers, Value,
+    History, IdempotencyRecord, OpId, RegisterOutcome, Registers, Value,
     change_function::Evaluation,
     round::{PendingOp, ReadResponse},
 };
@@ -128,6 +128,7 @@ impl Registers {
             value: found.clone(),
             ownership,
             idempotency_records: history.idempotency_records().to_vec(),
+            version_vector: history.version_vector().clone(),
         };
         let mut taken = Evaluation::default();
         let faults = self.options.faults();
@@ -144,8 +145,15 @@ impl Registers {
         let is_locked = is_leaving && history.intent().is_some() && taken.intent.is_none();
         let applied = before.apply(found, step).filter(|_| !self.has_void_grant(op) && !is_locked);
         if let Some((value, ownership)) = applied.or(unrecorded) {
-            if let OwnershipChange::Arrive { idempotency_records, .. } = step {
-                taken.idempotency_records.clone_from(idempotency_records);
+            match step {
+                OwnershipChange::Arrive { idempotency_records, version_vector, .. } => {
+                    taken.idempotency_records.clone_from(idempotency_records);
+                    taken.version_vector.clone_from(version_vector);
+                }
+                OwnershipChange::Adopt { epoch, .. } if self.options.wire_version.is_newest() => {
+                    taken.idempotency_records.push(IdempotencyRecord::of_adoption(*epoch));
+                }
+                _ => {}
             }
             if let Some((group, version)) = step.source() {
                 taken.version_vector.observe(group, version);
@@ -160,6 +168,7 @@ impl Registers {
                 value,
                 ownership,
                 idempotency_records: after.idempotency_records().to_vec(),
+                version_vector: after.version_vector().clone(),
             };
         }
         taken.results.push((op, RegisterOutcome::Ownership(Box::new(state))));

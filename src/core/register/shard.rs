@@ -76,6 +76,7 @@ impl StateMachine for Registers {
                 self.on_responses_invalidated(step, node)
             }
             RegisterEvent::Leased { until } => self.on_leased(step, until),
+            RegisterEvent::Upgraded(version) => self.options.wire_version = version,
             RegisterEvent::Tick => {}
         }
         self.on_due(step);

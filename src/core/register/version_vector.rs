@@ -84,12 +84,16 @@ impl GroupVersionVector {
             .any(|(group, _)| self.upto(group).is_some_and(|upto| version <= upto))
     }
 
+    fn includes_value(&self, version: Option<Version>, salvaged: &SalvagedValue) -> bool {
+        version.is_some_and(|version| self.includes(version, &salvaged.version_vector))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Validates a vector received from a peer.
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.0.len() <= GROUPS_MAX
             && self.0.is_sorted_by_key(|(_, upto)| *upto)
             && self.0.iter().all(|(group, _)| group.len() <= NAME_BYTES_MAX)
@@ -142,6 +146,10 @@ impl SalvagedValue {
         let merged = match found {
             _ if self.from_lost_group && is_recorded => found.clone(),
             Value::Unrecoverable(_) if is_newer => self.value.clone(),
+            // Another replica has brought the same value, and it has lost.
+            _ if self.from_lost_group && is_newer && here.includes_value(ours, self) => {
+                return SalvageOutcome::Unchanged;
+            }
             _ => found.clone().merged(self.value.clone()),
         };
         if is_newer || is_recorded || merged.differs_from(found) {

@@ -168,7 +168,8 @@ impl Node {
     fn begin(&mut self, id: &str, change: Change, seen: Value) -> OpId {
         let op = self.op();
         let id = object(id);
-        let (write, trace) = (Box::new(FastWrite { change, seen }), TraceContext::default());
+        let (write, trace) =
+            (Box::new(FastWrite { change, seen, unreachable_home: None }), TraceContext::default());
         self.step(OutboxEvent::Put { op, id, write, trace });
         op
     }
@@ -748,7 +749,8 @@ impl Run {
                     let id = ids[self.rng.random_range(0..ids.len())].clone();
                     let end = match self.rng.random_range(0..10) {
                         0..6 => MergeOutcome::Done,
-                        6..8 => MergeOutcome::NoQuorum,
+                        6 => MergeOutcome::NoQuorum,
+                        7 => MergeOutcome::Stalled("other".into()),
                         8 => MergeOutcome::Busy,
                         _ => MergeOutcome::NotReady,
                     };

@@ -13,11 +13,11 @@ use rstar::{AABB, Envelope as _, RStarInsertionStrategy, RTree, RTreeParams};
 use super::{
     Density, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery,
     tree_search::{Leaf, NearestLeaves, Touching},
+    unplaced::{UnplacedMoves, is_recent},
 };
 use crate::{
     live::KnownObject,
     model::{
-        hlc,
         object::{ObjectId, Version},
         position::Spot,
         time::{UnixMs, UnixSecs},
@@ -59,6 +59,8 @@ pub struct PositionIndex {
     free: Vec<u32>,
     by_id: BTreeMap<ObjectId, u32>,
     tree: RTree<Leaf, WideNodeParams>,
+    /// Live positions of objects without a persisted one. They are in no query until they are persisted.
+    unplaced: UnplacedMoves,
 }
 
 /// R-tree parameters with a higher fan-out than the default, which needs fewer nodes and less
@@ -152,7 +154,7 @@ impl Slot {
 
     fn live(&self, now: UnixMs) -> Option<&(Spot, Version)> {
         let live = self.extra.as_ref()?.live.as_deref();
-        live.filter(|(_, version)| now.0.saturating_sub(hlc::to_wall(*version).0) < LIVE_TTL_MS)
+        live.filter(|(_, version)| is_recent(*version, now))
     }
 
     fn motion(&self) -> Motion {
@@ -186,7 +188,7 @@ impl PositionIndex {
         let leaves =
             held().map(|(held, slot)| Leaf { bounds: held.motion().bounds, slot }).collect();
         let tree = RTree::bulk_load_with_params(leaves);
-        Self { slots, free: Vec::new(), by_id, tree }
+        Self { slots, free: Vec::new(), by_id, tree, unplaced: UnplacedMoves::default() }
     }
 
     pub fn len(&self) -> usize {
@@ -213,9 +215,9 @@ impl PositionIndex {
         self.move_leaf(slot, before, motion);
     }
 
-    /// Records a live position, if the object is indexed with an older one.
+    /// Records a live position, unless the object has a newer one.
     pub fn put_live(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
-        let Some(&slot) = self.by_id.get(id) else { return };
+        let Some(&slot) = self.by_id.get(id) else { return self.unplaced.put(id, spot, version) };
         let Some(Some(held)) = self.slots.get_mut(slot as usize) else { return };
         let Slot { at, moved, .. } = *held;
         let extra = held.extra.get_or_insert_with(|| Box::new(SlotExtra::plain(at, moved)));
@@ -238,9 +240,13 @@ impl PositionIndex {
         }
     }
 
-    /// Returns an object's live position, if that is newer than the persisted one.
+    /// Returns an object's live position. If the object is not indexed, that may be older than the
+    /// removal of its position.
     pub fn live(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)> {
-        self.at(*self.by_id.get(id)?)?.live(now).cloned()
+        match self.by_id.get(id) {
+            Some(slot) => self.at(*slot)?.live(now).cloned(),
+            None => self.unplaced.get(id, now).cloned(),
+        }
     }
 
     /// Returns what a live move needs to know of an object, unless it may have expired.
@@ -260,10 +266,14 @@ impl PositionIndex {
         self.by_id.insert(item.id.clone(), slot);
         let motion = Motion::stationary(item.at);
         self.tree.insert(Leaf { bounds: motion.bounds, slot });
+        let live = self.unplaced.take(&item.id);
         let new = Some(Slot::new(item, motion, None));
         match self.slots.get_mut(slot as usize) {
             Some(free) => *free = new,
             None => self.slots.push(new),
+        }
+        if let Some((id, (spot, version))) = live {
+            self.put_live(&id, &spot, version);
         }
     }
 
@@ -272,6 +282,9 @@ impl PositionIndex {
         if let Some(held) = self.slots.get_mut(slot as usize).and_then(Option::take) {
             self.tree.remove(&Leaf { bounds: held.motion().bounds, slot });
             self.free.push(slot);
+            if let Some(live) = held.extra.and_then(|extra| extra.live) {
+                self.unplaced.put(id, &live.0, live.1);
+            }
         }
     }
 
@@ -492,7 +505,8 @@ mod tests {
     #[test]
     fn live_positions_are_seen_only_on_request_and_only_while_newer_and_recent() {
         let (now, id): (_, ObjectId) = (UnixMs(1_000_000), "a".parse().unwrap());
-        let version = |ms: u64| Version { time: hlc::from_wall(UnixMs(now.0 + ms)), node: 1 };
+        let version =
+            |ms: u64| Version { time: crate::model::hlc::from_wall(UnixMs(now.0 + ms)), node: 1 };
         let at = |x| Position { x, y: 1.0 };
         let persisted = |x, moved| PlacedObject {
             id: id.clone(),

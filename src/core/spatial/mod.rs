@@ -12,6 +12,7 @@ mod merge;
 #[deny(missing_docs, reason = "part of the library API")]
 mod query;
 mod tree_search;
+mod unplaced;
 
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};

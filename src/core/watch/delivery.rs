@@ -15,6 +15,8 @@ use crate::{home::GroupName, state_machine::Now};
 
 /// The name in a `degraded` event while the node cannot tell which groups there are.
 const NETWORK: &str = "network";
+/// The name while the objects of a lost group are being adopted.
+const ADOPTION: &str = "adoption";
 /// The name for an object whose home cannot be looked up.
 const DIRECTORY: &str = "directory";
 /// The name for a geofence that cannot be read.
@@ -275,6 +277,7 @@ impl Watcher {
             missing.extend(names.into_iter().map(str::to_owned));
         }
         missing.extend((!self.topology.is_complete).then(|| NETWORK.to_owned()));
+        missing.extend(self.topology.is_adopting.then(|| ADOPTION.to_owned()));
         let geofence = watch.geofence.as_ref().filter(|it| it.is_unreadable);
         missing.extend(geofence.map(|_| GEOFENCE.to_owned()));
         let missing: Vec<_> = missing.into_iter().collect();

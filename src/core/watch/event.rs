@@ -58,6 +58,8 @@ pub struct Topology {
     /// Whether the node is in a group that is standalone or has joined its network. If not, there
     /// may be more groups.
     pub is_complete: bool,
+    /// Whether objects of a lost group may be in no group yet (network rule 13).
+    pub is_adopting: bool,
 }
 
 /// A client's request.

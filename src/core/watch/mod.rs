@@ -207,10 +207,15 @@ impl Watcher {
         if topology == self.topology {
             return;
         }
-        self.is_status_changed |= topology.is_complete != self.topology.is_complete;
-        self.topology = topology;
+        let before = std::mem::replace(&mut self.topology, topology);
+        let status = |it: &Topology| (it.is_complete, it.is_adopting);
+        self.is_status_changed |= status(&before) != status(&self.topology);
         let scopes: Vec<_> = self.scopes.states.keys().copied().collect();
-        scopes.into_iter().for_each(|scope| self.assign_groups(scope));
+        scopes.iter().for_each(|scope| self.assign_groups(*scope));
+        // The last adoptions may not have come through the feeds yet.
+        if before.is_adopting && !self.topology.is_adopting {
+            scopes.into_iter().for_each(|scope| self.resynchronise(scope));
+        }
     }
 
     fn on_response(&mut self, now: MonotonicUs, ticket: Ticket, response: Option<FeedResponse>) {

@@ -59,7 +59,7 @@ struct Harness {
 
 fn topology(groups: &[&str]) -> Topology {
     let groups = groups.iter().map(|group| ((*group).into(), Extent::everywhere())).collect();
-    Topology { world: World::plane(100.0, 100.0), groups, is_complete: true }
+    Topology { world: World::plane(100.0, 100.0), groups, is_complete: true, is_adopting: false }
 }
 
 fn at(x: f64) -> Position {

@@ -4,7 +4,7 @@ use super::{
     checksum::frame_checksum,
     handshake::{HandshakeSide, transcript},
 };
-use nomad_core::model::wire::WIRE_VERSION;
+use nomad_core::model::wire::ENCODING;
 use nomad_doubles::golden::check_bytes;
 use nomad_ports::peer_transport::Service;
 use nomad_proto::link::{Ended, Frame, Hello, Start};
@@ -12,7 +12,7 @@ use nomad_proto::link::{Ended, Frame, Hello, Start};
 #[test]
 fn handshake_transcripts_match() {
     let hello = |base: u8| Hello {
-        version: WIRE_VERSION.into(),
+        version: ENCODING.into(),
         version_min: u32::from(base + 6),
         network: format!("network-{base}"),
         node: vec![base + 1; 32],
@@ -26,14 +26,14 @@ fn handshake_transcripts_match() {
     let boot = Start { claim: 1, start: 2, count: 3, kept: 4, logged: 5, past: history };
     let signers = [(HandshakeSide::Opener, None), (HandshakeSide::Acceptor, Some(&boot))];
     let transcripts = signers.map(|signer| transcript(signer, &hello(0x10), &hello(0x20)));
-    check_bytes("link-transcript", WIRE_VERSION, transcripts);
+    check_bytes("link-transcript", ENCODING, transcripts);
 }
 
 #[test]
 fn frame_checksum_matches() {
     let body = b"body".as_slice().into();
     let frame = Frame { kind: 1, id: 2, service: 3, body, ..Frame::default() };
-    check_bytes("link-checksum", WIRE_VERSION, [frame_checksum(&frame).to_be_bytes()]);
+    check_bytes("link-checksum", ENCODING, [frame_checksum(&frame).to_be_bytes()]);
 }
 
 #[test]
@@ -51,5 +51,5 @@ fn service_numbers_match() {
         Service::Network,
         Service::NetworkMember,
     ];
-    check_bytes("link-services", WIRE_VERSION, services.map(|service| [service as u8]));
+    check_bytes("link-services", ENCODING, services.map(|service| [service as u8]));
 }

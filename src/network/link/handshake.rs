@@ -5,6 +5,8 @@
 //! replay, and the role prevents reflection. The handshake authenticates but does not encrypt: an
 //! attacker who can modify packets can take over an open link.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use libp2p_identity::{Keypair, ed25519::PublicKey};
 
 use nomad_core::{
@@ -68,6 +70,8 @@ pub(super) struct LinkIdentity {
     pub(super) network: String,
     pub(super) name: String,
     pub(super) process_nonce: u64,
+    /// The wire version that all nodes of the network are known to speak.
+    pub(super) required_version: AtomicU32,
 }
 
 impl LinkIdentity {
@@ -98,7 +102,13 @@ impl LinkIdentity {
         expected: Option<NodeId>,
     ) -> Result<NodeId, HandshakeError> {
         let unknown_peer = |text: String| Err(HandshakeError::UnknownPeer(text));
-        wire_version(hello)?;
+        let (theirs, required) = (wire_version(hello)?, self.required_version.load(Relaxed));
+        if theirs < required {
+            return unknown_peer(format!(
+                "it speaks wire version {theirs}, and the network has been upgraded to version \
+                 {required}; upgrade that node"
+            ));
+        }
         if hello.network != self.network {
             let (theirs, ours) = (sanitize(&hello.network), &self.network);
             return unknown_peer(format!(
@@ -241,7 +251,14 @@ mod tests {
         let key = Keypair::generate_ed25519();
         let public = key.public().try_into_ed25519().unwrap().to_bytes();
         let (network, name) = ("n".into(), String::new());
-        LinkIdentity { node: NodeId::from_key(public), key, network, name, process_nonce: 7 }
+        LinkIdentity {
+            node: NodeId::from_key(public),
+            key,
+            network,
+            name,
+            process_nonce: 7,
+            required_version: 0.into(),
+        }
     }
 
     #[test]

@@ -71,6 +71,7 @@ use self::{
 };
 use nomad_core::model::{
     log_limiter::LogLimiter, node_id::NodeId, time::MonotonicUs, trace::TraceContext,
+    wire::CommonVersion,
 };
 use nomad_ports::{
     BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, LinkDialer,
@@ -135,7 +136,14 @@ impl Links {
         let process_nonce = entropy.next_u64();
         let stop = CancellationToken::new();
         let inner = LinksInner {
-            own: LinkIdentity { node, key, network, name, process_nonce },
+            own: LinkIdentity {
+                node,
+                key,
+                network,
+                name,
+                process_nonce,
+                required_version: 0.into(),
+            },
             table: LinkTable::new(options.guests_max, sink),
             dispatcher: Dispatcher::default(),
             members: AtomicUsize::new(1),
@@ -291,6 +299,14 @@ impl PeerTransport for Links {
             Ok((link.node, await_response(asked, link.node, left).await?))
         }
         .boxed()
+    }
+
+    fn wire_version(&self, node: NodeId) -> Option<CommonVersion> {
+        self.inner.table.link(node)?.origin.wire_version.try_into().ok().map(CommonVersion)
+    }
+
+    fn require_wire_version(&self, version: CommonVersion) {
+        self.inner.own.required_version.store(version.0.into(), Relaxed);
     }
 
     fn link_stats(&self) -> Vec<LinkStats> {

@@ -26,7 +26,7 @@ use sha2::{Digest as _, Sha256};
 use super::{OverlayOptions, authentication::Authenticator, codec::PacketCodec};
 use nomad_core::{
     group::advert::OverlayResponse,
-    model::wire::{FIRST_NEGOTIATED, WIRE_VERSION, WireVersions},
+    model::wire::{ENCODING, FIRST_NEGOTIATED, WireVersions},
     overlay::{OverlayRequest, identity::identity},
 };
 
@@ -93,7 +93,7 @@ impl ProtocolNames {
     pub fn new(network: &str) -> Self {
         Self {
             identity: identity(network),
-            topic: IdentTopic::new(format!("nomad/{network}/{WIRE_VERSION}/groups")),
+            topic: IdentTopic::new(format!("nomad/{network}/{ENCODING}/groups")),
             network: network.to_owned(),
         }
     }
@@ -251,7 +251,7 @@ pub fn message_id(message: &[u8]) -> MessageId {
 fn gossip(names: &ProtocolNames) -> Result<Gossip, BuildError> {
     let mut config = gossipsub::ConfigBuilder::default();
     config
-        .protocol_id_prefix(format!("/nomad/{}/gossip/{WIRE_VERSION}", names.network))
+        .protocol_id_prefix(format!("/nomad/{}/gossip/{ENCODING}", names.network))
         .max_transmit_size(GOSSIP_BUFFER_BYTES_MAX)
         .max_transmit_size_for_topic(ANNOUNCEMENT_BYTES_MAX, names.topic.hash())
         .heartbeat_interval(HEARTBEAT)

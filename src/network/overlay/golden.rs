@@ -25,7 +25,7 @@ use nomad_core::{
         holder_message::{HolderRequest, HolderResponse, PublishedObject, Statement},
         remote_groups::MembershipProof,
     },
-    model::{node_id::NodeId, wire::WIRE_VERSION},
+    model::{node_id::NodeId, wire::ENCODING},
     overlay::OverlayRequest,
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_json, check_type, samples};
@@ -40,11 +40,11 @@ fn check_cbor<T: Serialize + DeserializeOwned + Send>(name: &str) {
         block_on(codec.read_request(&PROTOCOL, &mut bytes.as_slice())).unwrap();
         bytes
     });
-    check_bytes(name, WIRE_VERSION, encoded);
+    check_bytes(name, ENCODING, encoded);
 }
 
 fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
-    check_type(name, WIRE_VERSION, |message: T| {
+    check_type(name, ENCODING, |message: T| {
         let (packet, mut bytes) = (postcard::to_allocvec(&message).unwrap(), Vec::<u8>::new());
         block_on(PacketCodec.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
         bytes
@@ -78,7 +78,7 @@ fn holder_messages_match() {
 #[test]
 fn gossip_messages_match() {
     let encode = |announcement: Announcement| postcard::to_allocvec(&announcement).unwrap();
-    check_type("overlay-gossip", WIRE_VERSION, encode);
+    check_type("overlay-gossip", ENCODING, encode);
 }
 
 #[test]

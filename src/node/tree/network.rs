@@ -133,12 +133,15 @@ impl NetworkActors {
         let args = HomesArgs {
             own: own.clone(),
             router: storage.router.clone(),
+            store: node.store.clone(),
             groups: groups.clone(),
             holders: node.overlay.clone(),
+            publisher: storage.feed.publisher.clone(),
             overlay: node.overlay.clone(),
             cells: self.cells(),
             network: network.clone(),
             save_fork_loser: storage.save_fork_loser.clone(),
+            save_adoption: storage.save_adoption.clone(),
             status_cell: Arc::clone(&self.homes_status),
         };
         let (homes, spec) = worker::<HomesActor>(&node.system, "homes", NETWORK, args);

@@ -57,6 +57,9 @@ pub enum LossRefusal {
          there are"
     )]
     Unknown { group: GroupName },
+    /// There is no report on a group that is not lost.
+    #[error("no group {group} was declared lost; `nomad groups` lists the groups and their states")]
+    NotLost { group: GroupName },
 }
 
 impl ServiceCall {

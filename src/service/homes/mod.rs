@@ -38,8 +38,9 @@ use nomad_core::{
         object::{Object, ObjectId},
         position::ObjectPosition,
     },
+    network::slot::slot_of,
     outbox::{self, MergeOutcome},
-    register::{RegisterOutcome, Value, error::ReplicationError},
+    register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
     transaction::{Priority, WaitOutcome},
 };
 use nomad_ports::Holders;
@@ -238,6 +239,33 @@ impl HomePath {
     }
 }
 
+/// Returns the home that has responded, if it is another group.
+pub(super) fn remote_home(provenance: Option<Provenance>) -> Option<GroupName> {
+    provenance.filter(|provenance| provenance.source == Source::Home)?.home
+}
+
+/// Returns the outcome of a merge that has reached a home. Another group's failure is its own.
+pub(super) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -> MergeOutcome {
+    match (MergeOutcome::from(ended), remote) {
+        (MergeOutcome::NoQuorum | MergeOutcome::Busy | MergeOutcome::NotReady, Some(group)) => {
+            MergeOutcome::Stalled(group)
+        }
+        (end, _) => end,
+    }
+}
+
+/// Returns the outcome of a merge that has reached none.
+pub(super) fn failed_merge(error: &ServiceError) -> MergeOutcome {
+    let group = match error {
+        ServiceError::Home(
+            HomeError::GroupUnreachable { group } | HomeError::DirectoryUnreachable { group },
+        ) => Some(group),
+        ServiceError::Home(HomeError::Rebuilding { waits_for }) => waits_for.first(),
+        _ => None,
+    };
+    group.cloned().map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled)
+}
+
 /// Returns whether the outcome says that the object does not exist.
 fn is_missing(ended: &RegisterOutcome) -> bool {
     matches!(ended, RegisterOutcome::Read(None) | RegisterOutcome::Refused(WriteRefusal::Missing))
@@ -260,12 +288,11 @@ impl HomePath {
         };
         match (self.run(&"outbox".into(), cx, id, operation).await, retained) {
             (Ok((ended, provenance)), retained) => {
-                let end = MergeOutcome::from(ended);
-                if !matches!(end, MergeOutcome::Done) {
+                let home = remote_home(provenance);
+                let end = merge_outcome(ended, home.clone());
+                if end != MergeOutcome::Done {
                     return Ok(end);
                 }
-                let remote = provenance.filter(|provenance| provenance.source == Source::Home);
-                let home = remote.and_then(|provenance| provenance.home);
                 if let Some((id, Change::Move { spot, version: Some(version) })) = moved {
                     self.location_cache
                         .update_position(&id, ObjectPosition::new(&id, spot, version));
@@ -277,9 +304,35 @@ impl HomePath {
             (Err(ServiceError::Home(HomeError::Outdated)), Some(value)) => Err(value),
             (Err(error), _) => {
                 tracing::debug!(%id, %error, "merge of a fast write postponed: the request to the object's home failed");
-                Ok(MergeOutcome::NoQuorum)
+                Ok(failed_merge(&error))
             }
         }
+    }
+
+    /// Returns the group that a merge of the object is likely to need, if that does not respond: its
+    /// cached home or, for an object that was not found, the owner of its directory slot.
+    pub(super) fn unreachable_home(&self, id: &ObjectId, seen: &Value) -> Option<GroupName> {
+        let status = self.remote.get()?.network.status();
+        if status.unreachable.is_empty() || id.is_hidden() {
+            return None;
+        }
+        let table = status.table.as_ref().filter(|_| *seen == Value::Absent);
+        let owner = || Some(table?.owner(slot_of(id))?.group.clone());
+        self.location_cache.home(id).or_else(owner).filter(|it| status.unreachable.contains_key(it))
+    }
+
+    /// Returns whether a quorum of this group says that it is not the object's home.
+    pub(super) async fn is_elsewhere(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> bool {
+        self.federated_group(id).is_some()
+            && matches!(
+                self.router.run(from, cx, id, RegisterOp::Read).await,
+                Ok(RegisterOutcome::NotHome(_))
+            )
     }
 
     /// Returns a remote object without its value, if it was recently known to exist.

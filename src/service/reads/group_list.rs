@@ -104,11 +104,14 @@ impl ReadPath {
                 merge.resolve(&ids, known);
             }
         }
-        let read = async |id| (self.read_safe(from, cx, &id).await, id);
+        let read = async |id| match self.homes.is_elsewhere(from, cx, &id).await {
+            true => (Ok(None), id),
+            false => (self.read_safe(from, cx, &id).await.map(|(object, _)| object), id),
+        };
         let mut reads = stream::iter(merge.locked()).map(read).buffer_unordered(LOCKED_READS_MAX);
         while let Some((read, id)) = reads.next().await {
             // Without a quorum, the listed entry stands, as for a fast read.
-            if let Ok((object, _)) = read {
+            if let Ok(object) = read {
                 merge.resolve_locked(&id, object.map(|object| object.meta()));
             }
         }
@@ -188,9 +191,9 @@ impl ReadPath {
         };
         let now = self.system.clock.monotonic();
         let left = cx.deadline.map_or(limit, |at| Duration::from_micros(at.since(now)).min(limit));
-        let Ok(body) = codec::encode(codec::WIRE_VERSION, request) else { return (node, None) };
+        let Ok(body) = codec::encode(codec::ENCODING, request) else { return (node, None) };
         let asked = self.transport.ask(node, Service::Listing, cx.trace, body, left).await;
         let response = asked.map_err(|error| error.to_string());
-        (node, response.and_then(|bytes| codec::decode(codec::WIRE_VERSION, &bytes)).ok())
+        (node, response.and_then(|bytes| codec::decode(codec::ENCODING, &bytes)).ok())
     }
 }

@@ -65,7 +65,8 @@ impl WatchSources for GroupSources {
         groups.extend(
             own.map(|own| (own, known.own_extent.clone().unwrap_or_else(Extent::everywhere))),
         );
-        Topology { world: view.world, groups, is_complete }
+        let is_adopting = known.table.as_ref().is_some_and(|table| table.is_adopting());
+        Topology { world: view.world, groups, is_complete, is_adopting }
     }
 
     fn ask(

@@ -43,8 +43,9 @@ pub struct KnownGroup {
     /// Its latest advertisement. A missing or old one does not mean that the group is down.
     pub advert: Option<ReceivedAdvert>,
     /// The area in which it may have objects: its advertised extent plus its cell, which receives
-    /// new ones.
+    /// new ones. While it is unreachable, its last advertised extent counts.
     pub extent: Extent,
+    last_advertised: Option<Extent>,
 }
 
 /// A snapshot of the map.
@@ -100,10 +101,11 @@ impl KnownWorld {
     /// Builds a snapshot. It shares the cells with the `last` one if no site has changed.
     fn build(
         view: &View,
-        table: Option<Arc<NetworkTable>>,
+        network: &NetworkStatus,
         received: Vec<ReceivedAdvert>,
         last: &Self,
     ) -> Self {
+        let table = network.table.clone();
         let sites = sites(view, table.as_deref());
         let (cells, touched) = if sites == last.sites {
             (Arc::clone(&last.cells), Arc::clone(&last.touched))
@@ -119,16 +121,24 @@ impl KnownWorld {
             .collect();
         let live = table.iter().flat_map(|table| table.live_groups());
         let others = live.filter(|(group, _)| own.as_deref() != Some(&***group));
-        let extent_of = |group: &str, advert: Option<&ReceivedAdvert>| {
-            let reported = advert.filter(|received| received.advert.world == view.world);
-            let cell = touched.get(group).cloned().unwrap_or_default();
-            Some(cell.union(reported?.advert.extent.as_ref()?))
+        let advertised = |received: &ReceivedAdvert| {
+            received.advert.extent.clone().filter(|_| received.advert.world == view.world)
         };
-        let own_extent = own.as_ref().and_then(|own| extent_of(own, adverts.get(own)));
+        let with_cell = |group: &str, extent: &Extent| {
+            touched.get(group).cloned().unwrap_or_default().union(extent)
+        };
+        let own_extent =
+            own.as_ref().and_then(|own| Some(with_cell(own, &advertised(adverts.get(own)?)?)));
         let groups = others.map(|(group, _)| {
             let advert = adverts.remove(&**group);
-            let extent = extent_of(group, advert.as_ref()).unwrap_or_else(Extent::everywhere);
-            (Arc::clone(group), KnownGroup { advert, extent })
+            let last_advertised = match &advert {
+                Some(advert) => advertised(advert),
+                None => last.groups.get(group).and_then(|known| known.last_advertised.clone()),
+            };
+            let is_current = advert.is_some() || network.unreachable.contains_key(group);
+            let extent = last_advertised.as_ref().filter(|_| is_current);
+            let extent = extent.map_or_else(Extent::everywhere, |it| with_cell(group, it));
+            (Arc::clone(group), KnownGroup { advert, extent, last_advertised })
         });
         let groups = groups.collect();
         Self { table, cells, groups, own_extent, own, sites, touched }
@@ -188,7 +198,7 @@ impl WorldMap {
         {
             return Arc::clone(known);
         }
-        let known = KnownWorld::build(&view, network.table.clone(), (self.advert_source)(), known);
+        let known = KnownWorld::build(&view, &network, (self.advert_source)(), known);
         let known = Arc::new(known);
         *last = (now, Arc::clone(&known));
         known

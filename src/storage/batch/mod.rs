@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::{
     format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_METADATA, encode_object, expiry_key, object_key},
-    intents::IntentChanges,
+    locks::LockChanges,
     reader::StoreMetadata,
     records::register_key,
     spatial_index::PositionChanges,
@@ -71,8 +71,8 @@ pub struct StagedBatch {
     pub swept: u64,
     /// Updates of the spatial index, applied after the commit.
     pub position_changes: PositionChanges,
-    /// The same for the index of the intents.
-    pub intent_changes: IntentChanges,
+    /// The same for the index of the locks.
+    pub lock_changes: LockChanges,
     /// The batch's time if it removes a positioned object that was transferred away, or else zero.
     pub departed_at: UnixMs,
     /// The store's metadata after the commit.

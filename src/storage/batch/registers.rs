@@ -7,17 +7,17 @@ use bytes::Bytes;
 use super::BatchBuilder;
 use crate::{
     format::{encode_object, encode_version, expiry_key, object_key, tier_tag},
-    intents,
+    locks::LockKind,
     records::{self, RecordedValue, RegisterRecord, expiring_key, register_key, register_keys},
     table::RecordTable,
 };
 use nomad_core::{
     home::OwnershipPhase,
     model::{
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Tier},
         time::{Expiry, UnixSecs},
     },
-    register::{Register, Value, shard_of},
+    register::{History, Register, Value, shard_of},
 };
 use nomad_ports::object_store::{JobDone, RegisterJob, StoreError};
 
@@ -266,7 +266,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if before.had_position() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
             self.staged.departed_at = self.now;
         }
-        self.index_intent(id, &before, register.history.intent().map(|intent| intent.lock));
+        self.index_locks(id, &before, Some(&register.history));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
         self.observe(latest(&record));
         // Rewriting the same version does not count as a write of the object.
@@ -307,25 +307,28 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(())
     }
 
-    /// Updates the index of the intents.
-    fn index_intent(&mut self, id: &ObjectId, before: &Footprint, lock: Option<Version>) {
-        let is_same = match &before.record {
-            Some(record) => record.history.intent().map(|intent| intent.lock) == lock,
-            // A corrupt record may have had an intent.
-            None => before.record_len.is_none() && lock.is_none(),
-        };
-        if is_same {
-            return;
+    /// Updates the index of the locks. `history` is `None` for a register that is removed.
+    fn index_locks(&mut self, id: &ObjectId, before: &Footprint, history: Option<&History>) {
+        for kind in LockKind::ALL {
+            let number = history.and_then(|history| kind.number_in(history));
+            let is_same = match &before.record {
+                Some(record) => kind.number_in(&record.history) == number,
+                // A corrupt record may have had a lock.
+                None => before.record_len.is_none() && number.is_none(),
+            };
+            if is_same {
+                continue;
+            }
+            match number {
+                Some(number) => self.put(kind.key(id), encode_version(number).to_vec()),
+                None => self.remove(kind.key(id)),
+            }
+            self.staged.lock_changes.insert((kind, id.clone()), number);
         }
-        match lock {
-            Some(lock) => self.put(intents::key(id), encode_version(lock).to_vec()),
-            None => self.remove(intents::key(id)),
-        }
-        self.staged.intent_changes.insert(id.clone(), lock);
     }
 
     fn remove_register(&mut self, id: &ObjectId, before: Footprint) {
-        self.index_intent(id, &before, None);
+        self.index_locks(id, &before, None);
         if before.had_position() {
             self.staged.position_changes.insert(id.clone(), None);
         }

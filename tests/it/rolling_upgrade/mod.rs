@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 
 use self::load::Load;
 use crate::{
-    network_fixture::Network,
+    network_fixture::{Network, table},
     support::{
-        cluster::{CONVERGE_TIMEOUT, Cluster},
+        cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         node::current_binary,
         report, seed,
     },
 };
+use nomad_core::model::wire::{ENCODING, WIRE_VERSION};
 
 const GROUPS: usize = 2;
 const MEMBERS: usize = 3;
@@ -56,10 +57,24 @@ async fn upgrade_network(network: &mut Network, load: &Load) {
     load.wait_for_every_operation(&network.cluster).await;
     for group in network.root_first::<GROUPS>().await {
         for number in network.groups[group].nodes.clone() {
+            let version = &table(&network.http(group)).await["wireVersion"];
+            assert!(version.is_null() || *version == ENCODING, "{version} before the last upgrade");
             upgrade_node(&mut network.cluster, load, number).await;
             load.wait_for_every_operation(&network.cluster).await;
         }
     }
+}
+
+async fn assert_previous_release_is_refused(cluster: &mut Cluster, previous: &Path) {
+    for number in cluster.running() {
+        let http = cluster.node(number).http();
+        let is_recorded =
+            async || (table(&http).await["wireVersion"] == WIRE_VERSION).then_some(());
+        cluster.eventually("the table has the new version", CONVERGE_TIMEOUT, is_recorded).await;
+    }
+    let old = cluster.builder(Role::Peer).binary(previous).listening().await;
+    let is_refused = async || old.output().text().contains("upgrade that node").then_some(());
+    cluster.eventually("the old node learns why it is refused", CONVERGE_TIMEOUT, is_refused).await;
 }
 
 /// Goal: every kind of write succeeds in each mix of the two releases, and afterwards nothing that
@@ -79,4 +94,5 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     checks::wait_until_at_rest(&network).await;
     checks::assert_serves(&network, &model).await;
     network.cluster.assert_one_history();
+    assert_previous_release_is_refused(&mut network.cluster, &previous).await;
 }

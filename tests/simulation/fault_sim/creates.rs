@@ -8,15 +8,16 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     clients::{Clients, Response, list_all},
     setup::random_position,
+    vehicles::{SNAPSHOT_TIMEOUT, snapshot},
 };
 use crate::Machine;
 use nomad_core::{
-    model::{change::Condition, position::Spot},
+    model::{change::Condition, object::ObjectId, position::Spot},
     spatial::SpatialQuery,
     world::Position,
 };
@@ -127,6 +128,41 @@ impl Creates {
                 self.clients
                     .fail(format!("{what} at {} is called complete, but lacks {id}", machine.host));
             }
+        }
+    }
+
+    /// Checks a watch's snapshot. No object is being transferred for a client: it could arrive late.
+    pub async fn snapshot_at(&self, machine: &Machine) {
+        let watch = |node: Arc<Node>| async move {
+            timeout(SNAPSHOT_TIMEOUT, snapshot(&node, PREFIX)).await
+        };
+        let Some(Ok(Some(found))) = machine.call(watch).await else { return };
+        let found = found.into_iter().map(|(id, _)| id).collect();
+        if let Some(id) = self.acknowledged(&[Kind::Initial]).difference(&found).next() {
+            self.clients
+                .fail(format!("a snapshot at {} is called complete, but lacks {id}", machine.host));
+        }
+    }
+
+    /// Transfers some objects to a node's group, and so to one that is about to be lost.
+    pub async fn transfer_some(&self, machine: &Machine) {
+        let random = &self.clients.world.random;
+        let Some(to) = machine.group().map(|group| group.name.clone()) else { return };
+        let transfer = async |id: String| {
+            sleep(random.millis(0..1_000)).await;
+            let (id, to) = (ObjectId::parse(&id).unwrap(), to.as_str().into());
+            machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+        };
+        let ids = random.sample(self.acknowledged(&[Kind::Safe, Kind::Fast]), 6);
+        futures::future::join_all(ids.into_iter().map(transfer)).await;
+    }
+
+    /// Checks that a node which has left has no acknowledged write in its outbox.
+    pub fn check_none_stays_at(&self, machine: &Machine) {
+        if let Some(id) =
+            self.acknowledged(&[Kind::Fast]).iter().find(|id| machine.has_fast_write(id))
+        {
+            self.clients.fail(format!("{} has left with the fast write of {id}", machine.host));
         }
     }
 

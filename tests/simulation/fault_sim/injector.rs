@@ -1,20 +1,18 @@
-//! Injects faults in rounds, and plays the operator.
-//!
-//! No round destroys what the guarantees rest on: the majority of a group that goes on, or a change
-//! that a lost group has not published yet.
+//! Injects faults in rounds. None of them destroys anything.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{SETTLE_TIMEOUT, clients::Clients, creates::Creates, setup::random_position};
+use super::{clients::Clients, creates::Creates, setup::random_position};
 use crate::{Machine, Random, World, network::ALL_SIDES, until};
 use nomad_config::Config;
-use nomad_core::group::control::ControlRequest;
+use nomad_core::group::{control::ControlRequest, view::RoleState};
+use nomad_node::Node;
 
 /// The counts of the faults.
-pub const KINDS: [&str; 11] = [
+pub const KINDS: [&str; 14] = [
     "kill",
     "cold start",
     "partition",
@@ -26,16 +24,17 @@ pub const KINDS: [&str; 11] = [
     "group outage",
     "destroyed node",
     "adoption",
+    "return",
+    "long outage",
+    "backlog",
 ];
-/// The time in which all changes are published.
-const QUIET_TIME: Duration = Duration::from_secs(20);
 const NODES_MAX: usize = 30;
 
 pub struct Injector<'a> {
-    clients: &'a Clients,
-    creates: &'a Creates,
-    world: &'a World,
-    random: &'a Random,
+    pub(super) clients: &'a Clients,
+    pub(super) creates: &'a Creates,
+    pub(super) world: &'a World,
+    pub(super) random: &'a Random,
     config: Config,
 }
 
@@ -45,12 +44,19 @@ impl<'a> Injector<'a> {
     }
 
     /// Returns with all faults healed.
-    pub async fn run(self, duration: Duration) -> Result<(), String> {
+    pub async fn run(self, seed: u64, duration: Duration) -> Result<(), String> {
         let permanent_loss_after = self.random.millis(0..duration.as_millis() as u64);
         self.run_rounds(permanent_loss_after).await;
+        // The idle hour costs as much as ten seeds. It comes before a loss, which shows its effects.
+        match seed % 64 {
+            63 => self.idle_for_an_hour().await?,
+            n if n % 7 == 2 => self.stop_for_hours().await?,
+            n if n % 7 == 3 => self.build_backlog().await?,
+            _ => {}
+        }
         match self.random.below(4) {
+            n if n == 1 || seed % 64 == 63 => self.lose_group().await?,
             0 => self.destroy_node().await?,
-            1 => self.destroy_group().await?,
             _ => {}
         }
         self.run_rounds(duration - permanent_loss_after).await;
@@ -83,13 +89,13 @@ impl<'a> Injector<'a> {
         }
     }
 
-    fn report(&self, kind: &'static str, machines: &[Arc<Machine>]) {
+    pub(super) fn report(&self, kind: &'static str, machines: &[Arc<Machine>]) {
         let hosts: Vec<_> = machines.iter().map(|machine| machine.host.0).collect();
         tracing::warn!(?hosts, "fault: {kind}");
         self.clients.count(kind);
     }
 
-    fn pick_group(&self) -> (String, Vec<Arc<Machine>>) {
+    pub(super) fn pick_group(&self) -> (String, Vec<Arc<Machine>>) {
         self.random.sample(self.world.groups(), 1).pop().unwrap_or_default()
     }
 
@@ -174,11 +180,28 @@ impl<'a> Injector<'a> {
     /// Has a node leave its group. It joins one again when it is restarted.
     async fn leave(&self, machine: &Arc<Machine>) {
         tracing::warn!(host = %machine.host, "a node is told to leave");
-        if machine.control(ControlRequest::Leave).await {
+        let write = async |_| {
+            sleep(self.random.millis(0..300)).await;
+            if self.clients.has_joined(machine) {
+                self.creates.create_at(machine, false).await;
+            }
+        };
+        let leave = |node: Arc<Node>| async move {
+            sleep(Duration::from_millis(100)).await;
+            if !machine.control(ControlRequest::Leave).await {
+                return;
+            }
             self.clients.count("leave");
-        }
-        let has_left = || machine.group().is_none().then_some(()).ok_or_else(String::new);
-        let _ = until(Duration::from_secs(5), has_left).await;
+            let has_left = || {
+                let view = node.backend().service.view.load();
+                let is_idle = view.state == RoleState::Leaving && view.group().is_none();
+                is_idle.then_some(()).ok_or_else(String::new)
+            };
+            if until(Duration::from_secs(5), has_left).await.is_ok() {
+                self.creates.check_none_stays_at(machine);
+            }
+        };
+        tokio::join!(machine.call(leave), join_all((0..3).map(write)));
         self.restart("kill", std::slice::from_ref(machine)).await;
     }
 
@@ -201,61 +224,5 @@ impl<'a> Injector<'a> {
             machine.start().await;
             self.report("join", &[machine]);
         }
-    }
-
-    /// Waits until the network has settled, and the fast writes of the last faults have left their nodes.
-    async fn wait_until_quiet(&self, time: Duration) -> Result<(), String> {
-        until(SETTLE_TIMEOUT, || self.world.check_settled()).await?;
-        let has_writes =
-            |node: &nomad_node::Node| (node.backend().store_stats)().1.outbox_entries > 0;
-        until(SETTLE_TIMEOUT, || {
-            match self.world.running().iter().find(|it| it.read(has_writes) == Some(true)) {
-                Some(machine) => Err(format!("the outbox of {} is not empty", machine.host)),
-                None => Ok(()),
-            }
-        })
-        .await?;
-        sleep(time).await;
-        until(SETTLE_TIMEOUT, || self.world.check_settled()).await
-    }
-
-    async fn destroy_node(&self) -> Result<(), String> {
-        let paused = self.clients.pause().await;
-        self.wait_until_quiet(Duration::ZERO).await?;
-        let (_, mut members) = self.pick_group();
-        if members.len() < 3 {
-            return Ok(());
-        }
-        let victim = members.swap_remove(self.random.below(members.len()));
-        self.report("destroyed node", std::slice::from_ref(&victim));
-        victim.destroy();
-        drop(paused);
-        let name = victim.id().unwrap().to_string();
-        for _ in 0..10 {
-            sleep(self.random.millis(0..4_000)).await;
-            if members[0].control(ControlRequest::RemovePeer { name: name.clone() }).await {
-                break;
-            }
-        }
-        until(SETTLE_TIMEOUT, || self.world.check_settled()).await
-    }
-
-    async fn destroy_group(&self) -> Result<(), String> {
-        let paused = self.clients.pause().await;
-        self.wait_until_quiet(QUIET_TIME).await?;
-        let (name, members) = self.pick_group();
-        if self.world.running().len() < members.len() + 3 {
-            return Ok(());
-        }
-        self.report("adoption", &members);
-        members.iter().for_each(|machine| machine.destroy());
-        drop(paused);
-        for _ in 0..30 {
-            sleep(self.random.millis(0..4_000)).await;
-            if self.clients.pick().unwrap().adopt(&name).await {
-                return Ok(());
-            }
-        }
-        Err(format!("{name} cannot be declared lost"))
     }
 }

@@ -4,13 +4,20 @@ mod adoption;
 mod bank;
 mod clients;
 mod creates;
+mod fast_writes;
 mod injector;
 mod join;
 #[path = "../../support/linearizability.rs"]
 mod linearizability;
+mod losses;
+mod operations;
 mod registers;
+mod resends;
 mod restarts;
+mod scenario;
 mod setup;
+mod transfers;
+mod vehicles;
 mod visibility;
 mod watchers;
 
@@ -21,7 +28,7 @@ use rand::{TryRngCore as _, rngs::OsRng};
 
 use self::{
     bank::Bank, clients::Clients, creates::Creates, injector::Injector, registers::Registers,
-    watchers::Watchers,
+    vehicles::Vehicles, watchers::Watchers,
 };
 use crate::{World, network::Conditions, until};
 use nomad_ports::{
@@ -52,24 +59,27 @@ struct Summary {
 fn run_seed(seed: u64) -> Result<Summary, String> {
     let side_ms = [0.0, 4.0, 20.0, 80.0][seed as usize % 4];
     let conditions = Conditions { base_ms: 1.0, side_ms, jitter: 0.5, loss: 0.0 };
-    let main =
-        async |world: World| scenario(world.clone()).await.inspect_err(|_| print_messages(&world));
+    let main = async |world: World| {
+        scenario(seed, world.clone()).await.inspect_err(|_| print_messages(&world))
+    };
     let result = panic::catch_unwind(|| crate::run(seed, conditions, main));
     result.unwrap_or_else(|_| Err("it has panicked".to_owned()))
 }
 
-async fn scenario(world: World) -> Result<Summary, String> {
+async fn scenario(seed: u64, world: World) -> Result<Summary, String> {
     let config = setup::start_network(&world).await?;
     let clients = Clients::new(&world);
     let (registers, bank) = (Registers::start(&clients), Bank::start(&clients).await?);
     let (creates, watchers) = (Creates::start(&clients).await?, Watchers::start(&clients));
-    Injector::new(&clients, &creates, config).run(FAULTS_DURATION).await?;
+    let vehicles = Vehicles::start(&clients);
+    Injector::new(&clients, &creates, config).run(seed, FAULTS_DURATION).await?;
     clients.stop().await;
     clients.result()?;
     until(SETTLE_TIMEOUT, || world.check_settled()).await?;
     registers.check().await?;
     bank.check().await?;
     creates.check().await?;
+    vehicles.check().await?;
     watchers.check().await?;
     until(EVICTION_TIMEOUT, || check_evicted(&world)).await?;
     clients.result()?;

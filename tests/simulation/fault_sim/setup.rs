@@ -49,7 +49,7 @@ async fn start_at_once(world: &World, config: &Config, count: usize) {
     join_all(world.machines().into_iter().map(start)).await;
 }
 
-/// Starts a permanent super-peer for each group, and then the members at its site.
+/// Like [`start_at_sites`], at random sites.
 pub async fn start_in_order(
     world: &World,
     config: &Config,
@@ -57,12 +57,22 @@ pub async fn start_in_order(
     size: usize,
 ) -> Result<(), String> {
     let sites: Vec<_> = (0..groups).map(|_| random_position(&world.random)).collect();
-    for site in &sites {
+    start_at_sites(world, config, &sites, size).await
+}
+
+/// Starts a permanent super-peer for each group, and then the members at its site.
+pub async fn start_at_sites(
+    world: &World,
+    config: &Config,
+    sites: &[Position],
+    size: usize,
+) -> Result<(), String> {
+    for site in sites {
         world.add(config, *site, true, &world.machines()).start().await;
     }
     until(SETTLE_TIMEOUT, || world.check_settled()).await?;
     let founders = world.machines();
-    for site in sites.iter().cycle().take(groups * (size - 1)) {
+    for site in sites.iter().cycle().take(sites.len() * (size - 1)) {
         world.add(config, *site, false, &world.random.sample(founders.clone(), 2)).start().await;
     }
     Ok(())

@@ -5,6 +5,22 @@ from __future__ import annotations
 from typing import Any, NotRequired, TypeAlias, TypedDict
 
 
+class AdoptionItem(TypedDict):
+    cause: str
+    id: str
+    primary: NotRequired[str | None]
+    transaction: NotRequired[str | None]
+
+
+class AdoptionPage(TypedDict):
+    adopted: int
+    complete: bool
+    group: str
+    items: list[AdoptionItem]
+    lostSince: int
+    next: NotRequired[str | None]
+
+
 class AskedCircle(TypedDict):
     radius: float
     x: float
@@ -629,6 +645,7 @@ class Groups(TypedDict):
     network: NotRequired[str | None]
     root: NotRequired[str | None]
     version: int
+    wireVersion: NotRequired[int | None]
 
 
 class HolderItem(TypedDict):

@@ -37,7 +37,7 @@ use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 56] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 57] = [
     &compat::GET,
     &super::objects::OBJECT,
     &compat::PUT,
@@ -68,6 +68,7 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 56] = [
     &super::conflicts::LOST,
     &super::conflicts::LOST_ONE,
     &super::adopt::ADOPT,
+    &super::adoption_report::ADOPTION,
     &listing::PEER_LEDGER,
     &listing::OBJECT_LEDGER,
     &super::log_level::LOG_LEVEL,

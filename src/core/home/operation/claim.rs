@@ -6,13 +6,13 @@ use super::{
 };
 use crate::{
     home::{
-        GroupName, HomeEpoch, OwnershipChange,
-        event::{GroupRpcError, HomeEffect},
+        Adopted, GroupName, HomeEpoch, OwnershipChange,
+        event::{Adoption, FoundValue, GroupRpcError, HomeEffect},
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
     network::directory::{EntryOp, Homes, LISTED_CLAIMS_MAX},
-    register::{RegisterOp, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome, Value},
     transaction::TransactionStep,
 };
 
@@ -65,6 +65,7 @@ impl HomeOp {
             *group != cx.options.group
                 && !cx.is_gone(group)
                 && !cx.unreachable.is_backing_off(cx.now.monotonic, group)
+                && !self.skips(cx, group)
                 && cx.table().is_some_and(|table| table.can_host(group))
         };
         cx.env.cell_owner(at).filter(is_known)
@@ -239,12 +240,10 @@ impl HomeOp {
                 let is_mine = self.lookup_state.lost.is_some()
                     && state.ownership.epoch == self.lookup_state.claimed;
                 let adopted = state.ownership.adopted.filter(|_| is_mine);
-                if let Some(adopted) = adopted {
-                    let (id, taken) = (self.id.clone(), adopted.clone());
-                    cx.out.push(HomeEffect::Adopted { id, adopted: taken });
-                    self.adopted = Some(adopted);
+                match adopted {
+                    Some(adopted) => self.record_adoption(cx, adopted, &state.value),
+                    None => self.begin(cx),
                 }
-                self.begin(cx)
             }
             outcome
                 if matches!(self.kind, HomeOpKind::Object(_))
@@ -254,6 +253,31 @@ impl HomeOp {
             }
             _ => self.restart(cx),
         }
+    }
+
+    /// Adds the object to the report on its lost group, before the requested operation runs.
+    fn record_adoption(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        adopted: Adopted,
+        value: &Value,
+    ) -> Option<HomeOpResult> {
+        let state = &self.lookup_state;
+        let is_deleted =
+            adopted.epoch != HomeEpoch::NONE || state.deleted >= Some(state.highest().0);
+        let found = match value {
+            Value::Live(_) => FoundValue::Whole,
+            Value::Unrecoverable(_) => FoundValue::Pointer,
+            _ if is_deleted => FoundValue::Deleted,
+            _ => FoundValue::Nothing,
+        };
+        let lost = state.lost_group.clone().unwrap_or_else(|| adopted.group.clone());
+        let adoption = Adoption { id: self.id.clone(), lost, epoch: state.claimed, found };
+        self.adopted = Some(adopted);
+        self.transition(HomeOpState::RecordAdoption);
+        let ticket = self.ticket(cx);
+        cx.out.push(HomeEffect::Adopted { ticket, adoption });
+        None
     }
 
     /// The local register has refused a withdrawn epoch: revoke the claim, so that no other group

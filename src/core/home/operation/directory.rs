@@ -82,6 +82,15 @@ impl<'a> HomeOpContext<'a> {
 }
 
 impl HomeOp {
+    /// Returns whether this operation fails at once rather than ask a group that is down. A delivery
+    /// does, since it would take up one of the outbox's merges for seconds.
+    pub(super) fn skips(&self, cx: &HomeOpContext<'_>, group: &GroupName) -> bool {
+        matches!(&self.kind, HomeOpKind::Object(operation) if operation.is_delivery())
+            && *group != cx.options.group
+            && (cx.env.is_unreachable(group)
+                || cx.unreachable.keeps_failing(cx.now.monotonic, group, UNREACHABLE_US))
+    }
+
     /// Returns the owner of the object's slot, and the table floor for a request to it.
     fn route(&self, cx: &HomeOpContext<'_>) -> Result<(GroupName, TableVersion), HomeError> {
         let table = cx.table().ok_or(HomeError::NotJoined)?;
@@ -110,6 +119,10 @@ impl HomeOp {
             Ok(route) => route,
             Err(error) => return self.on_directory_failed(cx, Failure::transient(error), false),
         };
+        if self.skips(cx, &owner) {
+            let error = HomeError::DirectoryUnreachable { group: owner };
+            return self.on_directory_failed(cx, Failure { error, is_transient: false }, true);
+        }
         if cx.unreachable.is_backing_off(cx.now.monotonic, &owner) && self.may_search() {
             return self.search(cx, None);
         }
@@ -275,6 +288,7 @@ impl HomeOp {
             *group != cx.options.group
                 && !cx.is_gone(group)
                 && !cx.unreachable.is_backing_off(now, group)
+                && !self.skips(cx, group)
         });
         let deadline = self.deadline.min(now.plus_us(cx.options.response_timeout_us));
         for group in groups {

@@ -19,9 +19,10 @@ use crate::{
         known_peers::closest_among,
         overlay_read::REQUIRED_NODES,
     },
-    model::hlc,
+    model::{change::WriteRefusal, hlc},
     network::directory::{EntryOp, Homes},
     register::{RegisterOp, RegisterOutcome, Tombstone, Value},
+    transaction::{OperationRefusal, RefusalCause, StepOutcome, TransactionStep},
 };
 
 /// Index of the claim being queried, and whether this is the final pass. `None` outside such a
@@ -55,6 +56,14 @@ impl HomeOp {
         group: GroupName,
         refuse: Option<HomeEpoch>,
     ) -> Option<HomeOpResult> {
+        if self.skips(cx, &group) {
+            let cursor = match state {
+                HomeOpState::QueryGroup { at, is_last } => Some((at, is_last)),
+                _ => None,
+            };
+            self.is_cache_hit = false;
+            return self.on_no_response(cx, &group, cursor, GroupRpcError::NotDelivered);
+        }
         let is_own = group == cx.options.group;
         let operation = match (&self.kind, refuse) {
             (HomeOpKind::Object(operation), None) => operation.clone(),
@@ -123,6 +132,10 @@ impl HomeOp {
                 match refusal {
                     HomeError::NotReady | HomeError::NotJoined | HomeError::SlotMoving { .. } => {
                         self.retry_or_fail(cx, Failure::transient(refusal))
+                    }
+                    // The group has no quorum for the query.
+                    HomeError::Busy if cursor.is_some() => {
+                        self.fail(cx, HomeError::GroupUnreachable { group: group.clone() })
                     }
                     refusal => self.fail(cx, refusal),
                 }
@@ -242,7 +255,10 @@ impl HomeOp {
                     } else if self.is_outranked(cx, &theirs) {
                         return self.confirm_fork(cx, theirs, RivalState::Sealed);
                     }
-                    return self.restart(cx);
+                    // The target may have been the home for some time.
+                    let is_request = matches!(self.kind, HomeOpKind::Object(_));
+                    let looks_up = is_own && is_request && cursor.is_none() && self.attempts > 0;
+                    return if looks_up { self.lookup(cx) } else { self.restart(cx) };
                 };
                 if is_own {
                     let claim = HomeClaim { epoch: ownership.epoch, group: group.clone() };
@@ -398,7 +414,8 @@ impl HomeOp {
         if self.lookup_state.lost.is_some() {
             return self.claim(cx);
         }
-        if let Some(outcome) = operation.outcome_if_absent(&self.id) {
+        if let Some(outcome) = late_resend(cx, operation).or(operation.outcome_if_absent(&self.id))
+        {
             return Some(self.end(None, Ok(outcome)));
         }
         if let Some(value) = operation.incoming_value() {
@@ -423,6 +440,18 @@ impl HomeOp {
         }
         self.claim(cx)
     }
+}
+
+/// Refuses a resent transaction whose absent primary may have been lost with a group, together with
+/// the record of the first attempt (rule 6).
+fn late_resend(cx: &HomeOpContext<'_>, operation: &ObjectOp) -> Option<RegisterOutcome> {
+    let ObjectOp::Transaction(step) = operation else { return None };
+    let TransactionStep::Lock(request) = &**step else { return None };
+    let (sent_at, table) = (request.key()?.resend?.not_before, cx.table()?);
+    let cause = RefusalCause::Write(WriteRefusal::LateResend);
+    let refused = StepOutcome::Refused(OperationRefusal { index: 0, current: None, cause });
+    let mut losses = table.groups().keys().filter_map(|group| table.lost_at(group));
+    losses.any(|at| at >= sent_at).then(|| RegisterOutcome::Step(Box::new(refused)))
 }
 
 /// Returns whether a claim only stands for a group's import, and so is not stored.

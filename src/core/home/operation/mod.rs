@@ -123,10 +123,14 @@ enum HomeOpState {
     QueryGroup { at: usize, is_last: bool },
     /// The local register becoming the home.
     CommitClaim,
+    /// The record of an adoption.
+    RecordAdoption,
     /// A stage of an outgoing transfer.
     TransferOut(transfer_out::TransferStage),
     /// The local register's outcome for an incoming transfer.
     TransferIn { has_claimed: bool },
+    /// The holders storing a copy of an object that has arrived.
+    PublishArrival,
     /// The local register refusing a withdrawn epoch.
     Withdraw,
     /// Response of a transfer's source group, or the local release of its receipt.
@@ -346,6 +350,10 @@ impl HomeOp {
             (HomeOpState::TransferOut(stage), input) => self.on_transfer_input(cx, stage, input),
             (HomeOpState::TransferIn { has_claimed }, HomeOpInput::LocalRegister(outcome)) => {
                 self.on_arrival_checked(cx, has_claimed, outcome)
+            }
+            (HomeOpState::RecordAdoption, HomeOpInput::Persisted(_)) => self.begin(cx),
+            (HomeOpState::PublishArrival, HomeOpInput::Persisted(is_published)) => {
+                self.on_arrival_published(cx, is_published)
             }
             (HomeOpState::Withdraw, HomeOpInput::LocalRegister(outcome)) => {
                 self.on_withdrawn(cx, outcome)

@@ -3,12 +3,12 @@
 use super::{HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState};
 use crate::{
     home::{
-        HomeEpoch, OwnershipChange, OwnershipPhase, TransferReceipt,
-        event::GroupRpcError,
+        HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+        event::{GroupRpcError, HomeEffect},
         group_message::{GroupRequest, GroupResponse, HomeError},
         holder_message::HomeClaim,
     },
-    register::{RegisterOp, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome, Value},
 };
 
 impl HomeOp {
@@ -30,6 +30,7 @@ impl HomeOp {
             epoch: payload.next,
             value: payload.value.clone(),
             idempotency_records: payload.idempotency_records.clone(),
+            version_vector: payload.version_vector.clone(),
         };
         self.execute_local(
             cx,
@@ -64,7 +65,7 @@ impl HomeOp {
         let receipt = TransferReceipt { from: payload.from.group.clone(), epoch: payload.next };
         let next = payload.next;
         if state.ownership.receipts.contains(&receipt) {
-            return Some(HomeOpResult::TransferIn(GroupResponse::Installed));
+            return self.publish_arrival(cx, state);
         }
         // A group that is the home already cannot become it again: one of the two homes would have
         // to yield.
@@ -80,6 +81,33 @@ impl HomeOp {
         let is_fork =
             matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) && here > payload.from;
         if is_fork { self.refuse_arrival(cx) } else { self.claim_epoch(cx, next) }
+    }
+
+    /// Has the holders store a copy before the source may drop its own (home rule 4). An object that
+    /// has left again was published by its next home.
+    fn publish_arrival(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        state: Box<OwnershipState>,
+    ) -> Option<HomeOpResult> {
+        if state.value == Value::Absent || cx.faults().installs_unpublished {
+            return self.on_arrival_published(cx, true);
+        }
+        self.transition(HomeOpState::PublishArrival);
+        let (ticket, id) = (self.ticket(cx), self.id.clone());
+        cx.out.push(HomeEffect::Publish { ticket, id, state });
+        None
+    }
+
+    pub(super) fn on_arrival_published(
+        &mut self,
+        cx: &HomeOpContext<'_>,
+        is_published: bool,
+    ) -> Option<HomeOpResult> {
+        match is_published {
+            true => Some(HomeOpResult::TransferIn(GroupResponse::Installed)),
+            false => self.fail(cx, HomeError::Busy),
+        }
     }
 
     /// Queries the ownership state at the source group of the next receipt (home rule 8). If the

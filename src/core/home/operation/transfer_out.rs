@@ -231,7 +231,7 @@ impl HomeOp {
         state: OwnershipState,
     ) -> Option<HomeOpResult> {
         let own = cx.options.group.clone();
-        let OwnershipState { value, ownership, idempotency_records } = state;
+        let OwnershipState { value, ownership, idempotency_records, version_vector } = state;
         self.lookup_state.observe_local_top(ownership.top);
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
         let is_in_transfer = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
@@ -294,8 +294,14 @@ impl HomeOp {
             }
         };
         let from = HomeClaim { epoch: ownership.epoch, group: own };
-        let payload =
-            TransferPayload { id: self.id.clone(), from, next, value, idempotency_records };
+        let payload = TransferPayload {
+            id: self.id.clone(),
+            from,
+            next,
+            value,
+            idempotency_records,
+            version_vector,
+        };
         transfer.sealed = Some(SealedTransfer { to, at, payload });
         self.install(cx)
     }
@@ -309,12 +315,8 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        self.ask_group(
-            cx,
-            HomeOpState::TransferOut(TransferStage::Install),
-            to,
-            GroupRequest::Install(payload),
-        )
+        let request = GroupRequest::install(payload, cx.table().is_some_and(|it| it.is_upgraded()));
+        self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 
     /// Starts unsealing after the target refused or was lost. The object stays here unless another

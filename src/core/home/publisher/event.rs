@@ -83,6 +83,13 @@ pub enum PublisherEvent {
         /// The version that the round has decided, if that is known.
         committed: Option<Version>,
     },
+    /// This node has moved an object.
+    Moved {
+        id: ObjectId,
+        /// The version of its value.
+        committed: Version,
+        at: UnixMs,
+    },
     /// The members that are present, including this node.
     Members(Vec<NodeId>),
     /// Another member's [`PublisherEffect::ReportUptime`].

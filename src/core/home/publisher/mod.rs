@@ -10,6 +10,7 @@
 mod backlog;
 mod bandwidth;
 mod event;
+mod moves;
 mod queue;
 mod recent;
 mod record;
@@ -29,6 +30,7 @@ pub use self::{
 use self::{
     backlog::{BacklogSearches, LOOKBACK_MS},
     bandwidth::Bandwidth,
+    moves::{MOVE_DELAY_US, PendingMoves},
     queue::{COALESCE_US, PublishQueue},
     recent::RecentPublications,
     sweep::Sweep,
@@ -85,6 +87,7 @@ pub struct Publisher {
     /// The time of the last change that this node had stored before the restart, likewise.
     last_stored_at: Option<UnixMs>,
     queue: PublishQueue,
+    moves: PendingMoves,
     searches: BacklogSearches,
     recent: RecentPublications,
     sweep: Option<Sweep>,
@@ -122,6 +125,7 @@ impl StateMachine for Publisher {
         }
         self.bandwidth.refill(at);
         self.handle_event(now, event);
+        self.enqueue_moves(at);
         self.begin_handoff(at);
         self.begin_recent_handoffs(at);
         while let Some(search) = self.searches.begin(at, self.has_spare_capacity()) {
@@ -141,6 +145,7 @@ impl StateMachine for Publisher {
     fn next_due(&self) -> Option<MonotonicUs> {
         let timers = [
             self.changes_due(),
+            self.moves_due(),
             self.sweep_batch_due(),
             self.large_due(),
             self.sweep_at.filter(|_| self.sweep.is_none()),
@@ -171,6 +176,7 @@ impl Publisher {
             restored: checkpoint.filter(|checkpoint| checkpoint.mode == mode),
             last_stored_at: (last_stored.time > 0).then(|| hlc::to_wall(last_stored)),
             queue: PublishQueue::default(),
+            moves: PendingMoves::default(),
             searches: BacklogSearches::default(),
             recent: RecentPublications::default(),
             sweep: None,
@@ -193,7 +199,8 @@ impl Publisher {
     }
 
     pub fn stats(&self) -> PublisherStats {
-        let (waiting, oldest) = (self.queue.len() as u64, self.queue.oldest());
+        let waiting = (self.queue.len() + self.moves.len()) as u64;
+        let oldest = self.queue.oldest().into_iter().chain(self.moves.oldest()).min();
         PublisherStats { waiting, oldest, ..self.stats }
     }
 
@@ -202,6 +209,12 @@ impl Publisher {
         match event {
             PublisherEvent::Group(group) => self.on_group(now, group),
             PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
+            PublisherEvent::Moved { id, committed, at: moved_at } if self.group.is_some() => {
+                if !self.moves.push(at, id, committed, moved_at) {
+                    self.sweep_at = Some(at);
+                }
+                self.on_progress(at);
+            }
             PublisherEvent::Members(members) if self.group.is_some() => {
                 let new = self.searches.on_members(at, now.wall, members);
                 let uptime_us = at.since(self.started.unwrap_or(at));
@@ -247,7 +260,7 @@ impl Publisher {
             PublisherEvent::Cleaned { next } => {
                 self.out.push(PublisherEffect::Cleanup { after: next });
             }
-            PublisherEvent::Members(_) | PublisherEvent::Tick => {}
+            PublisherEvent::Moved { .. } | PublisherEvent::Members(_) | PublisherEvent::Tick => {}
         }
     }
 
@@ -265,6 +278,22 @@ impl Publisher {
             self.sweep_at = Some(now);
         }
         self.on_progress(now);
+    }
+
+    fn moves_due(&self) -> Option<MonotonicUs> {
+        Some(self.moves.oldest().filter(|_| self.has_spare_capacity())?.plus_us(MOVE_DELAY_US))
+    }
+
+    /// Queues the moves that are due, and those that soon are, so that they share a batch.
+    fn enqueue_moves(&mut self, now: MonotonicUs) {
+        if self.moves_due().is_none_or(|due| due > now) {
+            return;
+        }
+        while self.has_spare_capacity()
+            && let Some((since, at, task)) = self.moves.pop(now.plus_us(COALESCE_US))
+        {
+            self.queue.push(since, task, Some(at));
+        }
     }
 
     fn on_result(&mut self, now: Now, id: ObjectId, result: PublishResult) {
@@ -301,7 +330,7 @@ impl Publisher {
         let before = std::mem::replace(&mut self.group, group.clone());
         let Some(group) = group else {
             (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
-            self.recent = RecentPublications::default();
+            (self.recent, self.moves) = Default::default();
             return self.searches.clear();
         };
         let is_whole = group.is_published && !group.is_draining;
@@ -504,13 +533,13 @@ impl Publisher {
         }
         let Some(group) = self.group.as_ref().filter(|group| !group.is_draining) else { return };
         let unpublished =
-            self.queue.oldest_change().into_iter().chain(self.searches.oldest_change());
+            [self.queue.oldest_change(), self.moves.oldest_change(), self.searches.oldest_change()];
         // A restart would forget the handoff that a group that is alone relies on.
         let wait_us = self.sweep_at.filter(|_| !self.is_alone()).map_or(0, |due| due.since(at));
         self.out.push(PublisherEffect::Checkpoint(PublishCheckpoint {
             group: group.name.clone(),
             mode: self.mode,
-            watermark: unpublished.fold(round_start(now), UnixMs::min),
+            watermark: unpublished.into_iter().flatten().fold(round_start(now), UnixMs::min),
             sweep_at: UnixMs(now.wall.0.saturating_add(wait_us / 1_000)),
             sweep: self.sweep.as_ref().map(Sweep::cursor),
         }));

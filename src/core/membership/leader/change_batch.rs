@@ -294,6 +294,7 @@ impl Membership {
         let mut tags: BTreeSet<_> = table.entries.keys().map(NodeId::tag).collect();
         let is_eligible = |node: &NodeId| {
             !table.entries.contains_key(node)
+                && !self.is_too_old(node)
                 && !self.log.voters.contains(node)
                 && !self.log.learners.contains(node)
         };

@@ -109,7 +109,7 @@ impl Membership {
 
     /// Forces a change that waits for nodes that will not return: those that report their
     /// incarnation void, and unreachable ones whose lease has expired. Live members are always
-    /// awaited.
+    /// awaited. A join that blocks objects is abandoned much earlier.
     pub(in crate::membership) fn run_force(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
         let grace_us = self.config.quorum_loss_grace_us;
@@ -122,19 +122,28 @@ impl Membership {
         // A previous leader may have reached other members.
         let since = change.since.max(lead.since);
         let out_of_lease = self.expired_leases(table);
+        let silent_us = |node: NodeId| {
+            now.since(self.detector.reached_at(node, now).unwrap_or(since).max(since))
+        };
         let is_gone = |node: &NodeId| {
             let Some(entry) = table.entries.get(node).filter(|_| *node != this) else {
                 return false;
             };
-            let reached = self.detector.reached_at(*node, now).unwrap_or(since);
-            let is_silent = now.since(reached.max(since)) >= grace_us;
+            let is_silent = silent_us(*node) >= grace_us;
             lead.void.contains(&(*node, entry.incarnation))
                 || out_of_lease.contains(node)
                 || is_silent && self.config.faults().force_out_lease_holders
         };
         let lost: BTreeSet<_> = configuration.participants().into_iter().filter(is_gone).collect();
         let stays = configuration.members.contains(&this) || configuration.members.is_subset(&lost);
-        if stays && configuration.needs_force(&lost) {
+        let is_suspect =
+            |node: &NodeId| *node != this && silent_us(*node) >= self.config.suspect_after_us;
+        let suspects = configuration.participants().into_iter().filter(is_suspect).collect();
+        // Every round needs a majority of the old replicas, so a joiner's lease does not matter.
+        let joiners = configuration.joiners_to_abandon(&suspects);
+        let joiners = joiners.filter(|_| configuration.members.contains(&this));
+        if let Some(lost) = (stays && configuration.needs_force(&lost)).then_some(lost).or(joiners)
+        {
             let epoch = configuration.epoch;
             self.propose_change(TableCommand::Force { epoch, lost, by: this });
         }

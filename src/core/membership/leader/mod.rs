@@ -5,6 +5,7 @@ pub(crate) mod change_batch;
 pub(crate) mod federation;
 pub(crate) mod group_merge;
 pub(crate) mod joint_change;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -193,6 +194,7 @@ impl Membership {
         self.mark_unreachable(&table);
         self.run_federation(&table);
         self.run_change(&table);
+        self.run_upgrade(&table);
         self.run_admin(&table);
         self.run_transfer_target(&table);
         self.run_membership_change(&table);

@@ -624,3 +624,23 @@ fn member_is_not_forced_out_while_unmarking() {
         assert!(!forces(&harness.wait(100 * S)));
     }
 }
+
+#[test]
+fn wire_version_rises_once_every_member_speaks_it_and_then_older_nodes_are_refused() {
+    use crate::model::wire::CommonVersion;
+
+    let mut harness = Harness::new(1, &[1, 2, 3]);
+    let old =
+        harness.log.table.as_deref().unwrap().clone().with_wire_version(CommonVersion::OLDEST);
+    let (epoch, version) = (old.epoch(), CommonVersion::NEWEST);
+    harness.log.table = Some(old.into());
+    harness.step(MembershipEvent::LogChanged(harness.log.clone()));
+    for (n, spoken) in [(2, version), (3, CommonVersion::OLDEST), (4, CommonVersion::OLDEST)] {
+        assert_eq!(proposal(&harness.step(MembershipEvent::Negotiated(node(n), spoken))), None);
+    }
+    let effects = harness.step(MembershipEvent::Negotiated(node(3), version));
+    assert_eq!(proposal(&effects).unwrap().1, TableCommand::RaiseWireVersion { epoch, version });
+    harness.apply(&effects);
+    let effects = harness.receive(4, join(4));
+    assert!(matches!(reply(&effects), Some(MembershipResponse::Refused(_))), "{effects:?}");
+}

@@ -9,6 +9,7 @@ use crate::{
         table::{MemberEntry, TableCommand},
     },
     membership::*,
+    model::wire::CommonVersion,
     world::Position,
 };
 
@@ -79,7 +80,8 @@ impl Harness {
     /// Node `this` in a group led by node 1, with a link to node 1.
     fn member(this: u8, members: &[u8], permanent: bool) -> Self {
         let mut table =
-            GroupTable::found(GROUP.into(), member_entry(1, permanent), config().settings, 5);
+            GroupTable::found(GROUP.into(), member_entry(1, permanent), config().settings, 5)
+                .with_wire_version(CommonVersion::NEWEST);
         let others = members.iter().filter(|n| **n != 1);
         let add: Vec<_> = others.map(|n| member_entry(*n, false)).collect();
         if !add.is_empty() {

@@ -9,6 +9,7 @@ use crate::{
         table::{Applied, MemberEntry, TableCommand},
     },
     membership::*,
+    model::wire::CommonVersion,
     position::{PositionEvent, PositionOptions, PositionUpdater},
     world::{Position, World},
 };
@@ -73,8 +74,9 @@ impl Harness {
     /// Node `this` in a group of `members` led by node 1. Each node's incarnation equals its
     /// number.
     pub(in crate::membership) fn new(this: u8, members: &[u8]) -> Self {
-        let mut table =
-            GroupTable::found(GROUP.into(), member_entry(1), settings(), 5).with_world(WORLD);
+        let mut table = GroupTable::found(GROUP.into(), member_entry(1), settings(), 5)
+            .with_world(WORLD)
+            .with_wire_version(CommonVersion::NEWEST);
         let add = members.iter().filter(|n| **n != 1).map(|n| member_entry(*n)).collect();
         table.apply(&TableCommand::Change { add, remove: Vec::new() });
         table.apply(&TableCommand::Acknowledge { node: node(1), epoch: 2 });

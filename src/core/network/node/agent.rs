@@ -10,6 +10,7 @@ use super::{
     joining::Joining,
     scan_job::{Goal, Lane, ScanJobs},
     takeover::TAKEOVER_TIMEOUT_US,
+    upgrade::Upgrade,
 };
 use crate::{
     home::GroupName,
@@ -48,6 +49,7 @@ pub(super) struct Agent {
     release_at: Option<MonotonicUs>,
     pub joining: Joining,
     pub scans: ScanJobs,
+    pub upgrade: Upgrade,
 }
 
 impl Step<'_> {
@@ -86,6 +88,8 @@ impl Step<'_> {
         };
         self.raise_floor(agent, table, entry);
         let report = entry.and_then(|entry| self.run_report(agent, table, entry));
+        let is_counted = entry.is_some() || self.count_objects(agent, table);
+        let upgrade = self.run_upgrade(agent, table);
         let handover = entry.and_then(|entry| self.run_handover(agent, entry));
         let cleanup =
             entry.filter(|entry| entry.state == EntryState::Active && !entry.is_draining());
@@ -95,9 +99,10 @@ impl Step<'_> {
         let end = (facts.is_drained && entry.is_none_or(is_free)).then_some(NetworkCommand::End);
         let command = (self.renewal(agent, table))
             .or(end)
-            .or_else(|| self.description(agent, table, entry).filter(|_| is_prepared))
+            .or_else(|| self.description(agent, table, entry).filter(|_| is_prepared && is_counted))
             .or(handover)
-            .or(report);
+            .or(report)
+            .or(upgrade);
         let command = command.map(|it| (table.root().clone(), it));
         // Another group has a meeting only if the root has left, and so takes no more commands.
         let next =
@@ -105,6 +110,15 @@ impl Step<'_> {
         if let Some((to, command)) = next {
             self.send_command(agent, table, to, command);
         }
+    }
+
+    /// Finds out whether this unlisted group has objects. Returns whether it may ask to be listed.
+    fn count_objects(&mut self, agent: &mut Agent, table: &NetworkTable) -> bool {
+        // Without a floor the group cannot become a home, so what the scan finds is final.
+        let can_tell = table.is_upgraded() && self.facts().floor.is_none();
+        let is_done = self.run_scan(agent, Lane::Report, can_tell.then_some(Goal::Emptiness));
+        agent.scans.is_empty &= can_tell;
+        !table.is_upgraded() || self.facts().wire_version.is_newest() && (is_done || !can_tell)
     }
 
     /// Returns whether the group durably acts on no table before `version`.
@@ -119,7 +133,8 @@ impl Step<'_> {
             let fence = fence.filter(|_| !self.node.options.faults().source_keeps_serving);
             let import = match entry.state {
                 EntryState::Importing { since } => Some(since),
-                _ => None,
+                // It had nothing to import.
+                _ => self.facts().floor.is_none().then(|| table.version()),
             };
             fence.max(import).max(table.header.rebuild.filter(|_| entry.must_report))
         });
@@ -204,10 +219,13 @@ impl Step<'_> {
         let is_due = is_newest
             && !listed.is_some_and(|listed| listed.is_close_to(&info, &facts.info.members))
             && (is_urgent || self.is_due(agent.describe_at));
-        is_due.then(|| NetworkCommand::Describe {
-            info,
-            epoch: facts.epoch,
-            former: if listed.is_none() { self.former_groups(agent) } else { Vec::new() },
+        is_due.then(|| {
+            let former = if listed.is_none() { self.former_groups(agent) } else { Vec::new() };
+            let (epoch, is_empty) = (facts.epoch, agent.scans.is_empty);
+            match entry.is_none() && table.is_upgraded() {
+                true => NetworkCommand::Enlist { info, epoch, former, is_empty },
+                false => NetworkCommand::Describe { info, epoch, former },
+            }
         })
     }
 
@@ -234,7 +252,7 @@ impl Step<'_> {
         }
         let mut timeout_us = RESPONSE_TIMEOUT_US;
         match command {
-            NetworkCommand::Describe { .. } => {
+            NetworkCommand::Describe { .. } | NetworkCommand::Enlist { .. } => {
                 agent.has_described = true;
                 agent.describe_at = self.now.monotonic.plus_us(DESCRIBE_INTERVAL_US);
             }

@@ -115,8 +115,12 @@ impl Step<'_> {
 
     fn found(&mut self, agent: &mut Agent, former: Vec<(GroupName, FormerState)>) {
         let (facts, own) = (self.facts(), self.own().clone());
-        let first =
+        let mut first =
             NetworkTable::found(NetworkId(self.now.entropy), own.clone(), facts.info.clone());
+        // A group that is only named may run an older release.
+        if former.iter().all(|(_, state)| *state != FormerState::Named) {
+            first.header.wire_version = facts.wire_version;
+        }
         let mut draft = TableDraft::new(&first, self.node.options.faults());
         let info = facts.info.clone();
         if draft
@@ -213,7 +217,9 @@ impl Step<'_> {
                 return Some((own, NetworkCommand::Weigh { objects }));
             }
         }
-        if other.header.rank() < table.header.rank() {
+        // A root cannot read a table of a later wire version, and refuses one of an earlier one.
+        let is_same_version = other.header.wire_version == table.header.wire_version;
+        if other.header.rank() < table.header.rank() || !is_same_version {
             return None;
         }
         if !table.header.is_yielding {

@@ -9,6 +9,7 @@
 //! | `agent` | the super-peer | does what the table asks of its group |
 //! | `joining` | the super-peer | finds or founds a network, and merges it with others |
 //! | `scan_job` | the super-peer | reads all members' stores, and sends the result on |
+//! | `upgrade` | the root's super-peer | raises the table's wire version |
 //!
 //! Invariant: all progress is in the table, the group's configuration and the registers. Any part
 //! may stop between two steps, and another node takes the work up.
@@ -20,6 +21,7 @@ mod joining;
 mod root;
 mod scan_job;
 mod takeover;
+mod upgrade;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -125,6 +127,7 @@ enum Purpose {
     Scan(ScanStep),
     /// A page of this node's store, for another member or for this one.
     ServeScan(Caller),
+    WireVersion(GroupName),
     Ignore,
 }
 
@@ -262,6 +265,9 @@ impl<'a> Step<'a> {
                 self.out.push(NetworkEffect::Scan { ticket, request });
             }
             NetworkRequest::Scan(_) => self.respond(caller, NetworkResponse::Scanned(None)),
+            NetworkRequest::WireVersion => {
+                self.respond(caller, NetworkResponse::WireVersion(self.facts().wire_version));
+            }
         }
     }
 
@@ -285,6 +291,9 @@ impl<'a> Step<'a> {
             }
             (Purpose::ReadTable, Completion::Register(outcome)) => self.on_table_read(outcome),
             (Purpose::Scan(step), completion) => self.on_scan_input(step, completion),
+            (Purpose::WireVersion(group), Completion::Network(response)) => {
+                self.on_wire_version(group, &response);
+            }
             (Purpose::ServeScan(caller), Completion::Page(page)) => {
                 self.respond(caller, NetworkResponse::Scanned(page));
             }

@@ -35,6 +35,8 @@ use crate::{
 
 /// Maximum number of a job's concurrent requests about entries.
 const IN_FLIGHT_MAX: usize = 32;
+/// After this many scans without all members, a group counts as having objects.
+const EMPTINESS_RETRIES_MAX: u32 = 6;
 /// Timeout of the resolution of one fork.
 const FORK_TIMEOUT_US: u64 = 10_000_000;
 
@@ -50,6 +52,8 @@ pub(super) enum Lane {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Goal {
     FormerGroups,
+    /// Find out whether any member has an object.
+    Emptiness,
     Import(TableVersion),
     Rebuild(TableVersion),
     /// Every member has had the objects of this many lost groups adopted.
@@ -66,6 +70,8 @@ pub(super) enum Goal {
 pub(super) struct ScanJobs {
     jobs: BTreeMap<Lane, ScanJob>,
     pub former: BTreeMap<GroupName, FormerState>,
+    /// The result of [`Goal::Emptiness`].
+    pub is_empty: bool,
     /// Hashes of the entries that the target of the handover in progress has.
     copied: (TableVersion, BTreeSet<u64>),
 }
@@ -124,7 +130,7 @@ impl Goal {
         let lost = table.groups().keys().filter(|group| table.lost_at(group).is_some());
         let homes = |slots| vec![ScanKind::Homes { slots, lost: lost.cloned().collect() }];
         match self {
-            Self::FormerGroups | Self::Import(_) => homes(vec![SlotRange::ALL]),
+            Self::FormerGroups | Self::Emptiness | Self::Import(_) => homes(vec![SlotRange::ALL]),
             Self::Rebuild(_) => {
                 let owned = table.live_groups().flat_map(|(_, entry)| &entry.slots);
                 homes(owned.filter(|slots| slots.is_rebuilding).map(|slots| slots.range).collect())
@@ -202,6 +208,20 @@ impl Step<'_> {
     fn merge_pages(&self, scans: &mut ScanJobs, job: &mut ScanJob, table: Option<&NetworkTable>) {
         let pages = mem::take(&mut job.pages);
         let missing = pages.iter().filter(|page| page.is_none()).count();
+        if job.goal == Goal::Emptiness {
+            // A member that is still installing the configuration responds to a retry.
+            if missing > 0 && job.failures < EMPTINESS_RETRIES_MAX {
+                return self.retry_later(job);
+            }
+            let mut items = pages.iter().flatten().flat_map(|page| &page.items);
+            let has_claim = items.any(|item| !item.entry.homes.claims.is_empty());
+            scans.is_empty = missing == 0 && !has_claim || self.node.options.faults().skips_import;
+            job.after = pages.iter().flatten().filter_map(|page| page.next.clone()).min();
+            if !scans.is_empty || job.after.is_none() {
+                job.kinds.clear();
+            }
+            return;
+        }
         let replicas = pages.len().min(self.facts().info.replication_factor as usize);
         // A granted claim is on a majority of its replicas, but a single one can revive a create.
         let needs_all = matches!(job.goal, Goal::Import(_) | Goal::Rebuild(_) | Goal::Adoption(_));

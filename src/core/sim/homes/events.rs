@@ -4,6 +4,7 @@ use rand::Rng;
 
 use super::{
     Group, MEMBERS, S, World, WorldEvent,
+    overlay::HOLDERS,
     register::{AtomicRegister, GroupRules},
 };
 use crate::{
@@ -133,6 +134,16 @@ impl World {
         self.oracle.on_register_changed(id, operation, &before, register);
         let register = register.clone();
         self.check_adoption(id, operation, &before, &register);
+        if let RegisterOp::ChangeOwnership(OwnershipChange::Leave { of, next, .. }) = operation
+            && of == next
+            && before.value != register.value
+            // Copies expire, and the holders follow the winner of a fork.
+            && !self.plan.is_long
+            && !self.oracle.counts_forks
+        {
+            let has_copy = self.is_published(id, *next, &before.value);
+            assert!(has_copy, "{id}: the transfer has left no copy outside its target");
+        }
         if before.value != register.value && register.is_home() {
             self.publish_soon(n, id);
         }
@@ -238,11 +249,24 @@ impl World {
             }
             HomeEffect::PersistLoser { ticket, id, value, .. } => {
                 self.oracle.record_retained(&id, &value);
-                let event = HomeEvent::LoserPersisted { ticket, is_persisted: true };
+                let event = HomeEvent::Persisted { ticket, is_persisted: true };
                 self.deliver(of.group, of.group, SimEvent::Coordinator { to: of, event });
             }
+            HomeEffect::Publish { ticket, id, state } => {
+                let is_persisted = !self.rng.random_bool(self.loss());
+                if is_persisted {
+                    let record = self.record_of(of.group, &id, state.ownership.epoch, &state.value);
+                    (0..HOLDERS).for_each(|holder| self.store_copy(holder, record.clone()));
+                }
+                let (at, event) =
+                    (self.now + self.delay(), HomeEvent::Persisted { ticket, is_persisted });
+                self.schedule(at, SimEvent::Coordinator { to: of, event });
+            }
             HomeEffect::Yielded { .. } => self.oracle.forks += 1,
-            HomeEffect::Adopted { .. } => {}
+            HomeEffect::Adopted { ticket, .. } => {
+                let event = HomeEvent::Persisted { ticket, is_persisted: true };
+                self.schedule(self.now, SimEvent::Coordinator { to: of, event });
+            }
             HomeEffect::Complete { op, outcome } => self.on_complete(op, &outcome),
             HomeEffect::Respond { op, response } => {
                 let Some(by) = self.group_requests.remove(&op) else { return };

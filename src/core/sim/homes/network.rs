@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     home::{GroupName, Ownership, holder_message::Signed},
+    model::wire::CommonVersion,
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
     network::{
         FloorChange,
@@ -62,6 +63,13 @@ fn node_id(group: usize, member: usize) -> NodeId {
 }
 
 impl World {
+    /// In one run of four, the groups are upgraded one after another.
+    fn wire_version(&self, n: usize) -> CommonVersion {
+        let step = if self.plan.is_long { 6 * HOUR } else { 2 * S };
+        let is_old = self.seed % 4 == 3 && !self.is_healed && self.now < (n as u64 + 1) * step;
+        if is_old { CommonVersion::OLDEST } else { CommonVersion::NEWEST }
+    }
+
     fn network_env(&self, n: usize) -> Env {
         let group = &self.groups[n];
         let info = GroupInfo {
@@ -85,6 +93,7 @@ impl World {
             floor: group.table_floor,
             is_unpublished: !group.is_published,
             is_drained: group.is_drained,
+            wire_version: self.wire_version(n),
         };
         let advertised = self.advertised(n).map(|it| (it.name.clone(), !it.is_published));
         let objects = group.registers.keys().filter(|id| !id.is_hidden()).count() as u64;

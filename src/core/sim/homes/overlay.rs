@@ -50,14 +50,7 @@ impl World {
             let later = WorldEvent::Publish { group: n, id, is_regular: false };
             return self.schedule(at, SimEvent::World(later));
         }
-        let version = register.value.version().unwrap_or_default();
-        let copy = match &register.value {
-            Value::Live(object) => PublishedValue::Whole(object.clone()),
-            _ => PublishedValue::Tombstone,
-        };
-        let claim =
-            HomeClaim { epoch: register.ownership(group.floor).epoch, group: group.name.clone() };
-        let record = PublishedObject { id: id.clone(), claim, version, copy, at: self.wall(n) };
+        let record = self.record_of(n, id, register.ownership(group.floor).epoch, &register.value);
         for holder in 0..HOLDERS {
             // In some runs the first holder misses most copies, so that the holders differ.
             let is_lagging = holder == 0 && self.seed % 3 == 1 && !self.is_healed;
@@ -66,6 +59,19 @@ impl World {
                 self.schedule(at, SimEvent::World(WorldEvent::StoreCopy(holder, record)));
             }
         }
+    }
+
+    pub fn record_of(
+        &self,
+        n: usize,
+        id: &ObjectId,
+        epoch: HomeEpoch,
+        value: &Value,
+    ) -> PublishedObject {
+        let copy = value.object().cloned().map_or(PublishedValue::Tombstone, PublishedValue::Whole);
+        let claim = HomeClaim { epoch, group: self.groups[n].name.clone() };
+        let version = value.version().unwrap_or_default();
+        PublishedObject { id: id.clone(), claim, version, copy, at: self.wall(n) }
     }
 
     /// Stores a copy if it is newer, and tells its home of another one that takes precedence.

@@ -201,7 +201,8 @@ impl AtomicRegister {
             if let Some((group, version)) = change.source() {
                 self.version_vector.observe(group, version);
             }
-            if let OwnershipChange::Arrive { idempotency_records, .. } = change {
+            if let OwnershipChange::Arrive { idempotency_records, version_vector, .. } = change {
+                self.version_vector.merge(version_vector);
                 self.idempotency_records.clone_from(idempotency_records);
             } else if value == Value::Absent {
                 self.idempotency_records.clear();
@@ -213,7 +214,8 @@ impl AtomicRegister {
 
     pub fn state(&self, floor: HomeEpoch) -> OwnershipState {
         let (value, ownership) = (self.value.clone(), self.ownership(floor));
-        OwnershipState { value, ownership, idempotency_records: self.idempotency_records.clone() }
+        let Self { idempotency_records, version_vector, .. } = self.clone();
+        OwnershipState { value, ownership, idempotency_records, version_vector }
     }
 
     /// Returns whether no transfer is unfinished or unacknowledged.

@@ -240,6 +240,8 @@ const N: NetworkFaults = NetworkFaults::NONE;
 bugs! {
     fn detects_owner_by_reachability: PlantedBugs { network: NetworkFaults { owner_by_reachability: true, ..N }, ..M }, 500, "";
     fn detects_ignored_importing_group: PlantedBugs { network: NetworkFaults { ignores_importing: true, ..N }, ..M }, 500, "";
+    fn detects_skipped_import: PlantedBugs { network: NetworkFaults { skips_import: true, ..N }, ..M }, 500, "";
+    fn detects_transfer_without_copy: faults(HomeFaults { installs_unpublished: true, ..F }), 50, "no copy outside";
     fn detects_arrival_at_stale_epoch: PlantedBugs { takes_any_epoch: true, ..M }, 1_000, "";
     fn detects_abandoned_transfer: PlantedBugs { abandons_transfers: true, ..M }, 500, "never finishes";
     fn detects_transfer_without_seal: faults(HomeFaults { transfers_unsealed: true, ..F }), 50, "";

@@ -99,6 +99,7 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
 
     let mut there = federated(HomeEpoch::NONE);
     let arrive = OwnershipChange::Arrive {
+        version_vector: Default::default(),
         from: "a".into(),
         epoch: epoch(900),
         value: sealed.value.clone(),
@@ -171,6 +172,7 @@ fn grant_below_table_floor_makes_no_home() {
     for void in [version(1, 4), version(2, 9)] {
         scenario.expect_not_home(1, granted(void, create_op(600, create())));
         let arrive = RegisterOp::ChangeOwnership(OwnershipChange::Arrive {
+            version_vector: Default::default(),
             from: "other".into(),
             epoch: epoch(600),
             value: Value::Tombstone(Tombstone { version: epoch(500).0 }),

@@ -154,6 +154,7 @@ impl World {
                     return;
                 }
                 Location::Remote(value, idempotency_records) => OwnershipChange::Arrive {
+                    version_vector: Default::default(),
                     from: OTHER.into(),
                     epoch,
                     value,
@@ -232,7 +233,7 @@ impl World {
         if self.oracle.broken.contains(id) {
             return;
         }
-        let OwnershipState { value, ownership, idempotency_records } = *state;
+        let OwnershipState { value, ownership, idempotency_records, .. } = *state;
         assert!(ownership.top >= least, "{id} has forgotten {least:?}: {ownership:?}");
         let is_home = ownership.is_home(&value);
         let transfers = self.transfers.as_mut().unwrap();

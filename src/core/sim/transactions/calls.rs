@@ -209,12 +209,12 @@ impl World {
 
     fn on_transfer_step(&mut self, transfer: Transfer, state: OwnershipState) {
         let Transfer { from, to, epoch, .. } = transfer;
-        let OwnershipState { value, ownership, idempotency_records } = state;
+        let OwnershipState { value, ownership, idempotency_records, version_vector } = state;
         let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
         let step = match transfer.step {
             OwnershipChange::Seal { .. } if is_sealed => {
                 let from = group_name(from);
-                OwnershipChange::Arrive { from, epoch, value, idempotency_records }
+                OwnershipChange::Arrive { from, epoch, value, idempotency_records, version_vector }
             }
             OwnershipChange::Arrive { .. } => {
                 self.homes.insert(transfer.id.clone(), to);

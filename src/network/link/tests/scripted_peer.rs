@@ -65,8 +65,14 @@ impl FakePeer {
         let public = key.public().try_into_ed25519().unwrap().to_bytes();
         let network = "test".to_owned();
         let name = "played".to_owned();
-        let own =
-            LinkIdentity { node: NodeId::from_key(public), key, network, name, process_nonce: 1 };
+        let own = LinkIdentity {
+            node: NodeId::from_key(public),
+            key,
+            network,
+            name,
+            process_nonce: 1,
+            required_version: 0.into(),
+        };
         Self { own, to, from, is_proven }
     }
 

@@ -1,0 +1,178 @@
+//! Records what becomes of a lost group's objects, and collects the report from all groups (network
+//! rule 13).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use crate::{
+    ListingError, LossRefusal, ReadPath, ServiceCall, ServiceError, conflicts::ConflictResolver,
+    network::GROUPS_IN_FLIGHT_MAX,
+};
+use nomad_actors::{homes::SaveAdoption, rpc::codec};
+use nomad_core::{
+    group::RetrievalMode,
+    home::{
+        GroupName,
+        event::{Adoption, FoundValue},
+    },
+    model::{
+        object::{ObjectId, Tier, Version},
+        time::UnixMs,
+    },
+    network::status::NetworkError,
+    read::{
+        adoption_report::{
+            AdoptionReport, ITEMS_MAX, ReportItem, count_prefix, hidden_id, item_prefix,
+        },
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::ListingQuery,
+    },
+};
+use nomad_runtime::RequestContext;
+
+/// The format version of items and counts.
+const FORMAT: u8 = 1;
+/// Limits on a group's counts, of which each process writes one, and on the intents that are examined.
+const COUNTS_MAX: usize = 4_096;
+const INTENTS_MAX: usize = 10_000;
+/// The number of records that are read concurrently.
+const READS_MAX: usize = 32;
+
+/// This process's count for each lost group: its id, its version and the number.
+type Counts = Mutex<BTreeMap<GroupName, (ObjectId, Version, u64)>>;
+
+impl ConflictResolver {
+    /// Returns the callback that adds an adoption to the report.
+    pub(super) fn adoption_sink(&self) -> SaveAdoption {
+        let (resolver, counts) = (self.clone(), Arc::new(Counts::default()));
+        Arc::new(move |Adoption { id, lost, epoch, found }| {
+            let (resolver, counts) = (resolver.clone(), Arc::clone(&counts));
+            Box::pin(async move {
+                let item = match found {
+                    FoundValue::Deleted => return true,
+                    FoundValue::Whole => {
+                        return resolver.count(&counts, lost, epoch.0).await.is_ok();
+                    }
+                    FoundValue::Pointer => ReportItem::NoValue { id },
+                    FoundValue::Nothing => ReportItem::NoCopy { id },
+                };
+                resolver.report_item(&lost, &item, epoch.0).await.is_ok()
+            })
+        })
+    }
+
+    async fn count(&self, counts: &Counts, lost: GroupName, epoch: Version) -> Result<(), String> {
+        let (id, version, count) = {
+            // Home epochs are unique, so no other process has this id.
+            let first = (hidden_id(&count_prefix(&lost), &epoch.to_string()), epoch, 0);
+            let mut counts = counts.lock();
+            let (id, version, count) = counts.entry(lost).or_insert(first);
+            (version.time, *count) = (epoch.time.max(version.time + 1), *count + 1);
+            (id.clone(), *version, *count)
+        };
+        let value = codec::encode(FORMAT, &count)?;
+        self.retain_record(RequestContext::default(), id, value, version).await
+    }
+
+    pub(super) async fn report_item(
+        &self,
+        lost: &str,
+        item: &ReportItem,
+        version: Version,
+    ) -> Result<(), String> {
+        let (id, value) =
+            (hidden_id(&item_prefix(lost), &item.key()), codec::encode(FORMAT, item)?);
+        self.retain_record(RequestContext::default(), id, value, version).await
+    }
+}
+
+impl ReadPath {
+    /// Returns a page of this group's part of the report on a lost group.
+    pub(crate) async fn adoption_report(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        lost: &str,
+        after: Option<String>,
+    ) -> Result<AdoptionReport, ServiceError> {
+        let all = ListingQuery { prefix: String::new(), after: None, limit: INTENTS_MAX };
+        let is_running = self.store.intents(&all).iter().any(|(id, _)| {
+            let register = self.store.register(id).ok().flatten();
+            register.is_some_and(|it| {
+                it.history.intent().is_some_and(|it| *it.transaction.group == *lost)
+            })
+        });
+        let (counts, _) =
+            self.read_records::<u64>(from, cx, count_prefix(lost), (None, COUNTS_MAX)).await?;
+        let (items, next) =
+            self.read_records(from, cx, item_prefix(lost), (after, ITEMS_MAX)).await?;
+        let adopted = counts.iter().fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
+        Ok(AdoptionReport { adopted, items, next, is_running })
+    }
+
+    /// Reads a page of the hidden objects under a prefix. Returns them by key, and the next cursor.
+    async fn read_records<T: DeserializeOwned>(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        prefix: ObjectId,
+        (after, limit): (Option<String>, usize),
+    ) -> Result<(Vec<(String, T)>, Option<String>), ServiceError> {
+        let key = |id: &ObjectId| id.as_str().trim_start_matches(prefix.as_str()).to_owned();
+        let after = after.map(|after| format!("{}{after}", prefix.as_str()));
+        let query = ListingQuery { prefix: prefix.as_str().to_owned(), after, limit };
+        let page = self.list(from, cx, Tier::Group, query).await?;
+        let reads = stream::iter(page.items).map(async |item| {
+            let (object, _) =
+                self.get(from, cx, Tier::Group, &item.id, RetrievalMode::Safe).await?;
+            let record = object.and_then(|object| codec::decode(FORMAT, &object.value).ok());
+            Ok::<_, ServiceError>(record.map(|record| (key(&item.id), record)))
+        });
+        let records: Vec<_> = reads.buffered(READS_MAX).try_collect().await?;
+        Ok((records.into_iter().flatten().collect(), page.next.as_ref().map(key)))
+    }
+}
+
+impl ServiceCall {
+    /// Returns when a group was declared lost, and a page of the report on its objects. Its records are
+    /// retained for a week.
+    ///
+    /// # Errors
+    /// Fails if the group is not lost, if a live group does not respond, or if the network is not upgraded.
+    pub async fn adoption_report(
+        &mut self,
+        lost: &GroupName,
+        after: Option<String>,
+    ) -> Result<(UnixMs, AdoptionReport), ServiceError> {
+        let not_lost = || LossRefusal::NotLost { group: Arc::clone(lost) };
+        let view = self.service.view.load_full();
+        let own = &view.group().filter(|_| view.is_federated()).ok_or_else(not_lost)?.name;
+        let table = self.confirm_table(own).await?;
+        let since = table.lost_at(lost).ok_or_else(not_lost)?;
+        if !table.is_upgraded() {
+            return Err(NetworkError::NotUpgraded.into());
+        }
+        let request = GroupReadRequest::Adoption { lost: Arc::clone(lost), after };
+        let (call, request) = (&*self, &request);
+        let groups: Vec<_> = table.live_groups().map(|(group, _)| group.clone()).collect();
+        let parts = stream::iter(groups).map(async |group| {
+            let response = match *group == **own {
+                true => Some(call.service.reads.serve(call.from, call.cx, request.clone()).await?),
+                false => call.read_group(call.cx, &group, request).await,
+            };
+            match response {
+                Some(GroupReadResponse::Adoption(part)) => Ok::<_, ServiceError>(part),
+                _ => Err(ListingError::Unreachable { groups: vec![group] }.into()),
+            }
+        });
+        let mut parts = parts.buffer_unordered(GROUPS_IN_FLIGHT_MAX);
+        let mut report = AdoptionReport { is_running: table.is_adopting(), ..Default::default() };
+        while let Some(part) = parts.try_next().await? {
+            report.merge(part);
+        }
+        Ok((since, report))
+    }
+}

@@ -1,0 +1,137 @@
+//! Transfers that are interrupted, or after which one of the two groups is lost.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{
+    SETTLE_TIMEOUT,
+    clients::list_all,
+    scenario::{Group, heal, ids, query_all, retry, run, seconds},
+};
+use crate::{Machine, World, until};
+use nomad_config::Config;
+use nomad_core::{spatial::SpatialQuery, world::Position};
+use nomad_service::{ReadOptions, WriteOptions};
+
+fn without_settling(config: &mut Config) {
+    config.spatial.settle_after = Duration::from_secs(3_600);
+}
+
+/// Interrupts a series of transfers, and deletes the objects that have arrived. Returns the others.
+async fn interrupt_transfers(
+    [from, to]: &[Group; 2],
+    interrupt: impl FnOnce(),
+) -> BTreeSet<String> {
+    let ids = ids("van", 100);
+    from.put(&ids, "", Some(from.site)).await;
+    let transfer = async |(n, id): (u64, &String)| {
+        sleep(Duration::from_millis(3 * n)).await;
+        from.transfer(id, to).await;
+    };
+    let fault = async {
+        sleep(Duration::from_millis(250)).await;
+        interrupt();
+    };
+    tokio::join!(join_all((0..).zip(&ids).map(transfer)), fault);
+    let arrived = retry(&to.members[0], async |node| node.list("", None, 1_000).await).await.items;
+    assert!((1..ids.len()).contains(&arrived.len()), "{} have arrived", arrived.len());
+    let mut left = BTreeSet::from_iter(ids);
+    for object in arrived {
+        let id = object.id.as_str();
+        retry(&to.members[0], async |node| node.delete(id, WriteOptions::safe()).await).await;
+        left.remove(id);
+    }
+    left
+}
+
+/// Asserts that the first complete query and listing have exactly these objects.
+async fn assert_complete_results(group: &Group, expected: &BTreeSet<String>) {
+    let query = async |node: Arc<nomad_node::Node>| {
+        node.find_spatial(SpatialQuery::near(Position::default(), 1_000), ReadOptions::safe()).await
+    };
+    let (page, listed) = tokio::join!(
+        retry(&group.members[1], query),
+        retry(&group.members[1], async |node| list_all(node, "van").await)
+    );
+    let found: BTreeSet<_> = page.items.iter().map(|(_, item)| item.id.to_string()).collect();
+    assert_eq!((&found, &listed), (expected, expected));
+}
+
+#[test]
+fn results_omit_objects_deleted_after_a_cut_transfer() {
+    run(without_settling, async |world: World, groups: [Group; 2]| {
+        let left = interrupt_transfers(&groups, || groups[0].isolate(&world)).await;
+        heal(&world);
+        assert_complete_results(&groups[0], &left).await;
+    });
+}
+
+#[test]
+fn results_omit_objects_deleted_after_a_killed_transfer() {
+    run(without_settling, async |_, groups: [Group; 2]| {
+        let left = interrupt_transfers(&groups, || groups[0].members[0].power_off()).await;
+        assert_complete_results(&groups[0], &left).await;
+    });
+}
+
+#[test]
+fn interrupted_transfer_resumes_within_seconds() {
+    run(without_settling, async |world: World, groups: [Group; 2]| {
+        let left = interrupt_transfers(&groups, || groups[0].isolate(&world)).await;
+        seconds(70).await;
+        heal(&world);
+        seconds(10).await;
+        // A fast query reads the indexes as they are, and so resumes nothing.
+        let fast = async |node: Arc<nomad_node::Node>| query_all(&node, ReadOptions::fast()).await;
+        let found = groups[0].members[1].call(fast).await.unwrap().unwrap();
+        assert_eq!(found.into_keys().collect::<BTreeSet<_>>(), left);
+    });
+}
+
+#[test]
+fn objects_survive_the_loss_of_the_group_that_they_have_just_reached() {
+    run(without_settling, async |_, [from, to]: [Group; 2]| {
+        let ids = ids("van", 30);
+        from.put(&ids, "old", None).await;
+        seconds(3).await;
+        assert!(!join_all(ids.iter().map(|id| from.transfer(id, &to))).await.contains(&false));
+        to.power_off();
+        from.adopt(&to).await;
+        assert_eq!(from.get(&ids).await.iter().flatten().count(), ids.len());
+    });
+}
+
+#[test]
+fn objects_purged_at_their_next_home_stay_deleted_when_the_former_one_is_lost() {
+    let configure = |config: &mut Config| config.schedule.repair = Duration::from_secs(60);
+    run(configure, async |world: World, [former, next]: [Group; 2]| {
+        let ids = ids("van", 20);
+        former.put(&ids, "", None).await;
+        seconds(3).await;
+        for id in &ids {
+            assert!(former.transfer(id, &next).await);
+            retry(&next.members[0], async |node| node.delete(id, WriteOptions::safe()).await).await;
+        }
+        // A tombstone is purged once the home floor has passed it, which takes a leader of an hour.
+        join_all(world.machines().iter().map(async |machine| {
+            machine.kill();
+            seconds(7_200).await;
+            machine.start().await;
+        }))
+        .await;
+        until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
+        let has_floor = || {
+            let floor = next.members[0].group().unwrap().configuration().home_floor();
+            (floor.0.time > 0).then_some(()).ok_or("the floor has not risen".to_owned())
+        };
+        until(Duration::from_secs(4_000), has_floor).await.unwrap();
+        seconds(200).await;
+        let has_tombstone = |machine: &Arc<Machine>| ids.iter().any(|id| machine.has_value(id));
+        assert!(!next.members.iter().any(has_tombstone), "the tombstones are purged");
+        former.power_off();
+        next.adopt(&former).await;
+        assert_eq!(next.get(&ids).await.iter().flatten().count(), 0);
+    });
+}
