@@ -1,20 +1,30 @@
-//! Queues of work by the home that it goes to, each with its own limit of work in flight. So a home
-//! that does not respond delays no other.
+//! Queues of background work by the home that it goes to, each with its own adaptive limit of work in
+//! flight. So a home that does not respond delays no other, and an overloaded one gets less.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::GroupName;
+use crate::model::concurrency_limit::ConcurrencyLimit;
 
-/// Maximum number of items in flight for one home.
+/// The range of the limit on items in flight for one home, and the queueing delay at which it falls.
+const IN_FLIGHT_MIN: usize = 2;
 const IN_FLIGHT_MAX: usize = 128;
+const QUEUEING_DELAY_MAX_US: u64 = 400_000;
 
 /// An item's home; `None` for the node's own group, or an unknown one.
 pub type HomeKey = Option<GroupName>;
 
 #[derive(Debug)]
 pub struct HomeQueues<T> {
-    /// The number of items in flight, and those that wait.
-    homes: BTreeMap<HomeKey, (usize, VecDeque<T>)>,
+    /// The homes that have work.
+    homes: BTreeMap<HomeKey, HomeQueue<T>>,
+}
+
+#[derive(Debug)]
+struct HomeQueue<T> {
+    waiting: VecDeque<T>,
+    in_flight: usize,
+    limit: ConcurrencyLimit,
 }
 
 impl<T> Default for HomeQueues<T> {
@@ -25,24 +35,41 @@ impl<T> Default for HomeQueues<T> {
 
 impl<T> HomeQueues<T> {
     pub fn push(&mut self, home: HomeKey, item: T) {
-        self.homes.entry(home).or_default().1.push_back(item);
+        let limit = ConcurrencyLimit::new(IN_FLIGHT_MIN, IN_FLIGHT_MAX, QUEUEING_DELAY_MAX_US);
+        let new = HomeQueue { waiting: VecDeque::new(), in_flight: 0, limit };
+        self.homes.entry(home).or_insert(new).waiting.push_back(item);
     }
 
-    /// Takes an item that may start. It is in flight until [`finish`](Self::finish).
+    /// Takes an item that may start. It is in flight until [`finish`](Self::finish) or
+    /// [`cancel`](Self::cancel).
     pub fn start(&mut self) -> Option<(HomeKey, T)> {
-        self.homes.iter_mut().find_map(|(home, (in_flight, waiting))| {
-            let item = waiting.pop_front_if(|_| *in_flight < IN_FLIGHT_MAX)?;
+        self.homes.iter_mut().find_map(|(home, HomeQueue { waiting, in_flight, limit })| {
+            let item = waiting.pop_front_if(|_| *in_flight < limit.get())?;
             *in_flight += 1;
             Some((home.clone(), item))
         })
     }
 
-    pub fn finish(&mut self, home: &HomeKey) {
-        let Some((in_flight, waiting)) = self.homes.get_mut(home) else { return };
-        *in_flight = in_flight.saturating_sub(1);
-        if *in_flight == 0 && waiting.is_empty() {
+    pub fn finish(&mut self, home: &HomeKey, latency_us: u64, has_succeeded: bool) {
+        if let Some(queue) = self.homes.get_mut(home) {
+            queue.limit.record(latency_us, has_succeeded);
+        }
+        self.cancel(home);
+    }
+
+    /// Ends an item that was taken but not sent.
+    pub fn cancel(&mut self, home: &HomeKey) {
+        let Some(queue) = self.homes.get_mut(home) else { return };
+        queue.in_flight = queue.in_flight.saturating_sub(1);
+        if queue.in_flight == 0 && queue.waiting.is_empty() {
             self.homes.remove(home);
         }
+    }
+
+    /// Returns the items that wait for a home whose limit can fall no further.
+    pub fn stalled(&self, home: &HomeKey) -> impl Iterator<Item = &T> + use<'_, T> {
+        let queue = self.homes.get(home).filter(|queue| queue.limit.is_minimal());
+        queue.into_iter().flat_map(|queue| &queue.waiting)
     }
 }
 
@@ -50,14 +77,34 @@ impl<T> HomeQueues<T> {
 mod tests {
     use super::*;
 
+    /// Returns the number of items in each of eight round trips with this result.
+    fn round_trips(queues: &mut HomeQueues<usize>, latency_us: u64, is_ok: bool) -> [usize; 8] {
+        [(); 8].map(|()| {
+            let started: Vec<_> = std::iter::from_fn(|| queues.start()).collect();
+            started.iter().for_each(|(home, _)| queues.finish(home, latency_us, is_ok));
+            started.len()
+        })
+    }
+
     #[test]
     fn full_home_delays_no_other() {
         let (mut queues, silent) = (HomeQueues::default(), Some(GroupName::from("silent")));
         (0..1_000).for_each(|item| queues.push(silent.clone(), item));
-        assert_eq!(std::iter::from_fn(|| queues.start()).count(), IN_FLIGHT_MAX);
+        let in_flight = std::iter::from_fn(|| queues.start()).count();
         queues.push(Some("up".into()), 7);
         assert_eq!((queues.start(), queues.start()), (Some((Some("up".into()), 7)), None));
-        queues.finish(&silent);
-        assert_eq!(queues.start(), Some((silent, IN_FLIGHT_MAX)));
+        queues.cancel(&silent);
+        assert_eq!(queues.start(), Some((silent, in_flight)));
+    }
+
+    #[test]
+    fn limit_falls_with_timeouts_and_recovers() {
+        let mut queues = HomeQueues::default();
+        (0..2_000).for_each(|item| queues.push(None, item));
+        assert_eq!(round_trips(&mut queues, 1_000, true), [8, 16, 32, 64, 128, 128, 128, 128]);
+        assert_eq!(queues.stalled(&None).next(), None);
+        assert_eq!(round_trips(&mut queues, 3_000_000, false), [128, 2, 2, 2, 2, 2, 2, 2]);
+        assert_eq!(queues.stalled(&None).next(), Some(&774));
+        assert_eq!(round_trips(&mut queues, 1_000, true), [2, 4, 8, 16, 32, 64, 128, 128]);
     }
 }

@@ -5,13 +5,15 @@
 //! small fraction of the time.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
 use super::GroupName;
 use crate::{
-    model::{object::ObjectId, time::MonotonicUs, trace::Traceable},
+    model::{
+        concurrency_limit::ConcurrencyLimit, object::ObjectId, time::MonotonicUs, trace::Traceable,
+    },
     state_machine::{Now, StateMachine},
     world::{Cells, Extent, Position, RecentExtent},
 };
@@ -26,8 +28,9 @@ const SCAN_IDLE_FACTOR: u64 = 50;
 const STRAYS_MAX: usize = 10_000;
 /// The scan pauses while this many objects are queued for transfer.
 const WAITING_MAX: usize = 1_000;
-/// Maximum number of concurrent transfers.
+/// Maximum number of concurrent transfers, and the queueing delay of one at which there are fewer.
 const IN_FLIGHT_MAX: usize = 8;
+const QUEUEING_DELAY_MAX_US: u64 = 1_500_000;
 /// Backoff for a target group after a failed transfer.
 const BACKOFF_US: u64 = 30_000_000;
 
@@ -149,7 +152,9 @@ pub struct Settler {
     after: Option<ObjectId>,
     strays: BTreeMap<ObjectId, Stray>, // invariant: at most STRAYS_MAX
     waiting: VecDeque<(ObjectId, GroupName)>,
-    in_flight: BTreeSet<ObjectId>,
+    /// The start time of each running transfer.
+    in_flight: BTreeMap<ObjectId, MonotonicUs>,
+    limit: ConcurrencyLimit,
     transfer_at: MonotonicUs,
     retry_at: BTreeMap<GroupName, MonotonicUs>,
     measure_at: MonotonicUs,
@@ -178,7 +183,9 @@ impl StateMachine for Settler {
                 );
             }
             SettlerEvent::Transferred { id, to, is_done } => {
-                self.in_flight.remove(&id);
+                if let Some(since) = self.in_flight.remove(&id) {
+                    self.limit.record(now.since(since), is_done);
+                }
                 self.transferred += u64::from(is_done);
                 if !is_done {
                     self.retry_at.insert(to, now.plus_us(BACKOFF_US));
@@ -210,7 +217,7 @@ impl StateMachine for Settler {
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let may_transfer = !self.waiting.is_empty() && self.in_flight.len() < IN_FLIGHT_MAX;
+        let may_transfer = !self.waiting.is_empty() && self.in_flight.len() < self.limit.get();
         let transfers = may_transfer.then_some(self.transfer_at);
         let scans = self.may_scan().then_some(self.scan_at);
         let measures = (!self.is_measuring).then_some(self.measure_at);
@@ -238,7 +245,8 @@ impl Settler {
             after: None,
             strays: BTreeMap::new(),
             waiting: VecDeque::new(),
-            in_flight: BTreeSet::new(),
+            in_flight: BTreeMap::new(),
+            limit: ConcurrencyLimit::new(1, IN_FLIGHT_MAX, QUEUEING_DELAY_MAX_US),
             transfer_at: MonotonicUs::default(),
             retry_at: BTreeMap::new(),
             measure_at: MonotonicUs::default(),
@@ -303,7 +311,7 @@ impl Settler {
     fn check_position(&mut self, now: MonotonicUs, id: ObjectId, at: Position, env: &SettlerEnv) {
         let own = env.group.as_deref();
         let target = own.and_then(|own| env.cells.better_owner(own, at, self.options.margin));
-        let Some(target) = target.filter(|_| !self.in_flight.contains(&id)) else { return };
+        let Some(target) = target.filter(|_| !self.in_flight.contains_key(&id)) else { return };
         let to: GroupName = target.group.as_str().into();
         if self.strays.len() >= STRAYS_MAX && !self.strays.contains_key(&id) {
             return;
@@ -322,10 +330,11 @@ impl Settler {
     }
 
     fn begin_transfers(&mut self, now: MonotonicUs, effects: &mut Vec<SettlerEffect>) {
-        while self.in_flight.len() < IN_FLIGHT_MAX && now >= self.transfer_at {
+        while self.in_flight.len() < self.limit.get() && now >= self.transfer_at {
             let Some((id, to)) = self.waiting.pop_front() else { return };
             // An object dropped here is found again after the group's backoff.
-            if !self.retry_at.contains_key(&to) && self.in_flight.insert(id.clone()) {
+            if !self.retry_at.contains_key(&to) && !self.in_flight.contains_key(&id) {
+                self.in_flight.insert(id.clone(), now);
                 self.transfer_at = now.plus_us(self.options.transfer_interval_us);
                 effects.push(SettlerEffect::Transfer { id, to });
             }

@@ -150,14 +150,22 @@ struct MovingObject {
     moved_at: MonotonicUs,
     /// The version that the home is known to have.
     persisted: Version,
-    /// The move that is being persisted, and its queue.
-    persisting: Option<(Version, Position, HomeKey)>,
+    persisting: Option<RunningPersist>,
     /// The time at which a moving object is next persisted.
     persist_at: MonotonicUs,
     /// The time of its entry in `timers`, if it has one.
     timer_at: MonotonicUs,
     /// Since when the home has lacked the object.
     missing_since: Option<MonotonicUs>,
+}
+
+/// A move that is being persisted.
+#[derive(Debug)]
+struct RunningPersist {
+    version: Version,
+    at: Position,
+    queue: HomeKey,
+    since: MonotonicUs,
 }
 
 #[derive(Debug)]
@@ -372,11 +380,11 @@ impl LivePositions {
     }
 
     fn start_persists(&mut self, now: MonotonicUs, effects: &mut Vec<LiveEffect>) {
-        while let Some((home, slot)) = self.due.start() {
+        while let Some((queue, slot)) = self.due.start() {
             // An object is removed only by its timer or at the end of a persist.
             let Some(object) = self.objects.get_mut(slot) else { continue };
             let LiveMove { id, spot, version, .. } = object.newest.clone();
-            object.persisting = Some((version, spot.at, home));
+            object.persisting = Some(RunningPersist { version, at: spot.at, queue, since: now });
             // The first interval varies, so that objects which start together are not persisted
             // together from then on.
             let is_first = object.persisted == Version::default();
@@ -389,8 +397,10 @@ impl LivePositions {
     fn on_persisted(&mut self, now: MonotonicUs, id: &ObjectId, outcome: PersistOutcome) {
         let Some(&slot) = self.slots.get(id) else { return };
         let Some(object) = self.objects.get_mut(slot) else { return };
-        let Some((version, at, queue)) = object.persisting.take() else { return };
-        self.due.finish(&queue);
+        let Some(RunningPersist { version, at, queue, since }) = object.persisting.take() else {
+            return;
+        };
+        self.due.finish(&queue, now.since(since), outcome != PersistOutcome::Failed);
         let retry_at = match outcome {
             PersistOutcome::Done(home) => {
                 self.stats.persists += 1;

@@ -8,6 +8,7 @@ pub mod byte_order_mark;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod change;
 pub mod checksum;
+pub mod concurrency_limit;
 pub mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod edit;

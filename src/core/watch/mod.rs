@@ -136,7 +136,7 @@ impl StateMachine for Watcher {
         }
         self.sources.send(now, &self.scopes.index, &mut self.out);
         self.advance_scopes();
-        self.start_reads();
+        self.start_reads(now.monotonic);
         std::mem::take(&mut self.out.effects)
     }
 

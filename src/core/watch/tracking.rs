@@ -30,6 +30,7 @@ const LIVE_TIMEOUT_US: u64 = 90_000_000;
 pub(super) struct RunningRead {
     slot: Slot,
     queue: HomeKey,
+    since: MonotonicUs,
     waiters: BTreeSet<Waiter>,
     rewinds: Option<Version>,
 }
@@ -170,11 +171,11 @@ impl Watcher {
         }
     }
 
-    pub(super) fn start_reads(&mut self) {
+    pub(super) fn start_reads(&mut self, now: MonotonicUs) {
         while let Some((queue, slot)) = self.objects.unread.start() {
             let object = self.objects.get_mut(slot);
             let Some(object) = object.filter(|it| it.read.is_needed && !it.read.is_running) else {
-                self.objects.unread.finish(&queue);
+                self.objects.unread.cancel(&queue);
                 continue;
             };
             let read = std::mem::take(&mut object.read);
@@ -183,16 +184,26 @@ impl Watcher {
             let ticket = self.out.start(|ticket| WatcherEffect::Read { ticket, id });
             self.reads.insert(
                 ticket,
-                RunningRead { slot, queue, waiters: read.waiters, rewinds: read.rewinds },
+                RunningRead {
+                    slot,
+                    queue,
+                    since: now,
+                    waiters: read.waiters,
+                    rewinds: read.rewinds,
+                },
             );
         }
     }
 
     pub(super) fn on_read(&mut self, now: Now, ticket: Ticket, found: Option<FoundObject>) {
-        let Some(RunningRead { slot, queue, waiters, rewinds }) = self.reads.remove(&ticket) else {
+        let Some(RunningRead { slot, queue, since, waiters, rewinds }) = self.reads.remove(&ticket)
+        else {
             return;
         };
-        self.objects.unread.finish(&queue);
+        self.objects.unread.finish(&queue, now.monotonic.since(since), found.is_some());
+        if found.is_none() {
+            self.report_stalled_reads(&queue);
+        }
         let Some(object) = self.objects.get_mut(slot) else { return };
         object.read.is_running = false;
         let is_needed = object.read.is_needed;
@@ -211,6 +222,22 @@ impl Watcher {
         } else {
             self.update_homes(slot);
         }
+        self.end_wait(slot, waiters, has_failed);
+    }
+
+    /// Counts the reads that wait behind timeouts as failed, so that their watches are told now. They
+    /// stay queued.
+    fn report_stalled_reads(&mut self, queue: &HomeKey) {
+        for slot in Vec::from_iter(self.objects.unread.stalled(queue).copied()) {
+            let object = self.objects.get_mut(slot).filter(|object| !object.read.is_running);
+            let waiters = object.map(|object| std::mem::take(&mut object.read.waiters));
+            if let Some(waiters) = waiters.filter(|waiters| !waiters.is_empty()) {
+                self.end_wait(slot, waiters, true);
+            }
+        }
+    }
+
+    fn end_wait(&mut self, slot: Slot, waiters: BTreeSet<Waiter>, has_failed: bool) {
         self.set_unreadable(slot, has_failed.then_some(&waiters));
         for waiter in waiters {
             let Some(state) = self.scopes.states.get_mut(&waiter.scope()) else { continue };
