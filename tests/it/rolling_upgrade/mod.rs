@@ -15,7 +15,7 @@ use crate::{
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         node::current_binary,
-        report, seed,
+        report, saturate_processor, seed,
     },
 };
 use nomad_core::model::wire::{ENCODING, WIRE_VERSION};
@@ -85,6 +85,7 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
         return;
     }
     let Some(previous) = previous_release() else { return };
+    let _processor = saturate_processor().await;
     let mut network = start_network(&previous).await;
 
     let load = Load::new(&network.cluster);

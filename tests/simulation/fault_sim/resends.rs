@@ -2,13 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::scenario::{Group, keyed_call, run};
+use super::scenario::{Group, keyed_call, run, seconds};
 use nomad_core::{
     group::StorageMode,
     model::{
         change::{Change, Condition, Content},
         object::{ObjectId, Tier},
+        position::Spot,
     },
+    world::Position,
 };
 use nomad_node::Node;
 
@@ -37,6 +39,42 @@ fn late_first_attempt_does_not_overwrite_the_writes_after_its_resend() {
                 assert!(first.transfer("score", home).await);
                 put(&first, 2, 1, None).await;
                 assert_eq!(first.get(&["score".into()]).await[0].as_ref().unwrap().value, "99");
+            }
+        },
+    );
+}
+
+/// Moves the object to a position that depends on the key, through a member of `group`.
+async fn move_by_key(group: &Group, key: u128, mode: StorageMode) -> Option<Spot> {
+    let spot = Some(Spot::of(Position { x: 9.0, y: key as f64 / 10.0 }));
+    let change = Change::Move { spot: spot.clone(), version: None };
+    let send = |node: Arc<Node>| async move {
+        let id = ObjectId::parse("score").unwrap();
+        keyed_call(&node, key, None).write(Tier::Group, &id, change, Some(mode)).await
+    };
+    group.members[0].call(send).await.unwrap().unwrap().unwrap();
+    // Longer than the clocks differ.
+    seconds(1).await;
+    spot
+}
+
+#[test]
+fn fast_move_after_a_safe_one_survives_its_late_attempt() {
+    run(
+        |_| {},
+        async |_, [former, home]: [Group; 2]| {
+            put(&former, 0, 1, None).await;
+            assert!(former.transfer("score", &home).await);
+            for key in (2..20).step_by(2) {
+                move_by_key(&former, key, StorageMode::Safe).await;
+                let newest = move_by_key(&former, key + 1, StorageMode::Fast).await;
+                for sender in [None, Some(&former), Some(&home)] {
+                    if let Some(group) = sender {
+                        move_by_key(group, key, StorageMode::Safe).await;
+                    }
+                    let object = home.get(&["score".into()]).await.remove(0).unwrap();
+                    assert_eq!(object.position.unwrap().spot, newest);
+                }
             }
         },
     );

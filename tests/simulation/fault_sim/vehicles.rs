@@ -11,6 +11,7 @@ use super::{
     clients::{Clients, Response, list_all},
     setup::random_position,
 };
+use crate::network::HostId;
 use nomad_core::{
     model::{object::ObjectId, position::Spot},
     spatial::SpatialQuery,
@@ -24,9 +25,11 @@ const PREFIX: &str = "vehicle:";
 /// The number of objects that exist at a time. Each has one client.
 const CLIENTS: usize = 3;
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A snapshot comes from what the node follows, so it lacks the reports that are in transit. After a
+/// A snapshot of objects that the node already follows lacks the reports that are in transit. After a
 /// feed's timeout, they have arrived or the watch is degraded.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
+/// The time after the start of a snapshot at which its node follows the objects no longer.
+const FOLLOWED_FOR: Duration = Duration::from_secs(15);
 
 /// The objects of a result; a listing has no positions.
 type Found = Vec<(String, Option<Position>)>;
@@ -45,11 +48,14 @@ struct Vehicle {
 pub struct Vehicles {
     clients: Arc<Clients>,
     vehicles: Mutex<BTreeMap<String, Vehicle>>,
+    /// When each node last began a snapshot.
+    snapshots: Mutex<BTreeMap<HostId, Duration>>,
 }
 
 impl Vehicles {
     pub fn start(clients: &Arc<Clients>) -> Arc<Self> {
-        let this = Arc::new(Self { clients: Arc::clone(clients), vehicles: Mutex::default() });
+        let (vehicles, snapshots) = Default::default();
+        let this = Arc::new(Self { clients: Arc::clone(clients), vehicles, snapshots });
         for _ in 0..CLIENTS {
             let own = Arc::new((Arc::clone(&this), Mutex::new(None)));
             clients.spawn(&own, 100..1_200, |own| async move {
@@ -129,8 +135,14 @@ impl Vehicles {
         let what =
             ["a listing of vehicles", "a safe query of vehicles", "a snapshot of vehicles"][kind];
         let began = self.clients.next_number();
+        let Some(machine) = self.clients.pick() else { return false };
         if kind == 2 {
-            tokio::time::sleep(REPORT_DELAY_MAX).await;
+            let world = &self.clients.world;
+            let last = self.snapshots.lock().get(&machine.host).copied();
+            if last.is_some_and(|at| world.elapsed() < at + FOLLOWED_FOR) {
+                tokio::time::sleep(REPORT_DELAY_MAX).await;
+            }
+            self.snapshots.lock().insert(machine.host, world.elapsed());
         }
         let query = |node: Arc<Node>| async move {
             match kind {
@@ -141,7 +153,8 @@ impl Vehicles {
                 _ => Ok(timeout(SNAPSHOT_TIMEOUT, snapshot(&node, PREFIX)).await.ok().flatten()),
             }
         };
-        let Response::Done(Some(found)) = self.clients.request(what, query).await else {
+        let Response::Done(Some(found)) = self.clients.request_at(&machine, what, query).await
+        else {
             return false;
         };
         let (vehicles, is_earlier) =
