@@ -114,12 +114,13 @@ impl Step<'_> {
     }
 
     fn found(&mut self, agent: &mut Agent, former: Vec<(GroupName, FormerState)>) {
+        let Some(version) = self.founding_version(agent) else { return };
         let (facts, own) = (self.facts(), self.own().clone());
         let mut first =
             NetworkTable::found(NetworkId(self.now.entropy), own.clone(), facts.info.clone());
         // A group that is only named may run an older release.
         if former.iter().all(|(_, state)| *state != FormerState::Named) {
-            first.header.wire_version = facts.wire_version;
+            first.header.wire_version = version;
         }
         let mut draft = TableDraft::new(&first, self.node.options.faults());
         let info = facts.info.clone();

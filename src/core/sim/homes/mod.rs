@@ -90,6 +90,8 @@ pub struct PlantedBugs {
     pub ends_early: bool,
     /// Home rule 19: a draining group creates objects.
     pub creates_while_draining: bool,
+    /// No bug: the seed of the delays in a directed schedule.
+    pub timing: u64,
 }
 
 impl PlantedBugs {
@@ -108,6 +110,7 @@ impl PlantedBugs {
         returns_serving: false,
         ends_early: false,
         creates_while_draining: false,
+        timing: 0,
     };
 }
 
@@ -377,7 +380,7 @@ impl World {
     /// Creates a settled network of three groups without faults or clients, for directed schedules.
     fn quiet(bugs: PlantedBugs) -> Self {
         let plan = Scenario { is_long: true, ..Scenario::default() };
-        let mut world = Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, bugs);
+        let mut world = Self::with_plan(0, SmallRng::seed_from_u64(bugs.timing), plan, 3, bugs);
         world.groups.iter_mut().for_each(|group| group.is_permanent = true);
         world.has_long_delays = false;
         world.run_until(world.now + 20 * S);

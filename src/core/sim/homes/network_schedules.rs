@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl World {
-    fn newest_table(&self) -> &NetworkTable {
+    pub(super) fn newest_table(&self) -> &NetworkTable {
         self.tables.values().next_back().unwrap()
     }
 

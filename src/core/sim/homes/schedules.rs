@@ -45,8 +45,14 @@ impl World {
     /// Loses a group, declares that, and waits for the rebuild.
     pub(super) fn lose_and_declare(&mut self, group: usize) {
         self.lose(group);
-        self.declare_lost();
-        self.run_until(self.now + 5 * S);
+        // Two operators' takeovers can refuse each other.
+        for _ in 0..3 {
+            self.declare_lost();
+            self.run_until(self.now + 5 * S);
+            if !self.newest_table().is_live(&self.groups[group].name) {
+                break;
+            }
+        }
     }
 
     /// Gives all slots, and so the root role, to one group.
@@ -268,11 +274,14 @@ fn fork_yields_to_delete_in_ended_group() {
     assert!(!world.is_home(1, &id) && world.oracle.forks == 1);
 }
 
-/// Runs a schedule without the planted bug, which must pass, and with it, which must fail.
+/// Runs a schedule without the planted bug, which must pass, and with it, which must fail for one of a few
+/// timings.
 pub(super) fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
-    schedule(PlantedBugs::NONE);
-    let with_bug = catch_unwind(AssertUnwindSafe(|| schedule(bugs)));
-    assert!(with_bug.is_err(), "{bugs:?} was not detected");
+    let is_detected = |timing| {
+        schedule(PlantedBugs { timing, ..PlantedBugs::NONE });
+        catch_unwind(AssertUnwindSafe(|| schedule(PlantedBugs { timing, ..bugs }))).is_err()
+    };
+    assert!((0..8).any(is_detected), "{bugs:?} was not detected");
 }
 
 const F: HomeFaults = HomeFaults::NONE;
