@@ -34,6 +34,9 @@ use crate::{
 const REST_US: u64 = 1_000_000;
 /// The number of phases over which the persists of moving objects are spread.
 const SPREAD: u64 = 256;
+/// The persists in flight for one home fall to this number while they are delayed by more than that.
+const PERSISTS_MIN: usize = 2;
+const QUEUEING_DELAY_MAX_US: u64 = 400_000;
 const RETRY_DELAY_US: u64 = 500_000;
 /// How long a move waits for an object that its home lacks: it may still be in an outbox.
 const MISSING_TIMEOUT_US: u64 = 60_000_000;
@@ -198,6 +201,7 @@ impl StateMachine for LivePositions {
             LiveEvent::Persisted { id, outcome } => self.on_persisted(time, &id, outcome),
             LiveEvent::Stop => {
                 self.is_stopping = true;
+                self.due.set_urgent();
                 let timers = std::mem::take(&mut self.timers);
                 timers.into_iter().for_each(|(_, slot)| self.set_timer(slot, time));
             }
@@ -236,7 +240,7 @@ impl LivePositions {
             unreported: Vec::new(),
             unsent: Vec::new(),
             send_at: MonotonicUs(0),
-            due: HomeQueues::default(),
+            due: HomeQueues::new(PERSISTS_MIN, QUEUEING_DELAY_MAX_US),
             is_stopping: false,
             stats: LiveStats::default(),
         }
@@ -372,7 +376,8 @@ impl LivePositions {
                 let next = due.max(now.plus_us(self.options.tick_us));
                 self.set_timer(slot, next);
             } else if due <= now || self.is_stopping {
-                self.due.push(object.home.clone(), slot);
+                // The own group has the empty name.
+                self.due.push(Some(object.home.clone().unwrap_or_default()), slot);
             } else {
                 self.set_timer(slot, due);
             }

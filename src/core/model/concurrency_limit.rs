@@ -16,19 +16,22 @@ pub struct ConcurrencyLimit {
     /// The lowest latency of a success, which stands for the latency without queueing. It is at most
     /// `delay_max_us`, in case the node has been overloaded throughout.
     base_us: u64,
+    /// Whether the last work was delayed although the limit was at its minimum.
+    is_stalled: bool,
 }
 
 impl ConcurrencyLimit {
     pub fn new(min: usize, max: usize, delay_max_us: u64) -> Self {
-        Self { current: INITIAL.clamp(min, max), min, max, delay_max_us, base_us: delay_max_us }
+        let current = INITIAL.clamp(min, max);
+        Self { current, min, max, delay_max_us, base_us: delay_max_us, is_stalled: false }
     }
 
     pub fn get(&self) -> usize {
         self.current
     }
 
-    pub fn is_minimal(&self) -> bool {
-        self.current == self.min
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled
     }
 
     /// Records finished work. Each moves the limit by one, so it can double within a round trip. A quick
@@ -38,6 +41,7 @@ impl ConcurrencyLimit {
             self.base_us = self.base_us.min(latency_us);
         }
         let delay_us = latency_us.saturating_sub(self.base_us);
+        self.is_stalled = delay_us > self.delay_max_us && self.current == self.min;
         if delay_us > self.delay_max_us {
             self.current = self.current.saturating_sub(1).max(self.min);
         } else if has_succeeded && delay_us <= self.delay_max_us / 2 {

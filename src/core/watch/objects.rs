@@ -123,7 +123,12 @@ impl FollowedObject {
     }
 }
 
-#[derive(Debug, Default)]
+/// The reads in flight for one home fall to this number while they are delayed by more than that. Clients
+/// wait for them, so they get more of an overloaded home than persists do.
+const READS_MIN: usize = 8;
+const QUEUEING_DELAY_MAX_US: u64 = 800_000;
+
+#[derive(Debug)]
 pub(super) struct Objects {
     slots: BTreeMap<ObjectId, Slot>,
     all: Slab<FollowedObject>,
@@ -133,6 +138,19 @@ pub(super) struct Objects {
     timers: BTreeSet<(MonotonicUs, Slot)>,
     /// The objects that need a read and have none running.
     pub unread: HomeQueues<Slot>,
+}
+
+impl Default for Objects {
+    fn default() -> Self {
+        Self {
+            slots: BTreeMap::new(),
+            all: Slab::new(),
+            weight: 0,
+            changed: Vec::new(),
+            timers: BTreeSet::new(),
+            unread: HomeQueues::new(READS_MIN, QUEUEING_DELAY_MAX_US),
+        }
+    }
 }
 
 impl Objects {

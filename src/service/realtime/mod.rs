@@ -150,7 +150,12 @@ impl NodeService {
     /// Persists the live moves, because the node is stopping.
     pub async fn persist_live_moves(&self) {
         let make = |reply| LivePositionsMsg::Stop { reply };
-        let _ = self.realtime.live.ask(&"node".into(), self.stop_context(), make).await;
+        if self.realtime.live.ask(&"node".into(), self.stop_context(), make).await.is_err() {
+            tracing::warn!(
+                timeout = ?STOP_TIMEOUT,
+                "not all live moves were persisted in time; their objects are rewound"
+            );
+        }
     }
 
     fn stop_context(&self) -> RequestContext {
