@@ -162,7 +162,9 @@ impl PublisherArgs {
         let record = record.filter(|it| *cause != PublishCause::Unknown || !is_sent(it));
         let up_to_date = match cause {
             PublishCause::Handoff(before) => before.holders(id),
-            PublishCause::Committed(_) | PublishCause::Unknown => Vec::new(),
+            PublishCause::Committed(_) | PublishCause::Moved(_) | PublishCause::Unknown => {
+                Vec::new()
+            }
         };
         Ok(Publication { record: record.ok_or(PublishResult::Done)?, up_to_date, other_home })
     }
@@ -200,10 +202,17 @@ impl PublisherArgs {
 /// Reads the local store. What is unreadable here is left to the quorum read.
 fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask) -> LocalState {
     let committed = || {
-        let PublishCause::Committed(version) = cause else { return None };
+        let (version, moved) = match cause {
+            PublishCause::Committed(version) => (version, None),
+            PublishCause::Moved([version, moved]) => (version, Some(*moved)),
+            PublishCause::Unknown | PublishCause::Handoff(_) => return None,
+        };
         let Register { value, history, .. } = store.register(id).ok()??;
         let ownership = history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));
-        let is_decided = value.is_readable() && value.version() == Some(*version);
+        let position = value.object().and_then(|object| object.position.as_ref());
+        let is_decided = value.is_readable()
+            && value.version() == Some(*version)
+            && (moved.is_none() || moved == position.map(|position| position.version));
         (is_decided && ownership.is_home(&value)).then(|| OwnershipState {
             value,
             ownership,

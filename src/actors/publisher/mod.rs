@@ -40,7 +40,6 @@ use nomad_core::{
         },
     },
     model::{
-        hlc,
         node_id::NodeId,
         object::{ObjectId, Version},
     },
@@ -277,7 +276,7 @@ impl Worker for PublisherActor {
             }
             PublisherMsg::Changed { id, committed } => PublisherEvent::Changed { id, committed },
             PublisherMsg::Moved { id, committed, version } => {
-                PublisherEvent::Moved { id, committed, at: hlc::to_wall(version) }
+                PublisherEvent::Moved { id, versions: [committed, version] }
             }
             PublisherMsg::Arrived { id, state, reply } => {
                 match self.args.arrival_record(&*cx.system.clock, &id, *state) {

@@ -86,9 +86,8 @@ pub enum PublisherEvent {
     /// This node has moved an object.
     Moved {
         id: ObjectId,
-        /// The version of its value.
-        committed: Version,
-        at: UnixMs,
+        /// The versions of its value and of the move.
+        versions: [Version; 2],
     },
     /// The members that are present, including this node.
     Members(Vec<NodeId>),

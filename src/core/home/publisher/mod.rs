@@ -209,8 +209,8 @@ impl Publisher {
         match event {
             PublisherEvent::Group(group) => self.on_group(now, group),
             PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
-            PublisherEvent::Moved { id, committed, at: moved_at } if self.group.is_some() => {
-                if !self.moves.push(at, id, committed, moved_at) {
+            PublisherEvent::Moved { id, versions } if self.group.is_some() => {
+                if !self.moves.push(at, id, versions) {
                     self.sweep_at = Some(at);
                 }
                 self.on_progress(at);
@@ -281,7 +281,12 @@ impl Publisher {
     }
 
     fn moves_due(&self) -> Option<MonotonicUs> {
-        Some(self.moves.oldest().filter(|_| self.has_spare_capacity())?.plus_us(MOVE_DELAY_US))
+        Some(self.moves.oldest().filter(|_| self.may_enqueue_moves())?.plus_us(MOVE_DELAY_US))
+    }
+
+    /// Large values that wait for bandwidth delay no move.
+    fn may_enqueue_moves(&self) -> bool {
+        self.queue.len() < BACKGROUND_QUEUED_MAX
     }
 
     /// Queues the moves that are due, and those that soon are, so that they share a batch.
@@ -289,7 +294,7 @@ impl Publisher {
         if self.moves_due().is_none_or(|due| due > now) {
             return;
         }
-        while self.has_spare_capacity()
+        while self.may_enqueue_moves()
             && let Some((since, at, task)) = self.moves.pop(now.plus_us(COALESCE_US))
         {
             self.queue.push(since, task, Some(at));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{PublishCause, PublishTask};
 use crate::model::{
+    hlc,
     object::{ObjectId, Version},
     time::{MonotonicUs, UnixMs},
 };
@@ -16,20 +17,20 @@ const OBJECTS_MAX: usize = 262_144;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingMoves {
-    /// The version of each object's value.
-    versions: BTreeMap<ObjectId, Version>,
+    /// The versions of each object's value and position.
+    versions: BTreeMap<ObjectId, [Version; 2]>,
     /// Each object's first move, oldest first: when it was reported, and the time of its version.
     order: VecDeque<(MonotonicUs, UnixMs, ObjectId)>,
 }
 
 impl PendingMoves {
     /// Records a move. Returns `false` if there is no space.
-    pub fn push(&mut self, now: MonotonicUs, id: ObjectId, committed: Version, at: UnixMs) -> bool {
+    pub fn push(&mut self, now: MonotonicUs, id: ObjectId, versions: [Version; 2]) -> bool {
         if self.len() >= OBJECTS_MAX && !self.versions.contains_key(&id) {
             return false;
         }
-        if self.versions.insert(id.clone(), committed).is_none() {
-            self.order.push_back((now, at, id));
+        if self.versions.insert(id.clone(), versions).is_none() {
+            self.order.push_back((now, hlc::to_wall(versions[1]), id));
         }
         true
     }
@@ -38,7 +39,7 @@ impl PendingMoves {
     pub fn pop(&mut self, now: MonotonicUs) -> Option<(MonotonicUs, UnixMs, PublishTask)> {
         let (since, at, id) =
             self.order.pop_front_if(|(since, ..)| now.since(*since) >= MOVE_DELAY_US)?;
-        let cause = PublishCause::Committed(self.versions.remove(&id)?);
+        let cause = PublishCause::Moved(self.versions.remove(&id)?);
         Some((since, at, PublishTask { id, cause }))
     }
 

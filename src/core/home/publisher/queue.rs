@@ -28,6 +28,8 @@ pub enum PublishCause {
     /// A round of this node has decided this version. A local replica that has exactly this version
     /// is published without a quorum read.
     Committed(Version),
+    /// The same for a move: the versions of the value and of the position.
+    Moved([Version; 2]),
     /// Only a quorum can tell the object's state.
     Unknown,
     /// The holders have changed. Those among these earlier nodes have the copy already.
@@ -186,7 +188,7 @@ impl PublishQueue {
                 let backoff_us = backoff::exponential(BACKOFF_US, waiting.failures, BACKOFF_MAX_US);
                 waiting.failures = waiting.failures.saturating_add(1);
                 // The local replica may be the reason.
-                if matches!(waiting.cause, PublishCause::Committed(_)) {
+                if matches!(waiting.cause, PublishCause::Committed(_) | PublishCause::Moved(_)) {
                     waiting.cause = PublishCause::Unknown;
                 }
                 Stage::Due(now.plus_us(backoff_us / 2 + entropy % (backoff_us / 2 + 1)))

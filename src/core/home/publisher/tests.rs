@@ -303,6 +303,18 @@ fn large_values_use_spare_bandwidth_and_delay_no_change() {
 }
 
 #[test]
+fn large_values_delay_no_move() {
+    let mut harness = Harness::new(OverlayMode::Full, 0);
+    harness.federate(1, true);
+    harness.large.extend((0..200).map(id));
+    (0..200).for_each(|n| harness.change(n));
+    harness.run(5 * SECOND);
+    harness.step(PublisherEvent::Moved { id: id(500), versions: [Version::default(); 2] });
+    harness.run(30 * SECOND);
+    assert!(harness.published.contains_key(&id(500)) && harness.count() < 20);
+}
+
+#[test]
 fn objects_with_a_new_holder_are_handed_off() {
     let mut harness = Harness::new(OverlayMode::Full, 40);
     let (before, now) = (outsiders(2..=9), outsiders((2..=9).filter(|n| *n != 5)));
