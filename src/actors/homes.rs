@@ -5,7 +5,7 @@
 //! home is not (or not yet) this group, and requests from other groups. A standalone group never
 //! uses it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
@@ -18,7 +18,7 @@ use super::{
     replica_writer::ShardRouter,
     rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
     settler::CellsProvider,
-    shared::published_copies::read_copies,
+    shared::{primary_replica::is_primary, published_copies::read_copies},
 };
 use nomad_core::{
     group::table::GroupTable,
@@ -63,9 +63,8 @@ const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
 /// Interval at which the local seals are checked, and the number checked at a time.
 const SEAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CHECKED_SEALS_MAX: usize = 4_096;
-/// The transfers that a check may always resume, and how many for each that the last one has finished.
-const RESUMED_MIN: usize = 2;
-const RESUME_GROWTH: usize = 16;
+/// The checks that a seal outlasts before every replica resumes its transfer, not only the primary.
+const CHECKS_BEFORE_ALL_RESUME: u32 = 3;
 
 #[derive(Debug)]
 pub enum HomesMsg {
@@ -315,7 +314,7 @@ impl Worker for HomesActor {
     fn start(args: &HomesArgs, cx: &HomesCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, None);
         driver.watch_view(cx, args.own.view.watch());
-        cx.tasks.spawn(resume_old_seals(Arc::clone(&args.store), cx.me.clone()));
+        cx.tasks.spawn(resume_old_seals(args.clone(), cx.me.clone()));
         let mut actor = Self {
             args: args.clone(),
             driver,
@@ -612,26 +611,22 @@ impl HomesActor {
 }
 
 /// Resumes the transfers whose seals outlast a check: their initiators may have stopped (home rule 4).
-/// They may also be slow because of overload, which duplicates would increase. So many are resumed only
-/// after most of the last ones have finished.
-async fn resume_old_seals(store: Arc<dyn ObjectStore>, homes: Address<HomesMsg>) {
+async fn resume_old_seals(args: HomesArgs, homes: Address<HomesMsg>) {
     let all = ListingQuery { prefix: String::new(), after: None, limit: CHECKED_SEALS_MAX };
-    let (mut before, mut resumed) = (BTreeSet::new(), Vec::new());
+    let mut ages = BTreeMap::<_, u32>::new();
     loop {
         tokio::time::sleep(SEAL_CHECK_INTERVAL).await;
-        let seals = BTreeSet::from_iter(store.seals(&all));
-        let finished = resumed.iter().filter(|seal| !seals.contains(*seal)).count();
-        let growth = if 2 * finished >= resumed.len() { RESUME_GROWTH } else { 0 };
-        // They take turns, so that those which cannot finish block no others.
-        let mut old: Vec<_> = seals.intersection(&before).cloned().collect();
-        let next = resumed.last().map_or(0, |last| old.partition_point(|seal| seal <= last));
-        old.rotate_left(next);
-        old.truncate((finished * growth).max(RESUMED_MIN));
-        if !old.is_empty() {
-            let ids = old.iter().map(|(id, _)| id.clone()).collect();
+        let seals = args.store.seals(&all).into_iter();
+        let age_of = |seal: &_| ages.get(seal).map_or(0, |age| age.saturating_add(1));
+        ages = seals.map(|seal| (seal.clone(), age_of(&seal))).collect();
+        let view = args.own.view.load_full();
+        let old = ages.iter().filter(|(_, age)| **age > 0);
+        let (own, others): (Vec<_>, Vec<_>) = old.partition(|((id, _), _)| is_primary(&view, id));
+        let others = others.into_iter().filter(|(_, age)| **age >= CHECKS_BEFORE_ALL_RESUME);
+        let ids: Vec<_> = own.into_iter().chain(others).map(|((id, _), _)| id.clone()).collect();
+        if !ids.is_empty() {
             homes.tell(homes.name(), RequestContext::default(), HomesMsg::ResumeTransfers { ids });
         }
-        (before, resumed) = (seals, old);
     }
 }
 
