@@ -24,7 +24,7 @@ use nomad_core::{
     network::{scan::ScanPage, table::NetworkTable},
     register::RegisterOutcome,
 };
-use nomad_ports::{Clock, LocationStore, spawn_blocking};
+use nomad_ports::{Clock, LocationStore, object_store::StoreError, spawn_blocking};
 use nomad_runtime::{
     ActorContext, ActorMessage, Address, HandlerResult, Outcome, RequestContext, Traceable, Worker,
 };
@@ -134,8 +134,11 @@ async fn adopt_orphans(args: &LossesArgs, clock: &dyn Clock) -> Option<usize> {
     while has_more {
         let store = Arc::clone(&args.location_store);
         let read = spawn_blocking(move || read_entries(&*store, network, after));
-        // A corrupt entry must not keep the adoption from ending.
-        let ScanPage { items, next, .. } = read.await.ok()?.unwrap_or_default();
+        let ScanPage { items, next, .. } = match read.await.ok()? {
+            // A corrupt entry must not keep the adoption from ending. Its other replicas read on.
+            Err(StoreError::Damaged { .. }) => break,
+            page => page.ok()?,
+        };
         let orphans = items.into_iter().filter(|it| is_lost(it.entry.homes.claims.iter().max()));
         pass.adopt(args, clock, orphans.map(|item| item.id).collect()).await;
         (has_more, after) = (next.is_some(), next);

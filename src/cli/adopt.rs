@@ -116,7 +116,10 @@ impl LossJson {
                 without_value,
                 "are known, but only the lost group has their values: they can be overwritten",
             ),
-            (unpublished, "may exist but were never published: they count as deleted"),
+            (
+                unpublished,
+                "may exist but were never published, or over a day ago: they count as deleted",
+            ),
             (deleted, "are deleted, and stay so"),
         ] {
             if count > 0 {

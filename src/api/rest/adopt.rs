@@ -47,7 +47,7 @@ pub struct LostObjects {
     /// Objects whose value only the group has: it was too large to publish, or `overlay.mode` is
     /// `pointer`.
     without_value: u64,
-    /// Objects that the group may have but has not published.
+    /// Objects that the group may have but has not published in the last day.
     unpublished: u64,
     /// Deleted objects, which stay deleted.
     deleted: u64,

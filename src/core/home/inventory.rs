@@ -3,7 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{holder::LocationRecord, holder_message::PublishedValue};
+use super::{
+    holder::{LocationRecord, RECORD_TTL_MS},
+    holder_message::PublishedValue,
+};
+use crate::model::time::UnixMs;
 
 /// Counts of a group's objects, by what the holders store of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -14,10 +18,10 @@ pub struct HomeInventory {
     pub bytes: u64,
     /// Objects whose value only the group has.
     pub pointers: u64,
-    /// Objects that the group has claimed but not published. Only location records of releases whose
-    /// holders granted claims show these.
+    /// Objects whose copy is too old to be adopted (home rule 16), and those that only a claim in a
+    /// location record of an earlier release shows.
     pub unpublished: u64,
-    /// Objects with a published tombstone.
+    /// Objects with a published tombstone, or that have expired.
     pub deleted: u64,
     /// Whether the scan ran out of time, so that the counts may be too low.
     pub is_partial: bool,
@@ -25,12 +29,16 @@ pub struct HomeInventory {
 
 impl HomeInventory {
     /// Counts an object if its last known home is `group`.
-    pub fn count(&mut self, location: &LocationRecord, group: &str) {
+    pub fn count(&mut self, location: &LocationRecord, group: &str, now: UnixMs) {
         let record = location.record.as_deref().map(|record| &record.payload);
         let Some(home) = location.last_home().filter(|home| *home.group == *group) else { return };
-        match record.filter(|record| record.claim == *home).map(|record| &record.copy) {
-            None => self.unpublished += 1,
+        let record = record.filter(|record| record.claim == *home);
+        let is_too_old = record.is_some_and(|it| it.at.0.saturating_add(RECORD_TTL_MS) < now.0);
+        match record.map(|record| &record.copy) {
             Some(PublishedValue::Tombstone) => self.deleted += 1,
+            Some(PublishedValue::Whole(object)) if object.is_expired(now) => self.deleted += 1,
+            None => self.unpublished += 1,
+            Some(_) if is_too_old => self.unpublished += 1,
             Some(PublishedValue::Pointer { .. }) => self.pointers += 1,
             Some(PublishedValue::Whole(object)) => {
                 self.copies += 1;

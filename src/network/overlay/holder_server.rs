@@ -149,7 +149,7 @@ impl SharedOverlayState {
             after = Some(last.clone());
             for (id, location) in locations {
                 if known_peers.holders(&id).first() == Some(&self.node) {
-                    inventory.count(&location, group);
+                    inventory.count(&location, group, self.clock.wall());
                 }
             }
             if self.clock.monotonic().since(begun) > INVENTORY_BUDGET_US {

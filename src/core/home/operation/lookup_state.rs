@@ -153,7 +153,12 @@ impl LookupState {
             Some(copy) => {
                 let FoundCopy { epoch, group, version, .. } = copy.clone();
                 let adopted = Adopted { group, epoch, version };
-                (copy.value.clone(), adopted)
+                // A source that is still sealed has the value of a pointer to its target.
+                let whole = self.copies.iter().filter(is_valid).find(|other| {
+                    matches!((&copy.value, &other.value), (Value::Unrecoverable(_), Value::Live(_)))
+                        && other.version == version
+                });
+                (whole.unwrap_or(copy).value.clone(), adopted)
             }
             None => {
                 let version = self.highest().0.max(self.deleted.unwrap_or_default());
@@ -169,6 +174,7 @@ impl LookupState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::{object::Object, time::UnixSecs};
 
     const HOUR: u64 = 3_600_000;
 
@@ -190,5 +196,36 @@ mod tests {
         assert_eq!(taken(125), Version::default());
         let late = LookupState { lost: Some(UnixMs(110 * HOUR)), ..known };
         assert_eq!(late.value_to_adopt(UnixMs(111 * HOUR), false).1.version, version(8));
+    }
+
+    #[test]
+    fn adopts_the_value_of_a_pointer_from_an_earlier_home() {
+        let version = |time| Version { time, node: 1 };
+        let object = Object {
+            id: "a".parse().unwrap(),
+            value: "value".into(),
+            creation_time: UnixSecs(0),
+            expires_at: None,
+            last_modified: UnixSecs(0),
+            version: version(5),
+            content_type: None,
+            checksum: None,
+            position: None,
+        };
+        let copy = |epoch, value: Value| FoundCopy {
+            epoch: HomeEpoch(version(epoch)),
+            group: "x".into(),
+            version: value.version().unwrap(),
+            value,
+            at: UnixMs(0),
+        };
+        let (whole, newer) = (Value::Live(object), Value::Unrecoverable(version(6)));
+        for (pointer, adopted) in
+            [(Value::Unrecoverable(version(5)), &whole), (newer.clone(), &newer)]
+        {
+            let copies = vec![copy(1, whole.clone()), copy(2, pointer)];
+            let known = LookupState { copies, ..LookupState::default() };
+            assert_eq!(known.value_to_adopt(UnixMs(0), false).0, *adopted);
+        }
     }
 }
