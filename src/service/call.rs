@@ -449,7 +449,10 @@ impl ServiceCall {
         request: ControlRequest,
     ) -> Result<Result<bool, ControlError>, ServiceError> {
         match request {
-            ControlRequest::Leave => self.leave().await,
+            ControlRequest::Leave => self.leave(request).await,
+            ControlRequest::PeerLeaves { ref name } if self.is_own_name(name) => {
+                self.leave(request).await
+            }
             request => self.ask_membership(request).await,
         }
     }

@@ -15,14 +15,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLOSED_MARGIN_US: u64 = 1_000_000;
 
 impl ServiceCall {
+    pub(super) fn is_own_name(&self, name: &str) -> bool {
+        let view = self.service.view.load();
+        view.member(name).is_ok_and(|member| member.node == view.this.node)
+    }
+
     /// Empties the outbox, and then starts to leave. Meanwhile fast writes run as safe ones.
-    pub(super) async fn leave(&self) -> Result<Result<bool, ControlError>, ServiceError> {
+    pub(super) async fn leave(
+        &self,
+        request: ControlRequest,
+    ) -> Result<Result<bool, ControlError>, ServiceError> {
         let now = self.service.system.clock.monotonic();
         let timeout_us = self.service.limits.request_timeout.as_micros() as u64;
         let left_us = self.cx.deadline.map_or(timeout_us, |deadline| deadline.since(now));
         let until = now.plus_us(left_us + CLOSED_MARGIN_US);
         let result = match self.drain_outbox(until, now.plus_us(left_us / 2)).await {
-            Ok(()) => self.ask_membership(ControlRequest::Leave).await,
+            Ok(()) => self.ask_membership(request).await,
             Err(error) => Err(error),
         };
         if !matches!(result, Ok(Ok(_))) {

@@ -58,15 +58,16 @@ impl Outbox {
         }
     }
 
-    /// Refuses a new entry for a group that does not respond, if the backlogs have used their share.
+    /// Refuses further entries and bytes for a group that does not respond, if the backlogs have used their share.
     pub(super) fn check_backlogs(
         &self,
         group: &GroupName,
-        bytes: u64,
+        (added, bytes): (u64, u64),
     ) -> Result<(), OutboxRefusal> {
         let entries: u64 = self.backlogs.values().map(|backlog| backlog.entries).sum();
         let used: u64 = self.backlogs.values().map(|backlog| backlog.bytes).sum();
-        let fits = entries < self.limits.entries / 2 && used + bytes <= self.limits.bytes / 2;
+        let fits = (added == 0 || entries < self.limits.entries / 2)
+            && used + bytes <= self.limits.bytes / 2;
         if fits || entries == 0 {
             return Ok(());
         }

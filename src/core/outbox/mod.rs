@@ -288,8 +288,12 @@ impl Outbox {
         let bytes = entry_bytes(&id, change.value_bytes());
         let entry_id = if change.is_move() { id.of_move() } else { id.clone() };
         self.check_capacity(&entry_id, bytes)?;
-        if let Some(group) = unreachable_home.filter(|_| !self.entries.contains_key(&entry_id)) {
-            self.check_backlogs(&group, bytes)?;
+        if let Some(entry) = self.entries.get(&entry_id) {
+            if let Some(group) = entry.backlog.as_ref().filter(|_| bytes > entry.bytes) {
+                self.check_backlogs(group, (0, bytes - entry.bytes))?;
+            }
+        } else if let Some(group) = unreachable_home {
+            self.check_backlogs(&group, (1, bytes))?;
             self.entries.insert(entry_id.clone(), OutboxEntry::empty());
             self.set_backlog(&entry_id, Some(group));
         }

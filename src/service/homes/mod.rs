@@ -310,15 +310,20 @@ impl HomePath {
     }
 
     /// Returns the group that a merge of the object is likely to need, if that does not respond: its
-    /// cached home or, for an object that was not found, the owner of its directory slot.
+    /// cached home or, for an object that was not found, the owner of its directory slot or a group that is
+    /// importing.
     pub(super) fn unreachable_home(&self, id: &ObjectId, seen: &Value) -> Option<GroupName> {
         let status = self.remote.get()?.network.status();
         if status.unreachable.is_empty() || id.is_hidden() {
             return None;
         }
         let table = status.table.as_ref().filter(|_| *seen == Value::Absent);
-        let owner = || Some(table?.owner(slot_of(id))?.group.clone());
-        self.location_cache.home(id).or_else(owner).filter(|it| status.unreachable.contains_key(it))
+        let is_down = |group: &GroupName| status.unreachable.contains_key(group);
+        if let Some(home) = self.location_cache.home(id) {
+            return Some(home).filter(is_down);
+        }
+        let owner = table?.owner(slot_of(id)).map(|owner| owner.group);
+        owner.into_iter().chain(table?.importing()).find(|group| is_down(group)).cloned()
     }
 
     /// Returns whether a quorum of this group says that it is not the object's home.

@@ -109,11 +109,14 @@ fn leave_is_refused_while_fast_writes_cannot_be_replicated() {
             for id in &ids {
                 put_fast(leaver, id, "new").await.unwrap();
             }
-            let leave = |mut call: nomad_service::ServiceCall| async move {
-                call.control(ControlRequest::Leave).await
-            };
-            let error = leaver.operate(leave).await.unwrap().unwrap_err().to_string();
-            assert!(error.contains("3 fast writes") && error.contains(&other.name), "{error}");
+            let name = leaver.id().unwrap().to_string();
+            for request in [ControlRequest::Leave, ControlRequest::PeerLeaves { name }] {
+                let leave = |mut call: nomad_service::ServiceCall| async move {
+                    call.control(request).await
+                };
+                let error = leaver.operate(leave).await.unwrap().unwrap_err().to_string();
+                assert!(error.contains("3 fast writes") && error.contains(&other.name), "{error}");
+            }
             put_fast(leaver, "still a member", "").await.unwrap();
             heal(&world);
             seconds(20).await;
