@@ -220,7 +220,11 @@ impl Oracle {
             }
             TableCommand::Force { lost, .. } if after.epoch() > before.epoch() => {
                 self.forced += after.forced - before.forced;
-                for node in lost {
+                // Only a join is abandoned early, and that forces no object.
+                let old = before.configuration().old.as_ref().map(|old| &old.members);
+                let is_abandoned_join = old.is_some_and(|old| old.is_disjoint(lost))
+                    && !after.configuration().is_forced();
+                for node in lost.iter().filter(|_| !is_abandoned_join) {
                     let holds_lease = before.entries.get(node).is_some_and(|entry| {
                         reachability.holds_lease(&after.name, *node, entry.incarnation)
                     });

@@ -123,7 +123,7 @@ impl World {
     /// Starts a change of the members or of the replication factor.
     pub fn change_group(&mut self) {
         if self.table.configuration().is_joint() {
-            return;
+            return self.abandon_join();
         }
         if self.rng.random_range(0..100) < self.plan.factor {
             let factor = self.rng.random_range(1..=5);
@@ -154,6 +154,19 @@ impl World {
             }
         }
         self.change_members(&add, &remove);
+    }
+
+    /// Drops a joiner, which may be running and reach the others. The super-peer does so in fewer cases.
+    fn abandon_join(&mut self) {
+        let last = self.table.configuration();
+        let old = last.old.as_ref().filter(|old| self.plan.abandons_joins && old.lost.is_empty());
+        let Some(old) = old else { return };
+        let joiner = last.members.difference(&old.members).next();
+        let Some((joiner, by)) = joiner.zip(last.members.intersection(&old.members).next()) else {
+            return;
+        };
+        let command = TableCommand::Force { epoch: last.epoch, lost: [*joiner].into(), by: *by };
+        self.oracle.abandoned_joins += u64::from(self.propose(&command));
     }
 
     /// Proposes a membership change.

@@ -158,6 +158,8 @@ pub struct Plan {
     pub step_delay_us: u64,
     /// Enables rollback and clone faults, with this seed.
     pub clone_seed: Option<u64>,
+    /// Whether joins are abandoned while the joiners go on running (rule 14).
+    pub abandons_joins: bool,
     pub options: RegisterOptions,
 }
 
@@ -205,6 +207,7 @@ impl Plan {
             steps: pick(&[60, 100, 160]) as usize,
             step_delay_us: u64::from(pick(&[5, 15, 40])) * MS,
             clone_seed: None,
+            abandons_joins: false,
             options,
         }
     }

@@ -47,6 +47,7 @@ pub struct Oracle {
     pub wipes: u64,
     pub changes: u64,
     pub forced: u64,
+    pub abandoned_joins: u64,
     pub drops: u64,
     pub responses: u64,
     pub unknown: u64,

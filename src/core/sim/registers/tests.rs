@@ -21,6 +21,8 @@ const CLONE_SEEDS: u64 = 1_000;
 const TRANSFER_SEEDS: u64 = 1_000;
 /// Number of seeds also run with moves.
 const MOVE_SEEDS: u64 = 1_000;
+/// Number of seeds also run with abandoned joins.
+const ABANDON_SEEDS: u64 = 1_000;
 
 /// Number of seeds with combined rounds, in each variant.
 const COMBINED_SEEDS: u64 = 500;
@@ -136,6 +138,28 @@ fn assert_seeds_pass(part: u64, parts: u64) {
          {changed} values corrupted in transit, {damaged} registers corrupted, {drops} tombstones \
          purged, {gave_up} searches given up"
     );
+}
+
+/// Goal: a joiner may be dropped although it holds a lease (rule 14).
+#[test]
+fn abandoned_joins_preserve_linearizability() {
+    let run = |seed, bugs| {
+        let mut world = World::new(seed, bugs);
+        world.plan.abandons_joins = true;
+        world.inject_faults();
+        world.heal_and_check();
+        world
+    };
+    let mut abandoned = 0;
+    for seed in seeds(ABANDON_SEEDS, 0, 1) {
+        let seed = if seed % 2 == 0 { seed } else { seed | FIRST_COMBINED_SEED };
+        match try_run(run, seed, PlantedBugs::default()) {
+            Ok(world) => abandoned += world.oracle.abandoned_joins,
+            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
+        }
+    }
+    println!("{abandoned} abandoned joins");
+    assert!(abandoned > 0 || number("NOMAD_SEED").is_some());
 }
 
 /// Goal: the guarantees of all variants hold with combined rounds (rule 26).
