@@ -15,9 +15,12 @@ const JSON_OVERHEAD_BYTES: u64 = 16 << 10;
 const SMALL_BYTES: u64 = 16 << 10;
 const SMALL_LIMIT_NAME: &str = "a call without a value";
 
-/// Maximum chunks of a rejected body that are read and discarded, so that a client that writes
-/// before it reads still gets its response. A chunk is one socket read, typically 16 KiB.
-const DISCARDED_CHUNKS_MAX: usize = 256;
+/// A rejected body is read and discarded for up to this much more than its limit, so that a client that
+/// writes before it reads still gets its response.
+const DISCARDED_EXCESS_BYTES: u64 = 16 << 20;
+/// What a chunk counts as at least, and if its size is unknown.
+const CHUNK_BYTES_MIN: u64 = 1 << 10;
+const UNKNOWN_CHUNK_BYTES: u64 = 64 << 10;
 
 /// Returns the maximum size of a JSON body that holds a value of `value_bytes` in base64.
 pub fn object_bytes_max(value_bytes: u64) -> u64 {
@@ -66,13 +69,13 @@ where
     if let Some(error) = refused {
         // A client that sent `Expect` is not prompted for the body.
         if !headers.contains_key(header::EXPECT) {
-            discard(&mut parts).await;
+            discard(&mut parts, max).await;
         }
         return Err(error);
     }
     let collected = read(&mut parts, max, too_large).await;
     if collected.is_err() {
-        discard(&mut parts).await;
+        discard(&mut parts, max).await;
     }
     if kind.is_raw() { collected } else { without_mark(&collected?) }
 }
@@ -137,20 +140,22 @@ where
     Ok(if all.is_empty() { first } else { all.freeze() })
 }
 
-async fn discard<S, B>(parts: &mut S)
+async fn discard<S, B>(parts: &mut S, max: u64)
 where
     S: Stream<Item = Result<B, warp::Error>> + Unpin,
+    B: Buf,
 {
-    for _ in 0..DISCARDED_CHUNKS_MAX {
-        match parts.next().await {
+    let mut left = max.saturating_add(DISCARDED_EXCESS_BYTES);
+    while left > 0 {
+        left = left.saturating_sub(match parts.next().await {
             None => return,
-            Some(Ok(_)) => {}
+            Some(Ok(part)) => CHUNK_BYTES_MIN.max(part.remaining() as u64),
             Some(Err(error)) => match to_api_error(&error).code {
                 // Chunks over the limit are errors too, but the next one can still be read.
-                ErrorCode::TooLarge | ErrorCode::ResourceExhausted => {}
+                ErrorCode::TooLarge | ErrorCode::ResourceExhausted => UNKNOWN_CHUNK_BYTES,
                 _ => return,
             },
-        }
+        });
     }
 }
 
