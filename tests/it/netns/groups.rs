@@ -362,11 +362,14 @@ async fn long_pairwise_partition_removes_no_member() {
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
     let cluster = Cluster::new().env("GROUP_REMOVEAFTER", "3s");
     let (cluster, before) = start_group(&hosts, cluster).await;
-    assert_eq!(before.id, cluster.id(0), "{}", before.summary());
-    hosts[2].cut_from(&hosts[3]);
-    let (two, three) = (cluster.id(2).to_owned(), cluster.id(3).to_owned());
+    // On a busy machine, the founder may have lost an election already.
+    let mut order = [0, 1, 2, 3];
+    order.sort_by_key(|number| cluster.id(*number) != before.id);
+    let [super_peer, _, third, fourth] = order;
+    hosts[third].cut_from(&hosts[fourth]);
+    let (two, three) = (cluster.id(third).to_owned(), cluster.id(fourth).to_owned());
     let what = format!("of the fault between {} and {}", short(&two), short(&three));
-    let line = wait_for_log(cluster.node(0), &what, |line| {
+    let line = wait_for_log(cluster.node(super_peer), &what, |line| {
         let text = line.to_string();
         line["level"] != "DEBUG" && text.contains(&two) && text.contains(&three)
     })
@@ -378,11 +381,11 @@ async fn long_pairwise_partition_removes_no_member() {
         assert_eq!((&view.group, view.ids()), (&before.group, before.ids()), "{}", view.summary());
         assert_eq!(view.epoch, before.epoch, "{}", view.summary());
     }
-    let leader = cluster.view(0).await.expect("a status response");
+    let leader = cluster.view(super_peer).await.expect("a status response");
     for id in [&two, &three] {
         assert_ne!(leader.members[id], "dead", "the super-peer reaches it: {}", leader.summary());
     }
-    hosts[2].heal_to(&hosts[3]);
+    hosts[third].heal_to(&hosts[fourth]);
     cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     cluster.assert_one_history();
 }
