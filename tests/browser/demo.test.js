@@ -107,8 +107,8 @@ test("a click kills the node that serves the map and a game, and another restart
   // A batch succeeds whether or not the closing page has deleted its player.
   await call("POST", `${nodes[1].url}/nomad/v1/batch`, JSON.stringify({ operations: [{ delete: { id: player } }] }));
 
-  // This walker's moves went through the killed node.
-  const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=1`);
+  // This walker's moves went through the killed node. A page of one can be empty while it moves.
+  const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=10`);
   await seeWalking(page, items[0].id);
 
   await shows(page, ".node.killed", "node-0");
