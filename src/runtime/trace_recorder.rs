@@ -252,7 +252,8 @@ impl TraceRecorder {
     fn add_to_capture(&self, record: TraceRecord) {
         let mut capture = self.capture.lock();
         let Some(capture) = capture.as_mut() else { return };
-        if capture.filter.matches(&record) {
+        // Another thread may have filled the capture since this one checked `capturing`.
+        if capture.records.len() < capture.limit && capture.filter.matches(&record) {
             capture.records.push(Arc::new(record));
         }
         if capture.records.len() >= capture.limit {
@@ -409,5 +410,14 @@ mod tests {
             Ok(()),
             "a completed capture is replaced"
         );
+    }
+
+    #[test]
+    fn capture_ignores_a_record_that_raced_with_its_last() {
+        let recorder = recorder(1);
+        recorder.start_capture(TraceFilter::default(), 1).unwrap();
+        // Two threads have both seen that the capture runs.
+        (1..=2).for_each(|trace| recorder.add_to_capture(record(trace, None)));
+        assert_eq!(recorder.captured().unwrap().0, CaptureState { limit: 1, captured: 1 });
     }
 }
