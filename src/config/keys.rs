@@ -213,7 +213,7 @@ const KEYS: &[ConfigKey] = &[
     key("spatial.settleAfter", up_to(DAY), "rebalancing delay: how long an object must be in another group's cell before it is transferred there"),
     key("spatial.settleRate", count(1, 10_000), "rebalancing rate: maximum objects per second that this node transfers to other groups"),
     key("spatial.tick", ValueType::Duration { min: Duration::from_millis(5), max: Duration::from_secs(1) }, "interval at which watches get their events and replicas get live moves"),
-    key("spatial.persistEvery", up_to(60), "interval at which an object that keeps moving in mode live is persisted; a crash rewinds it by at most this much"),
+    key("spatial.persistEvery", up_to(60), "interval at which an object that keeps moving in mode live is persisted; a crash rewinds it by up to this much, or more on overloaded nodes"),
     key("overlay.mode", ValueType::Choice(&["full", "pointer", "off"]), "what this group publishes of its objects once there are other groups: copies, only their locations, or nothing, so that other nodes query this group for every object"),
     key("overlay.inlineBytes", size(0, MIB), "largest value that is published within a batch; a larger one follows by itself, in chunks, with the bandwidth that the batches leave"),
     key("overlay.maxBytes", size(MIB, 1024 * GIB), "maximum bytes that this node stores for other groups"),
