@@ -5,7 +5,7 @@
 //! home is not (or not yet) this group, and requests from other groups. A standalone group never
 //! uses it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
@@ -31,6 +31,7 @@ use nomad_core::{
         },
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder_message::HomeClaim,
+        resumption::{SEAL_CHECK_INTERVAL_US, SealAges, UnfinishedTransfer},
     },
     model::{
         log_limiter::LogLimiter,
@@ -60,11 +61,6 @@ const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
 const RETRIES_MAX: u32 = 4;
 /// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
-/// Interval at which the local seals are checked, and the number checked at a time.
-const SEAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const CHECKED_SEALS_MAX: usize = 4_096;
-/// The checks that a seal outlasts before every replica resumes its transfer, not only the primary.
-const CHECKS_BEFORE_ALL_RESUME: u32 = 3;
 
 #[derive(Debug)]
 pub enum HomesMsg {
@@ -80,7 +76,7 @@ pub enum HomesMsg {
     GroupRequest { from: GroupName, request: Box<GroupRequest>, reply: Reply<GroupResponse> },
     /// Tell: resumes incoming and outgoing transfers that other groups have yet to learn of, and
     /// that may have been interrupted.
-    ResumeTransfers { ids: Vec<ObjectId> },
+    ResumeTransfers { transfers: Vec<UnfinishedTransfer> },
     /// Tell: holders have a copy of the object from another home, which may still be live.
     ForkSuspected { id: ObjectId, home: HomeClaim },
     /// Ask: records a delete in the directory, before the tombstone of this home epoch is purged.
@@ -134,7 +130,7 @@ impl Traceable for HomesMsg {
         match self {
             Self::GroupRequest { from, .. } => format!("from {from}"),
             Self::ForkSuspected { home, .. } => format!("in {}", home.group),
-            Self::ResumeTransfers { ids } => format!("{} objects", ids.len()),
+            Self::ResumeTransfers { transfers } => format!("{} objects", transfers.len()),
             Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
@@ -372,7 +368,7 @@ impl Worker for HomesActor {
                 HomeEvent::RecordDelete { op, id, epoch, version, deadline }
             }
             HomesMsg::Purged { id, epoch } => HomeEvent::Purged { id, epoch },
-            HomesMsg::ResumeTransfers { ids } => HomeEvent::UnfinishedTransfers { ids },
+            HomesMsg::ResumeTransfers { transfers } => HomeEvent::UnfinishedTransfers { transfers },
             HomesMsg::ForkSuspected { id, home } => HomeEvent::RivalHome { id, home },
             HomesMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
@@ -612,20 +608,26 @@ impl HomesActor {
 
 /// Resumes the transfers whose seals outlast a check: their initiators may have stopped (home rule 4).
 async fn resume_old_seals(args: HomesArgs, homes: Address<HomesMsg>) {
-    let all = ListingQuery { prefix: String::new(), after: None, limit: CHECKED_SEALS_MAX };
-    let mut ages = BTreeMap::<_, u32>::new();
+    let all = ListingQuery { prefix: String::new(), after: None, limit: usize::MAX };
+    let mut ages = SealAges::default();
     loop {
-        tokio::time::sleep(SEAL_CHECK_INTERVAL).await;
-        let seals = args.store.seals(&all).into_iter();
-        let age_of = |seal: &_| ages.get(seal).map_or(0, |age| age.saturating_add(1));
-        ages = seals.map(|seal| (seal.clone(), age_of(&seal))).collect();
-        let view = args.own.view.load_full();
-        let old = ages.iter().filter(|(_, age)| **age > 0);
-        let (own, others): (Vec<_>, Vec<_>) = old.partition(|((id, _), _)| is_primary(&view, id));
-        let others = others.into_iter().filter(|(_, age)| **age >= CHECKS_BEFORE_ALL_RESUME);
-        let ids: Vec<_> = own.into_iter().chain(others).map(|((id, _), _)| id.clone()).collect();
-        if !ids.is_empty() {
-            homes.tell(homes.name(), RequestContext::default(), HomesMsg::ResumeTransfers { ids });
+        tokio::time::sleep(Duration::from_micros(SEAL_CHECK_INTERVAL_US)).await;
+        let (seals, mut earlier) = (args.store.seals(&all), std::mem::take(&mut ages));
+        if seals.is_empty() {
+            continue;
+        }
+        let (view, store) = (args.own.view.load_full(), Arc::clone(&args.store));
+        let check = nomad_ports::spawn_blocking(move || {
+            let read_target =
+                |id: &_| store.register(id).ok()??.history.ownership()?.sealed_for().cloned();
+            let transfers = earlier.check(seals, |id| is_primary(&view, id), read_target);
+            (earlier, transfers)
+        });
+        let Ok((checked, transfers)) = check.await else { continue };
+        ages = checked;
+        if !transfers.is_empty() {
+            let message = HomesMsg::ResumeTransfers { transfers };
+            homes.tell(homes.name(), RequestContext::default(), message);
         }
     }
 }

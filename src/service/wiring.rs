@@ -42,6 +42,7 @@ use nomad_core::{
         GroupName, HomeEpoch, OwnershipChange,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
         holder_message::HomeClaim,
+        resumption::UnfinishedTransfer,
     },
     model::{
         object::{ObjectId, Version},
@@ -424,10 +425,11 @@ impl RegisterClient for ShardRegisterClient {
 
     fn resume_transfers(&self, ids: Vec<ObjectId>) {
         if let Some(remote) = self.remote.get() {
+            let transfers = ids.into_iter().map(|id| UnfinishedTransfer { id, target: None });
             remote.homes.tell(
                 &self.from,
                 RequestContext::default(),
-                HomesMsg::ResumeTransfers { ids },
+                HomesMsg::ResumeTransfers { transfers: transfers.collect() },
             );
         }
     }

@@ -255,6 +255,12 @@ impl Machine {
         self.store().is_some_and(|store| !store.intents(&any).is_empty())
     }
 
+    /// Returns the ids with this prefix whose replicas on the node are sealed for a transfer.
+    pub fn seals(&self, prefix: &str) -> Vec<ObjectId> {
+        let all = ListingQuery { prefix: prefix.to_owned(), after: None, limit: usize::MAX };
+        self.store().into_iter().flat_map(|store| store.seals(&all)).map(|(id, _)| id).collect()
+    }
+
     fn store(&self) -> Option<Arc<MemoryStore>> {
         self.state.lock().process.as_ref()?.store.upgrade()
     }

@@ -1,7 +1,7 @@
 //! Coordinator of a node's cross-group operations: requests for objects that do not live in its
 //! group (yet), and requests from other groups.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     GroupName,
@@ -9,6 +9,7 @@ use super::{
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
     operation::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
     request_handler,
+    resumption::{ATTEMPT_TIMEOUT_US, ResumeQueues, UnfinishedTransfer},
     unreachable_groups::UnreachableGroups,
 };
 use crate::{
@@ -18,11 +19,6 @@ use crate::{
     register::{OpId, RegisterOutcome},
     state_machine::{Now, StateMachine, Ticket},
 };
-
-/// Maximum number of concurrent background transfers, which no request waits for.
-const BACKGROUND_TRANSFERS_MAX: usize = 32;
-/// Maximum number of queued ones. A later scan finds the others again.
-const QUEUED_TRANSFERS_MAX: usize = 8_192;
 
 type HomeOpId = u64;
 
@@ -40,8 +36,7 @@ pub struct HomeCoordinator {
     timers: BTreeSet<(MonotonicUs, HomeOpId)>,
     /// Outgoing transfers that run in the background, at most one per object.
     transfers: BTreeMap<ObjectId, HomeOpId>,
-    /// Objects queued for a background transfer.
-    unfinished_transfers: VecDeque<ObjectId>,
+    resume_queues: ResumeQueues,
     home_cache: HomeCache,
     unreachable: UnreachableGroups,
     directory: DirectoryServer<DirectoryCaller>,
@@ -129,7 +124,7 @@ impl HomeCoordinator {
             pending: BTreeMap::new(),
             timers: BTreeSet::new(),
             transfers: BTreeMap::new(),
-            unfinished_transfers: VecDeque::new(),
+            resume_queues: ResumeQueues::new(),
             home_cache: HomeCache::default(),
             unreachable: UnreachableGroups::default(),
             directory: DirectoryServer::default(),
@@ -187,7 +182,10 @@ impl StateMachine for HomeCoordinator {
             HomeEvent::GroupRequest { op, from, request, deadline } => {
                 coordinator.on_group_request(op, &from, request, deadline);
             }
-            HomeEvent::UnfinishedTransfers { ids } => coordinator.queue_transfers(ids),
+            HomeEvent::UnfinishedTransfers { transfers } => {
+                let queues = &mut coordinator.coordinator.resume_queues;
+                transfers.into_iter().for_each(|transfer| queues.push(transfer));
+            }
             HomeEvent::RivalHome { id, home }
                 if !coordinator.coordinator.options.faults().ignores_forks =>
             {
@@ -361,6 +359,9 @@ impl CoordinatorStep<'_> {
                 }
                 if coordinator.transfers.get(&id) == Some(&home_op_id) {
                     coordinator.transfers.remove(&id);
+                    let has_failed =
+                        matches!(end, HomeOpResult::Object(HomeOutcome { result: Err(_), .. }));
+                    coordinator.resume_queues.finish(self.now.monotonic, &id, !has_failed);
                 }
                 self.finish(&id, &caller, end);
             }
@@ -445,19 +446,16 @@ impl CoordinatorStep<'_> {
         }
     }
 
-    /// Queues background transfers ahead of the earlier ones.
-    fn queue_transfers(&mut self, ids: Vec<ObjectId>) {
-        let (queue, mut seen) = (&mut self.coordinator.unfinished_transfers, BTreeSet::new());
-        let all = ids.into_iter().chain(queue.drain(..)).filter(|id| seen.insert(id.clone()));
-        *queue = all.take(QUEUED_TRANSFERS_MAX).collect();
-    }
-
-    /// Starts queued background transfers, up to `BACKGROUND_TRANSFERS_MAX` at a time.
+    /// Starts queued transfers. They leave half of `in_flight_max` to requests.
     fn resume_transfers(&mut self) {
-        while self.coordinator.transfers.len() < BACKGROUND_TRANSFERS_MAX
-            && let Some(id) = self.coordinator.unfinished_transfers.pop_front()
+        while let HomeCoordinator { options, home_ops, transfers, resume_queues, .. } =
+            &mut *self.coordinator
+            && home_ops.len() < options.in_flight_max / 2
+            && let Some(UnfinishedTransfer { id, target }) =
+                resume_queues.start(self.now.monotonic, |id| transfers.contains_key(id))
         {
-            self.start_transfer(&id, Transfer::default());
+            let timeout_us = target.map_or(options.transfer_timeout_us, |_| ATTEMPT_TIMEOUT_US);
+            self.run_transfer(&id, Transfer::default(), timeout_us);
         }
     }
 
@@ -465,11 +463,14 @@ impl CoordinatorStep<'_> {
     /// resolves a fork. Does nothing if one runs for the object already.
     fn start_transfer(&mut self, id: &ObjectId, transfer: Transfer) {
         let is_full = self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max;
-        if is_full || self.coordinator.transfers.contains_key(id) {
-            return;
+        if !is_full && !self.coordinator.transfers.contains_key(id) {
+            self.run_transfer(id, transfer, self.coordinator.options.transfer_timeout_us);
         }
+    }
+
+    fn run_transfer(&mut self, id: &ObjectId, transfer: Transfer, timeout_us: u64) {
         self.coordinator.transfers.insert(id.clone(), self.coordinator.last_home_op_id + 1);
-        let deadline = self.now.monotonic.plus_us(self.coordinator.options.transfer_timeout_us);
+        let deadline = self.now.monotonic.plus_us(timeout_us);
         let kind = HomeOpKind::TransferOut(transfer);
         let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
         self.start(home_op, Caller::Background, HomeOp::begin);

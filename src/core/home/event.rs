@@ -7,6 +7,7 @@ use super::{
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     holder_message::{HomeClaim, PublishedObject},
     ownership::{Ownership, OwnershipState},
+    resumption::UnfinishedTransfer,
 };
 use crate::{
     model::{
@@ -49,10 +50,9 @@ pub enum HomeEvent {
         request: Box<GroupRequest>,
         deadline: MonotonicUs,
     },
-    /// Objects in this node's care whose transfer from or to this group is not acknowledged
-    /// yet. Possibly no operation is driving them.
+    /// Transfers from or to this group that this node should resume.
     UnfinishedTransfers {
-        ids: Vec<ObjectId>,
+        transfers: Vec<UnfinishedTransfer>,
     },
     /// Holders responded to this group's publication with another home that takes precedence (home
     /// rule 18).

@@ -12,6 +12,7 @@
 //! | `coordinator` | runs all cross-group operations of a node |
 //! | `operation` | one such operation |
 //! | `group_message`, `request_handler` | requests between groups and their handling |
+//! | `resumption` | schedules the interrupted transfers |
 //! | `settler` | transfers objects to the group of their cell |
 //! | `publisher` | schedules what a node sends to holders |
 //! | `holder_message`, `signed_batch`, `chunks` | messages to holders, their signatures and their transport |
@@ -37,6 +38,7 @@ pub mod publisher;
 pub(crate) mod queues;
 pub mod remote_groups;
 mod request_handler;
+pub mod resumption;
 pub mod settler;
 pub mod signed_batch;
 mod unreachable_groups;

@@ -199,6 +199,14 @@ impl Ownership {
         matches!(self.phase, OwnershipPhase::Sealed { .. })
     }
 
+    /// Returns the group for which the register is sealed.
+    pub fn sealed_for(&self) -> Option<&GroupName> {
+        match &self.phase {
+            OwnershipPhase::Sealed { to, .. } => Some(to),
+            OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => None,
+        }
+    }
+
     /// Returns whether the register may become the home at this epoch (home rule 3).
     pub fn can_become_home(&self, value: &Value, epoch: HomeEpoch) -> bool {
         let is_free = match self.phase {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     SETTLE_TIMEOUT,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{Machine, World, until};
 use nomad_config::Config;
-use nomad_core::{spatial::SpatialQuery, world::Position};
+use nomad_core::{network::slot::slot_of, spatial::SpatialQuery, world::Position};
 use nomad_service::{ReadOptions, WriteOptions};
 
 fn without_settling(config: &mut Config) {
@@ -88,6 +88,46 @@ fn interrupted_transfer_resumes_within_seconds() {
         let found = groups[0].members[1].call(fast).await.unwrap().unwrap();
         assert_eq!(found.into_keys().collect::<BTreeSet<_>>(), left);
     });
+}
+
+/// Interrupts transfers to two groups, of which one stays down. Asserts that those to the other end in
+/// time, unless their directory slots are in the group that is down.
+fn assert_transfers_resume_beside_blocked_ones(count: usize, within_secs: u64) {
+    run(without_settling, async |_, [from, down, up]: [Group; 3]| {
+        let (blocked, vans) = (ids("blocked", 300), ids("van", count));
+        from.put(&[blocked.clone(), vans.clone()].concat(), "", None).await;
+        seconds(3).await;
+        let observer = &from.members[1];
+        let fault = async {
+            while observer.seals("blocked").len() < 200 || observer.seals("van").len() < count {
+                sleep(Duration::from_millis(1)).await;
+            }
+            down.power_off();
+            from.members[0].power_off();
+        };
+        let transfers = blocked.iter().map(|id| (id, &down)).chain(vans.iter().map(|id| (id, &up)));
+        let transfers = join_all(transfers.map(|(id, to)| from.transfer(id, to)));
+        tokio::join!(transfers, timeout(SETTLE_TIMEOUT, fault)).1.unwrap();
+        let table = observer.network_table().unwrap();
+        let unfinished = || {
+            let owners = observer.seals("van").into_iter().map(|id| table.owner(slot_of(&id)));
+            owners.filter(|owner| owner.as_ref().unwrap().group.as_ref() != down.name).count()
+        };
+        assert!(unfinished() > count / 2);
+        seconds(within_secs).await;
+        assert!(observer.seals("blocked").len() >= 200);
+        assert_eq!(unfinished(), 0);
+    });
+}
+
+#[test]
+fn transfers_to_a_group_that_is_down_delay_no_others() {
+    assert_transfers_resume_beside_blocked_ones(30, 15);
+}
+
+#[test]
+fn transfers_without_a_directory_take_turns_with_the_others() {
+    assert_transfers_resume_beside_blocked_ones(300, 45);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::{
         group_message::{GroupRequest, ObjectOp},
         holder_message::PublishedObject,
         publisher::DrainTask,
+        resumption::UnfinishedTransfer,
     },
     model::{
         object::{ObjectId, Version},
@@ -424,9 +425,13 @@ impl World {
             let group = &self.groups[n];
             let unfinished =
                 group.registers.iter().filter(|(_, register)| !register.has_no_transfer());
-            let ids: Vec<_> = unfinished.map(|(id, _)| id.clone()).collect();
-            if !ids.is_empty() && group.is_federated && group.is_up(self.now) {
-                self.tell(self.address(n, 0), HomeEvent::UnfinishedTransfers { ids });
+            let transfers = unfinished.map(|(id, register)| UnfinishedTransfer {
+                id: id.clone(),
+                target: register.ownership.as_ref().and_then(|it| it.sealed_for().cloned()),
+            });
+            let transfers: Vec<_> = transfers.collect();
+            if !transfers.is_empty() && group.is_federated && group.is_up(self.now) {
+                self.tell(self.address(n, 0), HomeEvent::UnfinishedTransfers { transfers });
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::{
         HomeEpoch, HomeFaults, OwnershipChange,
         event::HomeEvent,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
+        resumption::UnfinishedTransfer,
     },
     model::{
         hlc,
@@ -99,7 +100,8 @@ fn write_in_target_that_is_then_lost(bugs: PlantedBugs) {
     world.bugs.leaves_orphans = true;
     world.lose_and_declare(1);
     world.run_until(world.now + 9 * HOUR);
-    world.tell(world.address(0, 0), HomeEvent::UnfinishedTransfers { ids: vec![id.clone()] });
+    let transfers = vec![UnfinishedTransfer { id: id.clone(), target: None }];
+    world.tell(world.address(0, 0), HomeEvent::UnfinishedTransfers { transfers });
     world.run_until(world.now + 20 * S);
     world.ask(0, &id, Action::Read);
     world.oracle.check();
