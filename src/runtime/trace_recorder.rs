@@ -279,8 +279,9 @@ impl TraceRecorder {
 
     /// Stops the capture and discards its records.
     pub fn stop_capture(&self) {
+        let mut capture = self.capture.lock();
         self.capturing.store(false, Relaxed);
-        *self.capture.lock() = None;
+        *capture = None;
     }
 
     /// Returns the capture's progress and records.

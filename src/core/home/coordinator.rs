@@ -454,6 +454,8 @@ impl CoordinatorStep<'_> {
             && let Some(UnfinishedTransfer { id, target }) =
                 resume_queues.start(self.now.monotonic, |id| transfers.contains_key(id))
         {
+            // Unsealing after a loss downloads the holders' copies, which a new attempt would repeat.
+            let target = target.filter(|target| self.env.lost_at(target).is_none());
             let timeout_us = target.map_or(options.transfer_timeout_us, |_| ATTEMPT_TIMEOUT_US);
             self.run_transfer(&id, Transfer::default(), timeout_us);
         }

@@ -12,7 +12,8 @@ use crate::model::{
 pub const SEAL_CHECK_INTERVAL_US: u64 = 2_000_000;
 /// The checks that a seal outlasts before every replica resumes its transfer, not only the primary.
 const CHECKS_BEFORE_ALL_RESUME: u32 = 3;
-/// Timeout of a resumed transfer whose seal is indexed. A later check queues it again, behind the others.
+/// Timeout of a resumed transfer whose target is known and not lost. If the object is still sealed, the
+/// next check queues it behind the others.
 pub(super) const ATTEMPT_TIMEOUT_US: u64 = 10_000_000;
 /// Concurrent transfers to one target while their queueing delay exceeds `DELAY_MAX_US`.
 const IN_FLIGHT_MIN: usize = 32;
