@@ -479,7 +479,7 @@ async fn long_transfer_completes_after_coordinator_is_killed() {
         return;
     }
     const OBJECTS: usize = 300;
-    /// The documented bound is ten minutes; after a restart it is seconds.
+    /// Transfers resume within seconds.
     const LIMIT: Duration = Duration::from_secs(30);
     let mut cluster = network().await;
     let [first, second] = [0, 1].map(|number| cluster.node(number).http());

@@ -13,10 +13,13 @@ use super::{
     SETTLE_TIMEOUT,
     clients::{Response, number_in},
     injector::Injector,
-    scenario::{add_one, keyed_call},
+    scenario::{add_one, heal, ids, isolate, keyed_call},
 };
 use crate::{Machine, until};
-use nomad_core::{group::control::ControlRequest, model::change::Condition};
+use nomad_core::{
+    group::control::ControlRequest,
+    model::{change::Condition, object::ObjectId},
+};
 use nomad_node::Node;
 use nomad_service::{ReadOptions, WriteOptions};
 
@@ -68,6 +71,12 @@ impl Injector<'_> {
     /// half of the runs it returns afterwards.
     pub(super) async fn lose_group(&self) -> Result<(), String> {
         let paused = self.clients.pause().await;
+        self.wait_until_quiet(Duration::ZERO).await?;
+        // Each group creates objects, so that the lost one has some.
+        let groups = self.world.groups();
+        let creators = groups.values().flat_map(|members| [&members[0]; 2]);
+        let ids = ids("returning", 2 * groups.len());
+        join_all(ids.iter().zip(creators).map(|(id, at)| self.put(at, id, "published"))).await;
         self.wait_until_quiet(QUIET_TIME).await?;
         let (name, members) = self.pick_group();
         if self.world.running().len() < members.len() + 3 {
@@ -76,11 +85,18 @@ impl Injector<'_> {
         let (returns, began) = (self.random.chance(0.5), self.world.elapsed());
         let lose = async {
             sleep(self.random.millis(0..1_500)).await;
+            let unpublished = match returns {
+                true => self.write_unpublished(&members, &ids).await,
+                false => Vec::new(),
+            };
             self.report("adoption", &members);
             members.iter().for_each(|it| if returns { it.power_off() } else { it.destroy() });
+            heal(self.world);
+            unpublished
         };
         let payments = join_all((0..LAST_PAYMENTS).map(|n| self.pay(&members[0], n, None)));
-        tokio::join!(lose, self.creates.transfer_some(&members[0]), payments);
+        let (unpublished, ..) =
+            tokio::join!(lose, self.creates.transfer_some(&members[0]), payments);
         drop(paused);
         self.declare_lost(&name).await?;
         if let Some(machine) = self.clients.pick() {
@@ -90,11 +106,50 @@ impl Injector<'_> {
         if returns {
             // Until it hears of the declaration, it serves what it has.
             let _paused = self.clients.pause().await;
+            join_all(unpublished.iter().map(|id| self.transfer_anywhere(id))).await;
             self.report("return", &members);
             join_all(members.iter().map(|machine| machine.start())).await;
             self.wait_until_quiet(Duration::ZERO).await?;
+            for id in &unpublished {
+                self.wait_for_returned_value(id).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Returns whether a safe write was acknowledged.
+    async fn put(&self, at: &Machine, id: &str, value: &'static str) -> bool {
+        let options = WriteOptions::safe().when(Condition::Any);
+        let put = |node: Arc<Node>| async move { node.put(id, value, options).await };
+        matches!(self.clients.request_at(at, id, put).await, Response::Done(_))
+    }
+
+    /// Cuts a group off, and changes those of the objects that it has. Returns their ids.
+    async fn write_unpublished(&self, members: &[Arc<Machine>], ids: &[String]) -> Vec<String> {
+        isolate(self.world, members);
+        let own = ids.iter().filter(|id| members.iter().any(|machine| machine.has_value(id)));
+        let put = async |id: &String| self.put(&members[0], id, "newer").await.then(|| id.clone());
+        join_all(own.map(put)).await.into_iter().flatten().collect()
+    }
+
+    async fn transfer_anywhere(&self, id: &str) {
+        let to = self.random.sample(self.world.groups().into_keys(), 1).pop();
+        let Some((machine, to)) = self.clients.pick().zip(to) else { return };
+        let (id, to) = (ObjectId::parse(id).unwrap(), to.as_str().into());
+        machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+    }
+
+    /// Nobody has changed the object since its adoption, so the returning group's value must win.
+    async fn wait_for_returned_value(&self, id: &str) -> Result<(), String> {
+        let read = |node: Arc<Node>| async move { node.get(id, ReadOptions::safe()).await };
+        for _ in 0..SETTLE_TIMEOUT.as_secs() {
+            if self.clients.retry(id, read).await?.is_some_and(|object| object.value == "newer") {
+                self.clients.count("returned value");
+                return Ok(());
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        Err(format!("{id} lacks the newer value of its returning group"))
     }
 
     async fn declare_lost(&self, group: &str) -> Result<(), String> {

@@ -102,6 +102,12 @@ pub async fn query_all(node: &Node, options: ReadOptions) -> Option<BTreeMap<Str
     Some(items.into_iter().map(|(_, item)| (item.id.to_string(), item.at)).collect())
 }
 
+/// Cuts these machines off from all others.
+pub fn isolate(world: &World, machines: &[Arc<Machine>]) {
+    world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, 1));
+    machines.iter().for_each(|machine| world.network.set_sides(machine.host, 2));
+}
+
 pub fn heal(world: &World) {
     world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, ALL_SIDES));
 }
@@ -134,8 +140,7 @@ impl Group {
 
     /// Cuts the group off from all other nodes.
     pub fn isolate(&self, world: &World) {
-        world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, 1));
-        self.members.iter().for_each(|machine| world.network.set_sides(machine.host, 2));
+        isolate(world, &self.members);
     }
 
     pub fn power_off(&self) {

@@ -12,17 +12,31 @@ use super::{
 };
 use crate::{Machine, World, until};
 use nomad_config::Config;
-use nomad_core::{network::slot::slot_of, spatial::SpatialQuery, world::Position};
-use nomad_service::{ReadOptions, WriteOptions};
+use nomad_core::{
+    model::position::Spot,
+    network::slot::slot_of,
+    spatial::SpatialQuery,
+    world::{Area, Circle, Position, Shape},
+};
+use nomad_service::{ReadOptions, ServiceError, WriteOptions};
 
 fn without_settling(config: &mut Config) {
     config.spatial.settle_after = Duration::from_secs(3_600);
 }
 
 /// Interrupts a series of transfers, and deletes the objects that have arrived. Returns the others.
-async fn interrupt_transfers(
+async fn interrupt_transfers(groups: &[Group; 2], interrupt: impl FnOnce()) -> BTreeSet<String> {
+    let delete = async |node: Arc<nomad_node::Node>, id: &str| {
+        node.delete(id, WriteOptions::safe()).await.map(drop)
+    };
+    change_after_interrupted_transfers(groups, interrupt, delete).await
+}
+
+/// Interrupts a series of transfers, and changes the objects that have arrived. Returns the others.
+async fn change_after_interrupted_transfers(
     [from, to]: &[Group; 2],
     interrupt: impl FnOnce(),
+    change: impl AsyncFn(Arc<nomad_node::Node>, &str) -> Result<(), ServiceError>,
 ) -> BTreeSet<String> {
     let ids = ids("van", 100);
     from.put(&ids, "", Some(from.site)).await;
@@ -40,7 +54,7 @@ async fn interrupt_transfers(
     let mut left = BTreeSet::from_iter(ids);
     for object in arrived {
         let id = object.id.as_str();
-        retry(&to.members[0], async |node| node.delete(id, WriteOptions::safe()).await).await;
+        retry(&to.members[0], async |node| change(node, id).await).await;
         left.remove(id);
     }
     left
@@ -73,6 +87,26 @@ fn results_omit_objects_deleted_after_a_killed_transfer() {
     run(without_settling, async |_, groups: [Group; 2]| {
         let left = interrupt_transfers(&groups, || groups[0].members[0].power_off()).await;
         assert_complete_results(&groups[0], &left).await;
+    });
+}
+
+#[test]
+fn query_omits_former_positions_after_a_cut_transfer() {
+    run(without_settling, async |world: World, groups: [Group; 2]| {
+        let [from, to] = &groups;
+        let move_away = async |node: Arc<nomad_node::Node>, id: &str| {
+            node.move_to(id, Some(Spot::of(to.site)), WriteOptions::safe()).await.map(drop)
+        };
+        let left =
+            change_after_interrupted_transfers(&groups, || from.isolate(&world), move_away).await;
+        heal(&world);
+        let area = Area::new(Shape::Circle(Circle { centre: from.site, radius: 1.0 })).unwrap();
+        let query = async |node: Arc<nomad_node::Node>| {
+            node.find_spatial(SpatialQuery::within(area.clone(), 1_000), ReadOptions::safe()).await
+        };
+        let page = retry(&from.members[1], query).await;
+        let found: BTreeSet<_> = page.items.iter().map(|(_, item)| item.id.to_string()).collect();
+        assert_eq!(found, left);
     });
 }
 
