@@ -451,7 +451,8 @@ async fn long_group_without_majority_reports_then_dissolves() {
     if crate::support::skip_long() {
         return;
     }
-    let mut cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s");
+    // The status shows the lost majority for at least the last quarter of the grace period.
+    let mut cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "16s");
     cluster.add(Role::Peer).await;
     cluster.add_many(Role::Peer, 2).await;
     let before = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
@@ -465,7 +466,8 @@ async fn long_group_without_majority_reports_then_dissolves() {
         })
         .await;
     report(&format!("without a majority: {}", lost.summary()));
-    assert_logged(cluster.node(0), "of the lost majority", |line| line["msg"] == MAJORITY_LOST);
+    wait_for_log(cluster.node(0), "of the lost majority", |line| line["msg"] == MAJORITY_LOST)
+        .await;
     assert!(!lost.leads(), "the super-peer steps down: {}", lost.summary());
     let single = cluster.wait_for_group([0], CONVERGE_TIMEOUT).await;
     assert_ne!(single.group, before.group, "group names are never reused");

@@ -54,7 +54,12 @@ async fn long_values_of_any_size_outlive_their_group() {
     let others: Vec<_> = (0..20).map(|_| unique("other")).collect();
     join_all(others.iter().map(|id| create(there, id, "one"))).await;
     wait_until_published(&cluster, objects.len() + others.len()).await;
-    assert_eq!(get(there, &objects[0].0, "fast").await.expect(200).header("nomad-source"), "home");
+    // A read also asks the holders if the home is slow.
+    eventually("a fast read from the home", CONVERGE_TIMEOUT, async || {
+        let read = get(there, &objects[0].0, "fast").await.expect(200);
+        (read.header("nomad-source") == "home").then_some(())
+    })
+    .await;
 
     (2 * MEMBERS..3 * MEMBERS).for_each(|number| cluster.kill_9(number));
     // The directory slots of some of these were in the dead group.

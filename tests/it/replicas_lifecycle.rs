@@ -492,6 +492,15 @@ async fn long_group_merge_records_concurrent_writes_as_conflicts() {
         .map(|item| (item["id"].as_str().unwrap(), item))
         .collect();
     let http = cluster.node(0).http();
+    // A conflict is listed before its winner is written, and each object is merged separately.
+    let wait_for_value = async |id: &str, value: &str| {
+        let has_value = async || {
+            let read = http.get(&format!("/nomad/v1/objects/{id}")).await;
+            let status = if value.is_empty() { 404 } else { 200 };
+            (read.status == status && (status == 404 || read.text() == value)).then_some(())
+        };
+        cluster.eventually(&format!("{id} is {value:?}"), CONVERGE_TIMEOUT, has_value).await;
+    };
     for (id, stayed, lost) in [
         ("older", "of the third", Some("of the two")),
         ("newer", "of the two", Some("of the third")),
@@ -504,13 +513,12 @@ async fn long_group_merge_records_concurrent_writes_as_conflicts() {
         assert!(item["lost"]["version"].as_str() < item["stayed"]["version"].as_str(), "{item}");
         let path = format!("/nomad/v1/conflicts/{}", item["key"].as_str().unwrap());
         assert_eq!(Some(http.get(&path).await.expect(200).text().as_str()), lost, "{id}");
-        let now = http.get(&format!("/nomad/v1/objects/{id}")).await;
-        assert_eq!(if now.status == 200 { now.text() } else { String::new() }, stayed, "{id}");
+        wait_for_value(id, stayed).await;
         http.delete(&path).await.expect(204);
         http.get(&path).await.expect(404);
     }
     for (id, value) in [("here", "of the two"), ("there", "of the third"), ("same", "first")] {
-        assert_eq!(http.get(&format!("/nomad/v1/objects/{id}")).await.expect(200).text(), value);
+        wait_for_value(id, value).await;
     }
     // The group's internal objects are not listed.
     let listed: Vec<_> = listed(&http, "", 100).await.into_iter().collect();

@@ -129,6 +129,8 @@ async fn long_limits_hold_at_their_edge_through_transfers_and_a_restart() {
     let mut largest = objects::create(&network).await;
     let transaction = operations::commit_largest_transaction(&network).await;
     operations::run_largest_batch(&network).await;
+    // While the batch overloads a group, an object for its cell may be created in the other.
+    wait_for_empty_outboxes(&network.cluster).await;
     shapes::create(&network).await;
     shapes::assert_largest_are_served(&network).await;
     assert_excess_changes_nothing(&network, &largest[0]).await;

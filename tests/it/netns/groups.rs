@@ -40,7 +40,8 @@ async fn start_group(hosts: &[Host], cluster: Cluster) -> (Cluster, View) {
         hosts.iter().zip(roles).map(|(host, role)| on_host(host, mdns_builder(&cluster, role)));
     let builders: Vec<_> = builders.collect();
     cluster.add_all(builders).await;
-    let view = cluster.wait_for_group(0..hosts.len(), CONVERGE_TIMEOUT).await;
+    // A peer may found the group first, and then hands the leadership over.
+    let view = cluster.wait_for_leader(0..hosts.len(), 0, CONVERGE_TIMEOUT * 2).await;
     (cluster, view)
 }
 
@@ -55,7 +56,6 @@ async fn long_four_lan_hosts_form_one_group() {
     let start = instant_now();
     let (mut cluster, before) = start_group(&hosts, Cluster::new()).await;
     report(&format!("a group of four on a LAN by multicast alone: {:?}", start.elapsed()));
-    assert_eq!(before.id, cluster.id(0), "{}", before.summary());
     // All stop, and come back on other ports, the last one first.
     cluster.stop_all().await;
     cluster.start_staggered(&[3, 2, 1, 0], Duration::from_millis(700)).await;
@@ -76,9 +76,8 @@ async fn start_four_local_nodes(netns: &NetNamespace) {
     let builders = [Role::SuperPeer, Role::Peer, Role::Peer, Role::Peer].map(plain);
     let start = instant_now();
     cluster.add_all(builders).await;
-    let before = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
+    cluster.wait_for_leader(0..4, 0, CONVERGE_TIMEOUT).await;
     report(&format!("four shells on one machine: a group of four in {:?}", start.elapsed()));
-    assert_eq!(before.id, cluster.id(0), "{}", before.summary());
     cluster.assert_one_history();
 }
 
@@ -362,14 +361,10 @@ async fn long_pairwise_partition_removes_no_member() {
     let hosts = [1, 2, 3, 4].map(|number| lab.host(&switch, number));
     let cluster = Cluster::new().env("GROUP_REMOVEAFTER", "3s");
     let (cluster, before) = start_group(&hosts, cluster).await;
-    // On a busy machine, the founder may have lost an election already.
-    let mut order = [0, 1, 2, 3];
-    order.sort_by_key(|number| cluster.id(*number) != before.id);
-    let [super_peer, _, third, fourth] = order;
-    hosts[third].cut_from(&hosts[fourth]);
-    let (two, three) = (cluster.id(third).to_owned(), cluster.id(fourth).to_owned());
+    hosts[2].cut_from(&hosts[3]);
+    let (two, three) = (cluster.id(2).to_owned(), cluster.id(3).to_owned());
     let what = format!("of the fault between {} and {}", short(&two), short(&three));
-    let line = wait_for_log(cluster.node(super_peer), &what, |line| {
+    let line = wait_for_log(cluster.node(0), &what, |line| {
         let text = line.to_string();
         line["level"] != "DEBUG" && text.contains(&two) && text.contains(&three)
     })
@@ -381,11 +376,11 @@ async fn long_pairwise_partition_removes_no_member() {
         assert_eq!((&view.group, view.ids()), (&before.group, before.ids()), "{}", view.summary());
         assert_eq!(view.epoch, before.epoch, "{}", view.summary());
     }
-    let leader = cluster.view(super_peer).await.expect("a status response");
+    let leader = cluster.view(0).await.expect("a status response");
     for id in [&two, &three] {
         assert_ne!(leader.members[id], "dead", "the super-peer reaches it: {}", leader.summary());
     }
-    hosts[third].heal_to(&hosts[fourth]);
+    hosts[2].heal_to(&hosts[3]);
     cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     cluster.assert_one_history();
 }

@@ -171,7 +171,12 @@ impl Load {
         object: &mut Object,
         next: Option<State>,
     ) -> bool {
-        let call = request(http, write, &object.id, next.as_ref());
+        let mut call = request(http, write, &object.id, next.as_ref());
+        if (object.mode, write) == (Mode::Safe, Write::Update) {
+            // The new release has a record for resends, which the old one must not receive.
+            let key = format!("{:032x}", rand::random::<u128>() | 1);
+            call = call.header("nomad-request-id", key).header("nomad-resend", "1");
+        }
         let response = call.header("nomad-mode", object.mode.name()).try_send().await;
         let Some(response) = response.ok().filter(|response| response.status != 504) else {
             object.uncertain = Some(next);

@@ -97,3 +97,43 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     network.cluster.assert_one_history();
     assert_previous_release_is_refused(&mut network.cluster, &previous).await;
 }
+
+#[tokio::test]
+async fn long_adoption_report_is_refused_until_all_nodes_are_upgraded() {
+    if crate::support::skip_long() {
+        return;
+    }
+    let Some(previous) = previous_release() else { return };
+    let _processor = saturate_processor().await;
+    let cluster = Cluster::new().binary(&previous);
+    let mut network = Network::start_in(cluster, &[MEMBERS; GROUPS], MEMBERS).await;
+    let [root, lost] = network.root_first().await;
+    network.kill(lost);
+    let path = format!("/nomad/v1/groups/{}", network.name(lost));
+    let members = network.groups[root].nodes.clone();
+    let cluster = &mut network.cluster;
+
+    for number in members.clone() {
+        cluster.stop(number).await;
+        cluster.reconfigure(number, |builder| builder.binary(current_binary()));
+        cluster.start([number]).await;
+        cluster.wait_for_group(members.clone(), CONVERGE_TIMEOUT).await;
+        if number != members.start {
+            continue;
+        }
+        let http = cluster.node(number).http();
+        let adopt = async || {
+            (http.call("POST", &format!("{path}/adopt")).send().await.status == 200).then_some(())
+        };
+        cluster.eventually("the group is declared lost", CONVERGE_TIMEOUT, adopt).await;
+        let is_refused = async || {
+            let response = http.get(&format!("{path}/adoption")).await;
+            assert_ne!(response.status, 200, "{}", response.text());
+            (response.status == 503 && response.text().contains("finish the upgrade")).then_some(())
+        };
+        cluster.eventually("a refusal with the reason", CONVERGE_TIMEOUT, is_refused).await;
+    }
+    let http = cluster.node(members.start).http();
+    let report = async || (http.get(&format!("{path}/adoption")).await.status == 200).then_some(());
+    cluster.eventually("the report", CONVERGE_TIMEOUT, report).await;
+}
