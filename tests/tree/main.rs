@@ -12,7 +12,6 @@ mod features;
 mod platforms;
 mod protocols;
 mod tidy;
-mod vocabulary;
 
 use std::{
     fs,
