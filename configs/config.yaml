@@ -112,6 +112,8 @@ security:                       # files are PEM, and are reloaded when they chan
     issuer: ""
     audience: ""
     roleClaim: roles
+    subjectClaim: sub
+    backdate: 0s                # 5m for Entra ID, whose `iat` lies that far back
   roles: []                     # such as "player=move:player:{sub} read:player:* read:item:*"
   rateLimit: 1000               # operations per second for each subject on this node; 0 = no limit
 

@@ -121,7 +121,8 @@ pub async fn find(
     let pinned = resumed.as_ref().and_then(|resumed| resumed.origin);
     let (from, area) = resolve(call, world, (search, pinned), mode).await?;
     let origin = from.filter(|_| around.is_some());
-    let warnings = Vec::from_iter(area.as_ref().and_then(|area| outside_warning(area, world)));
+    let warnings = area.iter().flat_map(|area| [outside_warning(area, world), area.warning()]);
+    let warnings = warnings.flatten().collect();
     let from = from.filter(|_| !is_count);
     let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit }
         .in_geometry(world.geometry)

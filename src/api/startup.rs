@@ -54,7 +54,11 @@ fn starting_error() -> ApiError {
 
 /// The REST edge during startup.
 #[derive(Debug, Clone)]
-pub struct StartupRestEdge(pub StartupResponder);
+pub struct StartupRestEdge {
+    pub responder: StartupResponder,
+    /// `rest.cors.origins`.
+    pub origins: Arc<[String]>,
+}
 
 impl Edge for StartupRestEdge {
     type Body = <Response as rest::HasBody>::Body;
@@ -73,11 +77,12 @@ impl Edge for StartupRestEdge {
         &self,
         request: Request<LimitedBody<Incoming>>,
     ) -> impl Future<Output = Response> + Send {
-        ready(self.0.rest(&request))
+        ready(rest::Browser::of(&request).adapt(&self.origins, self.responder.rest(&request)))
     }
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response {
-        rest::response::problem(error, self.0.request_id(request))
+        let response = rest::response::problem(error, self.responder.request_id(request));
+        rest::Browser::of(request).adapt(&self.origins, response)
     }
 }
 

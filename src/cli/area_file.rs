@@ -2,8 +2,9 @@
 
 use std::{fs::File, io::Read as _, path::Path};
 
+use clap::ValueEnum;
 use http::{HeaderValue, Method, header};
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{client::CliRequest, error::CliError, format::one_line};
@@ -13,10 +14,24 @@ const POLYGON_BYTES_MAX: u64 = 1 << 20;
 /// Enough for 100,000 vertices with one indented number per line. The spaces are not sent.
 const GEOJSON_BYTES_MAX: u64 = 32 << 20;
 
+/// The value of the GeoJSON member `longSides`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum LongSides {
+    /// Through the longitudes between its ends, as in RFC 7946
+    Direct,
+    /// Across the antimeridian, as in uncut outlines of Fiji or Russia
+    Across,
+}
+
+#[derive(Deserialize)]
+struct Corner(f64, f64, #[serde(default)] Option<f64>);
+
 /// Reads the corners of a polygon from a JSON file.
 pub(super) fn read_polygon(file: &Path) -> Result<Vec<[f64; 2]>, CliError> {
     let advice = "write [[x,y],..]; for GeoJSON, give --geojson instead";
-    read(file, POLYGON_BYTES_MAX, advice)
+    let corners: Vec<Corner> = read(file, POLYGON_BYTES_MAX, advice)?;
+    Ok(corners.into_iter().map(|Corner(x, y, _height)| [x, y]).collect())
 }
 
 /// Returns a POST of the corners in a file.
@@ -25,9 +40,15 @@ pub(super) fn post_polygon(path: &str, action: &str, file: &Path) -> Result<CliR
 }
 
 /// Returns a POST of the GeoJSON in a file. The node validates the shape.
-pub(super) fn post_geojson(path: &str, action: &str, file: &Path) -> Result<CliRequest, CliError> {
+pub(super) fn post_geojson(
+    path: &str,
+    action: &str,
+    file: &Path,
+    sides: Option<LongSides>,
+) -> Result<CliRequest, CliError> {
     let advice = "give one GeoJSON geometry, Feature or FeatureCollection";
-    let shape: serde_json::Map<String, Value> = read(file, GEOJSON_BYTES_MAX, advice)?;
+    let mut shape: serde_json::Map<String, Value> = read(file, GEOJSON_BYTES_MAX, advice)?;
+    shape.extend(sides.map(|sides| ("longSides".to_owned(), json!(sides))));
     Ok(post(path, action, &Value::from_iter([("geojson", shape)])))
 }
 

@@ -141,7 +141,7 @@ pub(super) enum Command {
     Snapshot(SnapshotArgs),
     /// Restore objects from a snapshot on standard input
     #[command(after_help = help::RESTORE)]
-    Restore(ConnectionArgs),
+    Restore(RestoreArgs),
     /// Create or replace objects from CSV, GeoJSON or NDJSON
     #[command(after_help = IMPORT_HELP)]
     Import(ImportArgs),
@@ -313,6 +313,18 @@ pub(super) struct SpatialArgs {
     /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
+    /// Only objects at this height or above
+    #[arg(long, value_name = "Z", allow_hyphen_values = true)]
+    pub min_z: Option<f64>,
+    /// Only objects at this height or below
+    #[arg(long, value_name = "Z", allow_hyphen_values = true)]
+    pub max_z: Option<f64>,
+    /// Include the values
+    #[arg(long, conflicts_with = "count")]
+    pub value: bool,
+    /// Whether an incomplete result is acceptable [default: allow in mode fast, refuse in mode safe]
+    #[arg(long, value_parser = ["allow", "refuse"])]
+    pub partial: Option<String>,
     /// Consistency of the result [default: the node's setting]
     #[arg(long, value_parser = spatial_mode())]
     pub mode: Option<RetrievalMode>,
@@ -354,6 +366,9 @@ pub(super) struct WithinArgs {
     /// GeoJSON file with polygons of up to 100,000 vertices in all
     #[arg(long, value_name = "FILE", group = "area")]
     pub geojson: Option<PathBuf>,
+    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees [default: across]
+    #[arg(long, value_enum, conflicts_with_all = ["bbox", "polygon", "geofence"])]
+    pub long_sides: Option<super::area_file::LongSides>,
     /// The object whose value is such GeoJSON
     #[arg(long, value_name = "ID", group = "area", value_parser = NonEmptyStringValueParser::new())]
     pub geofence: Option<String>,
@@ -375,6 +390,9 @@ pub(super) struct MoveArgs {
     /// Create the object, with an empty value, if it does not exist
     #[arg(long)]
     pub upsert: bool,
+    /// The payload of the position: up to 64 bytes, in base64
+    #[arg(long, value_name = "BASE64")]
+    pub detail: Option<String>,
     /// When the move is acknowledged [default: the node's setting]
     #[arg(long, value_parser = move_mode())]
     pub mode: Option<HeaderValue>,
@@ -473,6 +491,22 @@ pub(super) struct SnapshotArgs {
     /// Save only the objects of this group
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub group: Option<String>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// `nomad restore`.
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// Restore only the objects whose ids begin with this
+    #[arg(long)]
+    pub prefix: Option<String>,
+    /// Replace existing objects too; of several snapshots with one id, the last then wins
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Restore although the snapshot is of another world
+    #[arg(long)]
+    pub ignore_world: bool,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }

@@ -1,7 +1,7 @@
 //! The commands' client of one node. It sends through `nomad_client`, and words each failure for a
 //! user of the command line.
 
-use std::{fmt, ops::Deref, time::Duration};
+use std::{fmt, ops::Deref, sync::Once, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -12,12 +12,32 @@ use super::{
     connector::{Connector, handshake_hint, tls_problem},
     credentials::Credentials,
     error::CliError,
+    format::{one_line, print_status},
 };
 use nomad_client::transport::{Chunks, Failure, GaveUp, Request, Response, Retry, Transport};
 pub(super) use nomad_client::transport::{Refusal as CliRefusal, encode};
 
 /// The lifetime of a token that the network key signs for one request. A watch then reconnects.
 const OWN_TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// How long one request waits for the subject's rate limit. At the lowest rate, a full batch takes 1,000 s.
+const RATE_WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// Waits as long as a refusal for the subject's rate limit says. Returns false for any other failure.
+async fn wait_for_rate(failure: &Failure, waited: &mut Duration) -> bool {
+    static NOTICE: Once = Once::new();
+    let Failure::Refused(refused) = failure else { return false };
+    // An overloaded node sends 429 too, but may never recover.
+    let is_rate = refused.status == StatusCode::TOO_MANY_REQUESTS
+        && refused.detail.contains("operations per second");
+    let Some(delay) = refused.retry_after.filter(|_| is_rate && *waited < RATE_WAIT_MAX) else {
+        return false;
+    };
+    NOTICE.call_once(|| print_status(&format!("waiting: {}", one_line(&refused.detail))));
+    *waited += delay;
+    tokio::time::sleep(delay.min(RATE_WAIT_MAX)).await;
+    true
+}
 
 /// Client for one node.
 #[derive(Debug, Clone)]
@@ -131,10 +151,13 @@ impl ApiClient {
         CliRequest { request, action }: CliRequest,
         wait: Duration,
     ) -> Result<CliResponse, CliError> {
-        let request = self.authorize(request)?;
-        match self.transport.send(&request, self.timeout.saturating_add(wait)).await {
-            Ok(response) => Ok(self.response(&request, response)),
-            Err(failure) => Err(self.error(action, failure)),
+        let (request, mut waited) = (self.authorize(request)?, Duration::ZERO);
+        loop {
+            match self.transport.send(&request, self.timeout.saturating_add(wait)).await {
+                Ok(response) => return Ok(self.response(&request, response)),
+                Err(failure) if wait_for_rate(&failure, &mut waited).await => {}
+                Err(failure) => return Err(self.error(action, failure)),
+            }
         }
     }
 
@@ -146,12 +169,15 @@ impl ApiClient {
         retry: Retry,
         if_unknown: impl FnOnce(CliError) -> CliError,
     ) -> Result<CliResponse, CliError> {
-        let request = self.authorize(request)?;
-        match self.transport.send_with_retry(&request, self.timeout, retry).await {
-            Ok(response) => Ok(self.response(&request, response)),
-            Err(GaveUp { last, is_outcome_unknown }) => {
-                let error = self.error(action, last);
-                Err(if is_outcome_unknown { if_unknown(error) } else { error })
+        let (request, mut waited) = (self.authorize(request)?, Duration::ZERO);
+        loop {
+            match self.transport.send_with_retry(&request, self.timeout, retry).await {
+                Ok(response) => return Ok(self.response(&request, response)),
+                Err(GaveUp { last, is_outcome_unknown: true }) => {
+                    return Err(if_unknown(self.error(action, last)));
+                }
+                Err(GaveUp { last, .. }) if wait_for_rate(&last, &mut waited).await => {}
+                Err(GaveUp { last, .. }) => return Err(self.error(action, last)),
             }
         }
     }

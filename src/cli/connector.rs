@@ -61,7 +61,7 @@ impl Connector {
         let bearer = bearer.filter(|bearer| !(is_exposed && matches!(bearer, Bearer::Signer(_))));
         let server_name = match base.host() {
             // Under this name a node shows its own certificate, even if it has another for clients.
-            _ if trusts_only_network && !is_remote => NODE_DNS_NAME,
+            _ if trusts_only_network => NODE_DNS_NAME,
             host if is_unspecified(host) => "localhost",
             host => host,
         };

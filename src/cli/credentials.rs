@@ -251,7 +251,7 @@ mod tests {
             (b"Bearer s3cret", "one word"),
             (b"s3cret\ns3cret", "one word"),
             (b"\xff\xfes\x003\x00", "UTF-16"),
-            (long.as_bytes(), "more than 8192 bytes"),
+            (long.as_bytes(), "more than 15360 bytes"),
         ];
         for (bytes, part) in cases {
             let error = read_token("f", bytes).unwrap_err().to_string();

@@ -151,6 +151,11 @@ pub(super) enum CliError {
     /// The node has refused to leave until `--within` was over.
     #[error("the node has not left {group} within {}: {reason}", humantime::format_duration(*.within))]
     NotLeft { group: String, within: Duration, reason: String },
+    #[error(
+        "the snapshot's world ({saved}) does not fit this network's ({own}); start the nodes with \
+         that node.world, or give --ignore-world"
+    )]
+    OtherWorld { saved: String, own: String },
     /// The snapshot is malformed or truncated.
     #[error("the snapshot cannot be read at line {line}: {reason}")]
     BadSnapshot {

@@ -336,11 +336,12 @@ Examples:
   nomad restore < objects.snapshot
   nomad restore --url http://127.0.0.1:8080 < objects.snapshot.gz
   cat newer.snapshot older.snapshot | nomad restore
+  nomad restore --prefix player:7: --overwrite < objects.snapshot
 
-Existing objects are left unchanged, so an interrupted restore can be run again, and of several snapshots
-with the same id the first wins. Restored objects get new versions, and are on a majority of their replicas
-when the command returns. The network may have other groups than the one that was saved. Progress goes to
-standard error.";
+Without --overwrite, existing objects are left unchanged. So an interrupted restore can be run again,
+and of several snapshots with the same id the first wins. Restored objects get new versions, and are on a
+majority of their replicas when the command returns. The network may have other groups than the one that
+was saved, but its world must contain that one's. Progress goes to standard error.";
 
 pub(super) const REPAIR: &str = "\
 Examples:

@@ -215,8 +215,10 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Snapshot(args) => {
             with_client(&args.connection, async |client| snapshot::save(&client, &args).await)?;
         }
-        Command::Restore(connection) => {
-            run_and_print(&connection, async |client| snapshot::restore(&client).await)?;
+        Command::Restore(args) => {
+            run_and_print(&args.connection, async |client| {
+                snapshot::restore(&client, &args).await
+            })?;
         }
         Command::Import(args) => files::import(&args)?,
         Command::Export(args) => {

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use http::HeaderValue;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -11,9 +12,10 @@ use super::{
     args::{NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{one_line, print_status},
+    format::{one_line, pluralize, print_status},
     objects::{MODE, pretty},
 };
+use nomad_core::world::Geometry;
 
 /// The default of `limits.pageSize`.
 const PAGE_SIZE_MAX: usize = 1_000;
@@ -49,6 +51,8 @@ struct FoundItem {
     id: String,
     position: FoundPoint,
     distance: Option<f64>,
+    /// In base64.
+    value: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -82,7 +86,7 @@ pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<
     let (path, action) = ("/nomad/v1/within", "run the within query");
     let request = match (&args.polygon, &args.geojson) {
         (Some(file), _) => area_file::post_polygon(path, action, file)?,
-        (None, Some(file)) => area_file::post_geojson(path, action, file)?,
+        (None, Some(file)) => area_file::post_geojson(path, action, file, args.long_sides)?,
         (None, None) => CliRequest::get(path, action)
             .query([("bbox", args.bbox.clone()), ("geofence", args.geofence.clone())]),
     };
@@ -94,7 +98,13 @@ async fn run(
     args: &SpatialArgs,
     request: CliRequest,
 ) -> Result<Vec<u8>, CliError> {
-    let mut request = request.query([("prefix", args.prefix.clone())]);
+    let mut request = request.query([
+        ("prefix", args.prefix.clone()),
+        ("minZ", args.min_z.map(|z| z.to_string())),
+        ("maxZ", args.max_z.map(|z| z.to_string())),
+        ("value", args.value.then(|| true.to_string())),
+        ("partial", args.partial.clone()),
+    ]);
     if let Some(mode) = args.mode {
         request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
     }
@@ -167,14 +177,14 @@ async fn list(
             }
             response => response?,
         };
-        let page: FoundPage = response.json()?;
+        let (page, geometry): (FoundPage, _) = (response.json()?, geometry_of(&response.headers));
         warnings.extend(page.warnings);
         is_complete &= page.complete;
         for item in page.items {
             shown.push(match args.output {
                 SpatialOutput::Text => {
                     let item = FoundItem::deserialize(item);
-                    Value::String(line(&item.map_err(|error| client.unexpected(error))?))
+                    Value::String(line(&item.map_err(|error| client.unexpected(error))?, geometry))
                 }
                 SpatialOutput::Json | SpatialOutput::Geojson => item,
             });
@@ -209,7 +219,51 @@ fn feature_collection(features: &[Value]) -> Vec<u8> {
         .into_bytes()
 }
 
-fn line(FoundItem { id, position, distance }: &FoundItem) -> String {
-    let distance_text = distance.map_or_else(String::new, |distance| format!("  {distance} away"));
-    format!("{id}  {position}{distance_text}")
+fn line(FoundItem { id, position, distance, value }: &FoundItem, geometry: Geometry) -> String {
+    let distance = distance.map(|distance| distance_text(distance, geometry));
+    let parts = [Some(format!("{id}  {position}")), distance, value.as_deref().map(value_text)];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
+}
+
+/// Returns the kind of world that a response names. An older node names none.
+pub(super) fn geometry_of(headers: &HeaderMap) -> Geometry {
+    headers.get("nomad-world").and_then(|kind| kind.to_str().ok()?.parse().ok()).unwrap_or_default()
+}
+
+/// Rounds a distance to four digits, and on Earth gives it a unit.
+pub(super) fn distance_text(distance: f64, geometry: Geometry) -> String {
+    let rounded = |number: f64| format!("{number:.3e}").parse().unwrap_or(number);
+    match geometry {
+        Geometry::Plane => format!("{} away", rounded(distance)),
+        Geometry::Earth if distance < 1_000.0 => {
+            format!("{} m away", (distance * 10.0).round() / 10.0)
+        }
+        Geometry::Earth => format!("{} km away", rounded(distance / 1_000.0)),
+    }
+}
+
+/// Quotes and escapes a value that is text, and gives the size of any other.
+pub(super) fn value_text(base64: &str) -> String {
+    let bytes = STANDARD.decode(base64).unwrap_or_default();
+    match str::from_utf8(&bytes) {
+        Ok(text) => format!("{text:?}"),
+        Err(_) => format!("({})", pluralize(bytes.len() as u64, "byte")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distance_has_four_digits_and_on_earth_a_unit() {
+        for (distance, geometry, expected) in [
+            (0.1 + 0.2, Geometry::Plane, "0.3 away"),
+            (2_f64.sqrt(), Geometry::Plane, "1.414 away"),
+            (22.239_016, Geometry::Earth, "22.2 m away"),
+            (343_556.06, Geometry::Earth, "343.6 km away"),
+        ] {
+            assert_eq!(distance_text(distance, geometry), expected);
+        }
+    }
 }

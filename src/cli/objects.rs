@@ -61,7 +61,7 @@ pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<
 pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
     let MoveArgs { id, mode, output, upsert, .. } = args;
     let to = args.lon_lat.required_spot(args.to.as_ref())?;
-    let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z }).to_string();
+    let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z, "detail": args.detail }).to_string();
     let path = format!("{}/position", path(id));
     let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
         .query([("upsert", upsert.then(|| "true".to_owned()))])

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use http::{HeaderValue, Method, header};
-use serde::{Deserialize, de::IgnoredAny};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
     args::{Output, PositionArgs, ShowArgs},
@@ -20,7 +20,7 @@ const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];
 
 /// The kind and the dimensions of a node's world. An older node reports only the last two.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct WorldJson {
     kind: String,
@@ -31,6 +31,16 @@ pub(super) struct WorldJson {
 }
 
 impl WorldJson {
+    /// Asks a node for its world.
+    pub(super) async fn fetch(client: &ApiClient) -> Result<Self, CliError> {
+        #[derive(Deserialize)]
+        struct Page {
+            world: WorldJson,
+        }
+        let request = || CliRequest::get("/nomad/v1/world", "get the size of the world");
+        Ok(crate::snapshot::send_with_retry(client, request).await?.json::<Page>()?.world)
+    }
+
     pub(super) fn to_world(&self) -> World {
         let (min, width, height) =
             (Position { x: self.min_x, y: self.min_y }, self.width, self.height);

@@ -143,11 +143,23 @@ pub struct TokensConfig {
     pub audience: Option<String>,
     /// The claim that lists a token's roles; a dotted path selects a nested one.
     pub role_claim: String,
+    /// The claim that names a token's subject; a dotted path selects a nested one.
+    pub subject_claim: String,
+    /// How long before the issue of a token the provider sets its `iat`, up to an hour.
+    #[serde(with = "unit::duration")]
+    pub backdate: Duration,
 }
 
 impl Default for TokensConfig {
     fn default() -> Self {
-        Self { keys: Vec::new(), issuer: None, audience: None, role_claim: "roles".to_owned() }
+        Self {
+            keys: Vec::new(),
+            issuer: None,
+            audience: None,
+            role_claim: "roles".to_owned(),
+            subject_claim: "sub".to_owned(),
+            backdate: Duration::ZERO,
+        }
     }
 }
 

@@ -116,7 +116,8 @@ impl Resources {
             }
         };
 
-        let serve = |listeners| serve_while_starting(listeners, &limits, identity.node, &system);
+        let serve =
+            |listeners| serve_while_starting(listeners, &limits, (identity.node, &config), &system);
         let _listening = sockets.listeners.as_ref().map(serve).transpose()?;
         let sequences = Sequences::default();
         let store_options = store_options(&config, &system, identity.node, &sequences, dir, faults);
@@ -318,13 +319,15 @@ fn open_boot_registry(
 fn serve_while_starting(
     sockets: &Listeners,
     node_limits: &NodeLimits,
-    node: NodeId,
+    (node, config): (NodeId, &Config),
     system: &ActorSystem,
 ) -> Result<Listener, StartError> {
     let starting = StartupResponder::new(node, Arc::clone(&system.recorder));
     let grpc = StartupGrpcEdge(starting.clone());
+    let origins = config.rest.cors.origins.as_slice().into();
+    let rest = StartupRestEdge { responder: starting, origins };
     let args = ListenerArgs::default()
-        .with(Arc::clone(&sockets.rest), node_limits.clients.clone(), StartupRestEdge(starting))
+        .with(Arc::clone(&sockets.rest), node_limits.clients.clone(), rest)
         .with(Arc::clone(&sockets.storage), node_limits.clients.clone(), grpc.clone())
         .with(Arc::clone(&sockets.peer), node_limits.nodes.clone(), grpc);
     Listener::open(&args, tokio::spawn).map_err(StartError::Actors)
@@ -387,7 +390,8 @@ mod tests {
                 node_limits.enable_tls(security.as_ref().unwrap().as_ref().unwrap(), &system.clock);
             }
             let listeners = sockets.listeners.as_ref().unwrap();
-            let listening = serve_while_starting(listeners, &node_limits, node, &system).unwrap();
+            let listening =
+                serve_while_starting(listeners, &node_limits, (node, &config), &system).unwrap();
             let ask = async |path: &str| {
                 let stream = TcpStream::connect(sockets.rest_address).await.unwrap();
                 let mut stream = match is_secure {

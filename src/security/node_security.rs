@@ -125,6 +125,11 @@ impl NodeSecurity {
         Arc::clone(&self.current.load().tls.client_server)
     }
 
+    /// Like [`Self::client_server_config`], but the client is not asked for a certificate.
+    pub fn anonymous_server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.current.load().tls.anonymous_server)
+    }
+
     /// Checks that a chain, a node's or a client's, is trusted, unexpired and not revoked.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<PeerCertificate, SecurityError> {
         self.verify_at(chain, now())

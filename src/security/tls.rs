@@ -8,18 +8,25 @@ use rustls::{
     client::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
     },
     crypto::{self, CryptoProvider},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
-        ClientHello, NoServerSessionStorage, ResolvesServerCert,
+        ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
+use x509_parser::extensions::GeneralName;
 
-use crate::{NODE_DNS_NAME, SecurityError, certificate::now, pem::Pem, trust::Trust};
+use crate::{
+    NODE_DNS_NAME, SecurityError,
+    certificate::{now, parse_x509},
+    pem::Pem,
+    trust::Trust,
+};
 use nomad_ports::RevocationList;
 
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
@@ -50,6 +57,8 @@ pub(crate) struct TlsConfigs {
     pub peer_server: Arc<ServerConfig>,
     pub peer_client: Arc<ClientConfig>,
     pub client_server: Arc<ServerConfig>,
+    /// Like `client_server`, but never asks for a certificate.
+    pub anonymous_server: Arc<ServerConfig>,
 }
 
 impl TlsConfigs {
@@ -71,13 +80,16 @@ impl TlsConfigs {
             .with_client_cert_resolver(own.clone());
         peer_client.alpn_protocols = vec![HTTP2.to_vec()];
         peer_client.resumption = Resumption::disabled();
-        let clients =
-            verifier(Peers::Clients { requests_certificate: requests_client_certificate });
         let certificates = Arc::new(certificates);
+        let for_clients = |requests_certificate| {
+            let clients = verifier(Peers::Clients { requests_certificate });
+            server_config(&[&TLS13, &TLS12], &[HTTP2, HTTP1], clients, certificates.clone())
+        };
         Self {
             peer_server: server_config(&[&TLS13], &[HTTP2], verifier(Peers::Nodes), own),
             peer_client: Arc::new(peer_client),
-            client_server: server_config(&[&TLS13, &TLS12], &[HTTP2, HTTP1], clients, certificates),
+            client_server: for_clients(requests_client_certificate),
+            anonymous_server: for_clients(false),
         }
     }
 }
@@ -104,15 +116,35 @@ fn server_config(
 #[derive(Debug)]
 pub(crate) struct ServerCertificates {
     pub node: Arc<CertifiedKey>,
-    /// `security.clients.certificate`: for every name but [`NODE_DNS_NAME`].
+    /// `security.clients.certificate`.
     pub public: Option<Arc<CertifiedKey>>,
 }
 
 impl ResolvesServerCert for ServerCertificates {
+    /// Chooses the public certificate, unless only the node's own fits. A client that connects by address sends
+    /// no name.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let public = self.public.as_ref().filter(|_| hello.server_name() != Some(NODE_DNS_NAME));
+        let public = self.public.as_ref().filter(|public| match hello.server_name() {
+            None => has_address(public),
+            Some(NODE_DNS_NAME) => false,
+            Some(name) => has_name(public, name) || !has_name(&self.node, name),
+        });
         Some(Arc::clone(public.unwrap_or(&self.node)))
     }
+}
+
+fn has_name(certified: &CertifiedKey, name: &str) -> bool {
+    let leaf = certified.cert.first().and_then(|der| ParsedCertificate::try_from(der).ok());
+    leaf.zip(ServerName::try_from(name).ok())
+        .is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
+}
+
+fn has_address(certified: &CertifiedKey) -> bool {
+    let leaf = certified.cert.first().and_then(|der| parse_x509(der));
+    let names = leaf.as_ref().and_then(|leaf| leaf.subject_alternative_name().ok()?);
+    names.is_some_and(|names| {
+        names.value.general_names.iter().any(|name| matches!(name, GeneralName::IPAddress(_)))
+    })
 }
 
 /// Who is at the other end of a connection.

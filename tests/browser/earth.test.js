@@ -54,3 +54,36 @@ test("the map fits itself across the antimeridian, and to one city with many obj
   await shows(page, "#status", "live");
   assert.deepEqual([...origins], [dev.origin]);
 });
+
+test("a sample has objects of every prefix, and the map filters and colours by prefix", async (t) => {
+  // The buses of the previous test have lower ids, and are in the same place.
+  await batch(Array.from({ length: 1000 }, (_, index) => put(`van:${index}`, 10.6 + index % 32 / 100, 59.9 + index / 8000)));
+  const page = await openTab(t, browser, `${dev.origin}/nomad/world`);
+  await page.check("#colour");
+  await Promise.all([shows(page, "#trouble", "only some"), shows(page, "#prefixes", "bus:"), shows(page, "#prefixes", "van:")]);
+  const hues = await page.locator("#prefixes .swatch").evaluateAll((all) => all.map((swatch) => swatch.getAttribute("style")));
+  assert.equal(new Set(hues).size, hues.length);
+  await page.fill("#prefix", "van:");
+  await page.press("#prefix", "Enter");
+  await Promise.all([shows(page, "#status", "live"), shows(page, "#summary", "1,000 objects in view")]);
+});
+
+test("groups are listed by name, and one that does not respond has no count", async (t) => {
+  const withDeadGroup = async (route) => {
+    const world = await (await route.fetch()).json(), [cell] = world.cells, site = { x: 10.7, y: 59.95 };
+    world.cells.push({ ...cell, group: "dead", site, corners: [], members: 3, capacity: 3, nodes: null });
+    world.lost.push({ group: "dead", site });
+    world.groups.push({ ...world.groups[0], name: "dead", unreachableSince: 1 });
+    await route.fulfill({ json: world });
+  };
+  const page = await openTab(t, browser, `${dev.origin}/nomad/world`, { prepare: (tab) => tab.route("**/nomad/v1/world", withDeadGroup) });
+  await Promise.all([drawn(page, "dead"), drawn(page, "does not respond"), shows(page, "#groups h3:first-child", "dead")]);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("the API page begins with objects and queries", async (t) => {
+  const page = await openTab(t, browser, `${dev.origin}/swagger/index.html`);
+  await page.locator(".opblock-summary-path").first().waitFor();
+  const paths = await page.locator(".opblock-summary-path").evaluateAll((all) => all.map((path) => path.dataset.path));
+  assert.deepEqual([...new Set(paths)].slice(0, 3), ["/nomad/v1/objects/{id}", "/nomad/v1/objects", "/nomad/v1/nearby"]);
+});

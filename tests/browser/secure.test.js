@@ -1,6 +1,8 @@
 // The map and the game on a secure node, over TLS and with tokens.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 
 import { drawn, launchBrowser, notDrawn, openTab, shows, startSecureNode } from "./support.js";
@@ -69,4 +71,20 @@ test("the game asks for a token, and plays as its subject", async (t) => {
   const page = await open(t, "/game/index.html", { isExpected, prepare, permissions: ["local-network-access"] });
   await shows(page, "[role=status]", "You are player:bob. In sight:");
   assert.equal(await node.run("get", "player:bob"), '{"gold":0}');
+});
+
+test("the first connection to a node may be a WebSocket", async (t) => {
+  const site = createServer((_, response) => response.end());
+  await once(site.listen(0, "127.0.0.1"), "listening");
+  const origin = `http://127.0.0.1:${site.address().port}`, own = await startSecureNode({ REST_CORS_ORIGINS: origin });
+  const page = await openTab(t, browser, origin, { ignoreHTTPSErrors: true });
+  t.after(() => own.stop().then(() => site.close().closeAllConnections()));
+  const token = await own.run("token", "create", "socket", "--grant", "read:*");
+  const url = `${own.origin.replace("https", "wss")}/nomad/v1/watch?id=vault`;
+  const kind = await page.evaluate(([address, bearer]) => new Promise((resolve) => {
+    const socket = new WebSocket(address, ["nomad.watch.v1", `bearer.${bearer}`]);
+    socket.onmessage = ({ data }) => resolve(JSON.parse(data).events[0].kind);
+    socket.onclose = ({ code }) => resolve(code);
+  }), [url, token]);
+  assert.equal(kind, "snapshotEnd");
 });

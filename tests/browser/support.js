@@ -51,9 +51,9 @@ export async function startDev(args, env = {}) {
 }
 
 /** Starts a node with a new network key, and returns once it runs. */
-export async function startSecureNode() {
+export async function startSecureNode(settings = {}) {
   const cwd = await mkdtemp(path.join(tmpdir(), "nomad-browser-"));
-  const env = { PATH: process.env.PATH, BOOTSTRAP_MDNS: "false", BOOTSTRAP_DISCOVERYWINDOW: "1s", SECURITY_NETWORKKEY: "secrets/network.key" };
+  const env = { PATH: process.env.PATH, BOOTSTRAP_MDNS: "false", BOOTSTRAP_DISCOVERYWINDOW: "1s", SECURITY_NETWORKKEY: "secrets/network.key", ...settings };
   /** Runs a command as an admin, and returns its output. */
   const run = async (...args) => (await promisify(execFile)(process.env.NOMAD_BINARY, args, { cwd, env, timeout: TIMEOUT_MS })).stdout.trim();
   await run("network", "init", "secrets");

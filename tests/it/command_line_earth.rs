@@ -25,7 +25,7 @@ async fn spatial_commands_take_degrees_shapes_and_geofences() {
     );
     assert_mentions(&command("move bus 35.7,139.7").run().await.stderr, "swapped");
 
-    assert_mentions(&text("nearby --around bus").await, "cafe  -0.12,51.5  1384.4");
+    assert_mentions(&text("nearby --around bus").await, "cafe  -0.12,51.5  1.384 km away");
     assert_eq!(text("nearby -0.12,51.5 --radius 1385 --count").await, "2\n");
     let found: Value =
         serde_json::from_str(&text("within --geojson zone.geojson --output geojson").await)
@@ -60,5 +60,31 @@ async fn import_checks_rows_against_the_node_s_world_and_export_retains_signs() 
         }
         let exported = nomad(["export", "--format", "csv"]).on(&node).ok().await.text();
         assert_mentions(&exported, ",-0.12,-4.5");
+    }
+}
+
+#[tokio::test]
+async fn long_sides_run_as_chosen_and_cause_a_warning_if_not() {
+    let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
+    let dir = tempfile::tempdir().unwrap();
+    let ring = "[[-25,0,7],[170,0,7],[170,10,7],[-25,10,7],[-25,0,7]]";
+    fs::write(dir.path().join("corners"), ring).unwrap();
+    let shape = format!(r#"{{"type":"Polygon","coordinates":[{ring}]}}"#);
+    fs::write(dir.path().join("shape"), shape).unwrap();
+    nomad(["import"]).on(&node).stdin("id,x,y\nlagos,3,6\nquito,-78,1\nniue,-175,1\n").ok().await;
+    for (area, found, missed, has_warning) in [
+        ("--geojson shape", "quito", "lagos", true),
+        ("--geojson shape --long-sides across", "quito", "lagos", false),
+        ("--geojson shape --long-sides direct", "lagos", "quito", false),
+        ("--polygon corners", "quito", "lagos", true),
+        ("--bbox 170,-20,190,5", "niue", "quito", false),
+    ] {
+        for command in ["within", "watch --until-snapshot"] {
+            let line = format!("{command} {area}");
+            let output = nomad(line.split(' ')).cwd(dir.path()).on(&node).ok().await;
+            let text = output.combined_output();
+            assert!(text.contains(found) && !text.contains(missed), "{line}: {text}");
+            assert_eq!(text.contains("antimeridian"), has_warning, "{line}: {text}");
+        }
     }
 }

@@ -217,10 +217,14 @@ async fn key_reaches_a_local_node_that_shows_clients_another_certificate() {
         .env("SECURITY_CLIENTS_CERTIFICATE", certificate.display())
         .env("SECURITY_CLIENTS_KEY", key.display());
     let node = builder.started().await;
-    let list =
-        |flag| command(&format!("list --url https://{} {flag}", node.rest)).cwd(network.dir());
+    let list = |flag: &str| {
+        command(&format!("list --url https://{} {flag}", node.rest)).cwd(network.dir())
+    };
     list("--network-key network.key").ok().await;
-    assert_mentions(&list("--ca ca.crt").fails(1).await, "unknown authority");
+    // The public certificate names no address, so a connection by address gets the node's own.
+    list(&format!("--ca ca.crt --token {}", network.admin_token())).ok().await;
+    let distrusting = list(&format!("--ca {}", public.ca_path().display()));
+    assert_mentions(&distrusting.fails(1).await, "unknown authority");
 }
 
 #[tokio::test]
@@ -280,4 +284,32 @@ async fn trace_reaches_other_members_and_the_key_suffices_to_leave() {
         .env("NOMAD_URL", &format!("https://{}", second.rest))
         .env("SECURITY_NETWORKKEY", network.key_path().to_str().unwrap());
     assert_mentions(&leave.ok().await.text(), "has left");
+}
+
+#[tokio::test]
+async fn bulk_commands_wait_for_the_rate_limit_and_say_what_a_token_hides() {
+    let (network, node) = secure_node().await;
+    let (ca, data) = (network.ca_path(), node.data_dir.display());
+    let run = async |line: &str, grants: &[&str], input: String| {
+        // Each has its own subject, and so its own rate.
+        let token = network.token(line, grants);
+        let command = command(&format!("{line} --data-dir {data} --ca {}", ca.display()));
+        command.env("NOMAD_TOKEN", &token).stdin(input).ok().await
+    };
+    // A batch is larger than a socket's buffer, so its refusal arrives while it is being sent.
+    let rows = (0..5_000).map(|row| format!("{row},{}\n", "v".repeat(900)));
+    let table = rows.fold("id,text\n".to_owned(), |table, row| table + &row);
+    let imported = run("import", &["write:*"], table).await;
+    assert_eq!(imported.text(), "5000 rows imported\n");
+
+    let snapshot = run("snapshot", &["read:49*", "metrics"], String::new()).await;
+    let limited = r#"only what the subject "snapshot" may see"#;
+    assert_mentions(&snapshot.stderr, limited);
+    let restored = run("restore", &["read,write:*", "rate:30"], snapshot.text()).await;
+    assert_mentions(&restored.text(), "111 were there already");
+    assert_mentions(&restored.stderr, limited);
+
+    let token = network.token("slow", &["delete:*", "rate:1"]);
+    let delete = command(&format!("delete 1 2 3 4 --data-dir {data} --ca {}", ca.display()));
+    assert_mentions(&delete.env("NOMAD_TOKEN", &token).ok().await.stderr, "waiting: ");
 }

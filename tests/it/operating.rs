@@ -211,3 +211,12 @@ async fn status_shows_names_and_majority_and_repair_runs() {
     let repaired = nomad(["repair"]).on(&second).ok().await.text();
     assert_mentions(&repaired, "compared with 1 members");
 }
+
+#[tokio::test]
+async fn new_node_never_logs_the_role_of_one_that_stops() {
+    let node = Node::builder().started().await;
+    let lines = node.output().json_lines();
+    let changes = Vec::from_iter(lines.iter().filter(|it| it["msg"] == "the node's role changed"));
+    assert!(!changes.is_empty(), "{lines:?}");
+    assert!(changes.iter().all(|it| it["state"] != "leaving"), "{changes:?}");
+}

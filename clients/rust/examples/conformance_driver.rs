@@ -1,14 +1,15 @@
 //! The driver of the conformance suite: one call of the client per line of standard input. The
 //! protocol is in `clients/conformance/README.md`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use nomad_client::{
     Area, Client, Entry, Error, EventKind, Mode, Object, OperationResult, Position, Positions,
     Query, Selector, View, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
 };
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
@@ -51,6 +52,13 @@ struct Request {
     area: Option<AreaJson>,
     ids: Option<Vec<String>>,
     kinds: Vec<EventKind>,
+    snapshot: Option<bool>,
+    resume: Option<String>,
+    rings: Vec<(f64, f64)>,
+    min_z: Option<f64>,
+    max_z: Option<f64>,
+    detail: Option<String>,
+    count: usize,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -180,7 +188,12 @@ impl Request {
     }
 
     fn filter<S>(&self, watch: WatchBuilder<S>) -> WatchBuilder<S> {
-        watch.prefix(&self.prefix).values(self.values)
+        watch
+            .prefix(&self.prefix)
+            .values(self.values)
+            .rings(self.rings.clone())
+            .optional(self.min_z, WatchBuilder::min_z)
+            .optional(self.max_z, WatchBuilder::max_z)
     }
 
     /// Makes a call that involves no stream.
@@ -209,6 +222,7 @@ impl Request {
             }
             "move" => {
                 let call = client.move_to(id, required(self.position, "a position"));
+                let call = call.optional(self.detail.clone(), |it, detail| it.detail(detail));
                 call.upsert(self.upsert).optional(self.mode, |it, mode| it.mode(mode)).await?.into()
             }
             "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),
@@ -219,6 +233,7 @@ impl Request {
             }
             "within" => {
                 let query = self.query(client.within(self.area())).values(self.values);
+                let query = query.optional(self.max_z, |it, z| it.max_z(z));
                 query.await?.into_iter().map(entry).collect()
             }
             "count" => client.count(self.area(), &self.prefix).await?.into(),
@@ -232,6 +247,9 @@ struct Driver {
     client: Option<Client>,
     watch: Option<Watch>,
     view: Option<View>,
+    views: Vec<View>,
+    /// The kind and id of each event of `view`.
+    changes: Arc<Mutex<Vec<(EventKind, String)>>>,
     positions: Option<Positions>,
 }
 
@@ -246,6 +264,8 @@ impl Driver {
         match request.op.as_str() {
             "watch" => {
                 let watch = request.filter(client.watch(request.selector()));
+                let watch = watch.optional(request.snapshot, WatchBuilder::snapshot);
+                let watch = watch.optional(request.resume.clone(), WatchBuilder::resume);
                 self.watch = Some(watch.kinds(request.kinds.clone()).await?);
             }
             "next" => {
@@ -261,7 +281,20 @@ impl Driver {
                     "cause": event.cause,
                 }));
             }
-            "view" => self.view = Some(request.filter(client.view(request.selector())).await?),
+            "view" => {
+                self.changes = Arc::default();
+                let changes = Arc::clone(&self.changes);
+                let view = request.filter(client.view(request.selector()));
+                let view = view.on_change(move |it| changes.lock().push((it.kind, it.id.clone())));
+                self.view = Some(view.await?);
+            }
+            "views" => {
+                let view = |_| request.filter(client.view(request.selector())).into_future();
+                self.views = try_join_all((0..request.count).map(view)).await?;
+            }
+            "changes" => return Ok(json!(*self.changes.lock())),
+            "bookmark" => return Ok(required(self.watch.as_ref(), "a watch").bookmark().into()),
+            "setArea" => required(self.view.as_ref(), "a view").set_area(&request.area()),
             "entries" => {
                 let view = required(self.view.as_ref(), "a view");
                 let is_current = view.is_current();
@@ -271,13 +304,17 @@ impl Driver {
             "send" | "flush" => {
                 let positions = match &mut self.positions {
                     Some(positions) => positions,
-                    none => none.insert(client.positions().await?),
+                    none => none.insert(client.positions().await?.upsert(request.upsert)),
                 };
                 if request.op == "flush" {
                     let refused = positions.flush().await?.into_iter();
                     return Ok(refused.map(|it| json!({ "id": it.id, "code": it.code })).collect());
                 }
-                positions.send(&request.id, required(request.position, "a position"))?;
+                let position = required(request.position, "a position");
+                match request.detail.clone() {
+                    Some(detail) => positions.send_with_detail(&request.id, position, detail)?,
+                    None => positions.send(&request.id, position)?,
+                }
             }
             "parallel" => {
                 let results = join_all(request.requests.iter().map(|it| it.call(client))).await;
@@ -299,6 +336,7 @@ fn object(object: Object) -> Value {
         "version": object.version,
         "value": String::from_utf8_lossy(&object.value),
         "position": object.position.map(position),
+        "detail": object.detail.as_deref().map(String::from_utf8_lossy),
         "contentType": object.content_type,
         "expiresAt": object.expires_at,
     })
@@ -310,6 +348,7 @@ fn entry(entry: Entry) -> Value {
         "version": entry.version,
         "value": entry.value.as_deref().map(String::from_utf8_lossy),
         "position": entry.position.map(position),
+        "detail": entry.detail.as_deref().map(String::from_utf8_lossy),
         "distance": entry.distance,
     })
 }

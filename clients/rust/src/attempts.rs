@@ -74,6 +74,17 @@ pub(crate) struct Attempt {
     started: Instant,
 }
 
+impl Attempt {
+    pub fn without_deadline(&self) -> Self {
+        Self { limit: self.limit_max, ..self.clone() }
+    }
+
+    /// The value of `Nomad-Timeout`, with which the node says what it has waited for before the attempt ends.
+    pub fn node_timeout(&self) -> HeaderValue {
+        u32::try_from(self.limit.as_millis() * 9 / 10).unwrap_or(u32::MAX).max(1).into()
+    }
+}
+
 pub(crate) struct Attempts {
     client: Client,
     resend: Resend,
@@ -85,6 +96,10 @@ pub(crate) struct Attempts {
     has_renewed_token: bool,
     /// The start of the first attempt at a write that may have been executed.
     uncertain_since: Option<Instant>,
+    /// What a node has last said. It is reported if the deadline then cuts an attempt short.
+    last_refusal: Option<Box<ErrorDetail>>,
+    /// Whether a failure of the token callback is followed by another attempt.
+    is_reconnection: bool,
 }
 
 impl Attempts {
@@ -98,12 +113,14 @@ impl Attempts {
             has_begun: false,
             has_renewed_token: false,
             uncertain_since: None,
+            last_refusal: None,
+            is_reconnection: false,
         }
     }
 
     /// The attempts of a stream that has once been open: only a refusal ends them.
     pub fn of_reconnection(client: &Client) -> Self {
-        Self::new(client, Resend::Read, after(FOREVER))
+        Self { is_reconnection: true, ..Self::new(client, Resend::Read, after(FOREVER)) }
     }
 
     /// Whether an earlier attempt may have written.
@@ -113,12 +130,17 @@ impl Attempts {
 
     pub async fn begin(&mut self) -> Result<Attempt, Error> {
         let shared = &self.client.0;
-        let authorization = match shared.token.header(self.deadline, shared.settings.timeout).await
-        {
-            Err(error) if self.is_uncertain() => {
-                return Err(self.end(error.detail().clone().into()));
+        let authorization = loop {
+            match shared.token.header(self.deadline, shared.settings.timeout).await {
+                Err(Error::Unauthenticated(detail)) if self.is_reconnection => {
+                    tracing::warn!(%detail, "a stream waits for a token");
+                    sleep(self.backoff.next_delay()).await;
+                }
+                Err(error) if self.is_uncertain() => {
+                    return Err(self.end(error.detail().clone().into()));
+                }
+                header => break header?,
             }
-            header => header?,
         };
         let attempt_timeout = shared.settings.attempt_timeout;
         if !std::mem::replace(&mut self.has_begun, true) && shared.settings.discover {
@@ -142,7 +164,16 @@ impl Attempts {
     pub async fn failed(&mut self, attempt: &Attempt, failure: Failure) -> Result<(), Error> {
         let (shared, outcome) = (&self.client.0, Outcome::of(&failure));
         let detail = match &failure {
-            Failure::Refused(refusal) if refusal.code.is_some() => ErrorDetail::of(refusal),
+            Failure::Refused(refusal) if refusal.code.is_some() => {
+                self.last_refusal = refusal.is_transient().then(|| ErrorDetail::of(refusal));
+                ErrorDetail::of(refusal)
+            }
+            Failure::Timeout { .. }
+                if attempt.limit < attempt.limit_max
+                    && let Some(last) = &self.last_refusal =>
+            {
+                last.clone()
+            }
             Failure::InvalidUrl { source, .. } => return Err(Error::invalid(source)),
             _ => ErrorDetail::new(format!("{}: {failure}", attempt.node.transport.url())),
         };

@@ -11,6 +11,7 @@ use crate::{
     ClientBuilder, Error, Mode,
     attempts::{Attempts, Key, Resend},
     clock::{now, until},
+    hub::Hub,
     nodes::Nodes,
     pipeline::OTHER_CALLS_MIN,
     pipelined::{Pipelined, response_of},
@@ -21,6 +22,7 @@ use crate::{
 const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 /// With it, a node refuses a resend whose first attempt the object may have forgotten.
 const RESEND: HeaderName = HeaderName::from_static("nomad-resend");
+const TIMEOUT: HeaderName = HeaderName::from_static("nomad-timeout");
 const LAST_KEYS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +39,8 @@ pub(crate) struct Shared {
     pub settings: Settings,
     pub nodes: Nodes,
     pub token: Token,
+    /// The socket that new watches join.
+    pub hub: Mutex<std::sync::Weak<Hub>>,
     /// By id, the key of the last successful write. An object that still remembers it has forgotten
     /// no later one.
     last_keys: Mutex<LruCache<String, Key>>,
@@ -52,7 +56,8 @@ pub struct Client(pub(crate) Arc<Shared>);
 impl Client {
     pub(crate) fn of(settings: Settings, nodes: Nodes, token: Token) -> Self {
         let last_keys = Mutex::new(LruCache::new(LAST_KEYS_MAX));
-        Self(Arc::new(Shared { settings, nodes, token, last_keys, calls: Arc::default() }))
+        let (hub, calls) = Default::default();
+        Self(Arc::new(Shared { settings, nodes, token, hub, last_keys, calls }))
     }
 
     /// A client with the default settings. It sends nothing yet.
@@ -135,6 +140,7 @@ impl Client {
                 if let Some(key) = attempts.key {
                     request = request.header(REQUEST_ID, header_value(key.to_string())?);
                 }
+                request = request.header(TIMEOUT, attempt.node_timeout());
                 let limit = attempt.limit.min(until(deadline));
                 let response = attempt.node.transport.send(&request, limit).await;
                 if is_batch { response.and_then(|it| response_of(it.json()?)) } else { response }

@@ -42,6 +42,8 @@ pub struct Event {
     pub id: String,
     pub version: Option<String>,
     pub position: Option<Position>,
+    /// The payload of the position.
+    pub detail: Option<Bytes>,
     /// In `Put`, `Enter` and `Inside`, if values were asked for and it has at most 16 KiB.
     pub value: Option<Bytes>,
     /// From the centre, if the area has one.
@@ -63,6 +65,7 @@ impl Event {
             id: event.id.unwrap_or_default(),
             version: object.version,
             position: object.position.map(Into::into),
+            detail: object.position_detail.map(|detail| detail.0),
             value: has_value.then(|| object.value.unwrap_or_default().0),
             distance: event.distance,
             cause: event.cause,

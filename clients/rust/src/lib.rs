@@ -42,6 +42,7 @@ mod client;
 mod clock;
 mod error;
 mod event;
+mod hub;
 mod nodes;
 mod object;
 mod objects;

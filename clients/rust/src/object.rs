@@ -1,5 +1,6 @@
 //! Values, positions and objects.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -144,6 +145,8 @@ pub struct Object {
     /// In Unix seconds.
     pub expires_at: Option<u64>,
     pub position: Option<Position>,
+    /// The payload of the position.
+    pub detail: Option<Bytes>,
 }
 
 impl Object {
@@ -167,6 +170,10 @@ impl Object {
             content_type: response.header("content-type").map(str::to_owned),
             expires_at: expires_at.map_err(Failure::unexpected)?.filter(|at| *at != 0),
             position: response.header("nomad-position").map(Position::from_header).transpose()?,
+            detail: response
+                .header("nomad-position-detail")
+                .and_then(|it| STANDARD.decode(it).ok())
+                .map(Into::into),
             value: response.body,
         })
     }
@@ -190,6 +197,7 @@ impl From<wire::GameObject> for Object {
             content_type: object.content_type,
             expires_at: Some(object.ttl).filter(|at| *at != 0),
             position: object.position.map(Into::into),
+            detail: object.position_detail.map(|detail| detail.0),
         }
     }
 }
@@ -206,6 +214,8 @@ pub struct Entry {
     pub value: Option<Bytes>,
     /// From the centre, if there is one. On Earth, in metres.
     pub distance: Option<f64>,
+    /// In a view: the payload of the position.
+    pub detail: Option<Bytes>,
 }
 
 impl Entry {

@@ -94,7 +94,7 @@ impl Client {
     /// Moves an object, without a change of its value or version.
     pub fn move_to(&self, id: impl Into<String>, position: impl Into<Position>) -> Move {
         let (id, position) = (id.into(), position.into());
-        Move { id, position, ttl: None, upsert: false, target: Target::new(self) }
+        Move { id, position, ttl: None, upsert: false, detail: None, target: Target::new(self) }
     }
 
     async fn fetch(
@@ -259,6 +259,7 @@ pub struct Move {
     position: Position,
     ttl: Option<Duration>,
     upsert: bool,
+    detail: Option<wire::Base64>,
     target: Target,
 }
 
@@ -266,6 +267,11 @@ impl Move {
     /// Expires the object after this, rounded up to seconds.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl: Some(ttl), ..self }
+    }
+
+    /// The payload of the position: up to 64 bytes, such as heading and speed.
+    pub fn detail(self, detail: impl Into<bytes::Bytes>) -> Self {
+        Self { detail: Some(wire::Base64(detail.into())), ..self }
     }
 
     /// Whether to create a missing object, with an empty value.
@@ -286,11 +292,11 @@ impl Move {
     }
 
     async fn run(self) -> Result<(), Error> {
-        let Self { id, position, ttl, upsert, target } = self;
+        let Self { id, position, ttl, upsert, detail, target } = self;
         let Position { x, y, z } = position.checked()?;
         let request = request(Method::PUT, &id, "/position")?
             .query([("upsert", upsert.then(|| "true".to_owned()))])
-            .json(&wire::NewPosition { x, y, z, detail: None });
+            .json(&wire::NewPosition { x, y, z, detail });
         let mode = target.mode(false);
         let resend = if mode == Mode::Safe { Resend::WithinWindow } else { Resend::Never };
         let decode = |response: Response| response.require(DURABILITY).map(drop);

@@ -1,5 +1,6 @@
 //! A call as an operation of a pipeline, and its result as a response.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 
 use crate::{
@@ -72,6 +73,10 @@ pub(crate) fn response_of(mut result: OperationResult) -> Result<Response, Failu
                 object.content_type.as_deref().or(Some("application/octet-stream")),
             );
             set("nomad-expires", Some(&object.ttl.to_string()));
+            set(
+                "nomad-position-detail",
+                object.position_detail.map(|it| STANDARD.encode(it.0)).as_deref(),
+            );
             set("nomad-position", object.position.map(|it| Position::from(it).header()).as_deref());
             object.value.0
         }

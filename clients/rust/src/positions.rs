@@ -6,6 +6,7 @@ use std::{
     pin::pin,
 };
 
+use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,6 +18,7 @@ use crate::{
     attempts::{Attempts, Resend},
     socket::{Socket, failure_of, within},
     transport::{Failure, Refusal},
+    wire::Base64,
 };
 
 const WAITING_MAX: usize = 10_000;
@@ -24,6 +26,10 @@ const MESSAGE_MOVES_MAX: usize = 400;
 const REFUSED_MAX: usize = 100;
 /// A node's limit. Longer ids could make a message too large to ever be accepted.
 const ID_BYTES_MAX: usize = 1024;
+const DETAIL_BYTES_MAX: usize = 64;
+
+/// A position and its payload.
+type Spot = (Position, Option<Base64>);
 
 /// A move that a node has refused for good.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -48,8 +54,9 @@ pub struct Positions {
 struct State {
     /// The keys of `waiting`, oldest first.
     order: VecDeque<String>,
-    waiting: HashMap<String, Position>,
-    in_flight: HashMap<String, Position>,
+    waiting: HashMap<String, Spot>,
+    in_flight: HashMap<String, Spot>,
+    upsert: bool,
     refused: Vec<RefusedMove>,
     error: Option<Error>,
 }
@@ -75,7 +82,35 @@ impl Positions {
     /// Queues a move, in place of any unsent one of the same object. It fails if 10,000 other
     /// objects are waiting, or the stream has been refused for good.
     pub fn send(&self, id: impl Into<String>, position: impl Into<Position>) -> Result<(), Error> {
-        let (id, position, mut result) = (id.into(), position.into().checked()?, Ok(()));
+        self.queue(id.into(), (position.into().checked()?, None))
+    }
+
+    /// Like [`send`](Self::send), with a payload of up to 64 bytes, such as heading and speed.
+    pub fn send_with_detail(
+        &self,
+        id: impl Into<String>,
+        position: impl Into<Position>,
+        detail: impl Into<Bytes>,
+    ) -> Result<(), Error> {
+        let detail = detail.into();
+        if detail.len() > DETAIL_BYTES_MAX {
+            let size = detail.len();
+            return Err(Error::invalid(format!(
+                "a detail has {size} bytes; the limit is {DETAIL_BYTES_MAX}"
+            )));
+        }
+        self.queue(id.into(), (position.into().checked()?, Some(Base64(detail))))
+    }
+
+    /// Whether the moves create missing objects, with an empty value.
+    #[must_use]
+    pub fn upsert(self, upsert: bool) -> Self {
+        self.state.send_modify(|state| state.upsert = upsert);
+        self
+    }
+
+    fn queue(&self, id: String, position: Spot) -> Result<(), Error> {
+        let mut result = Ok(());
         if id.len() > ID_BYTES_MAX {
             let size = id.len();
             return Err(Error::invalid(format!(
@@ -108,7 +143,7 @@ impl Positions {
 }
 
 impl State {
-    fn add(&mut self, id: String, position: Position) -> Result<(), Error> {
+    fn add(&mut self, id: String, position: Spot) -> Result<(), Error> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
@@ -126,7 +161,11 @@ impl State {
     fn take(&mut self) -> Vec<Value> {
         let ids = self.order.drain(..self.order.len().min(MESSAGE_MOVES_MAX));
         self.in_flight = ids.filter_map(|id| self.waiting.remove_entry(&id)).collect();
-        self.in_flight.iter().map(|(id, at)| json!({ "id": id, "position": at })).collect()
+        let encode = |(id, (at, detail)): (&String, &Spot)| match detail {
+            Some(detail) => json!({ "id": id, "position": at, "detail": detail }),
+            None => json!({ "id": id, "position": at }),
+        };
+        self.in_flight.iter().map(encode).collect()
     }
 
     /// Queues a move in flight again, unless there is a newer one.
@@ -219,7 +258,9 @@ impl Sender {
         let mut moves = Vec::new();
         self.state.send_modify(|state| moves = state.take());
         // One message is in flight, so its number only has to differ from 0.
-        socket.send(&json!({ "positions": { "seq": 1, "moves": moves } })).await?;
+        let upsert = self.state.borrow().upsert;
+        let message = json!({ "positions": { "seq": 1, "moves": moves, "upsert": upsert } });
+        socket.send(message.to_string()).await?;
         let ack = async {
             loop {
                 let mut reply = socket.receive().await?;

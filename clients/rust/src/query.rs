@@ -105,6 +105,7 @@ fn within_request(area: Area) -> Result<Request, Error> {
 /// Decodes a page, which must not lack a group.
 fn complete_page(response: &Response) -> Result<HitPage, Failure> {
     let page: HitPage = response.json()?;
+    page.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // A count that has run out of time is incomplete too, but has a cursor.
     let is_continued = page.count.is_some() && page.next.is_some();
     if page.complete || (is_continued && page.groups.iter().all(|it| it.state == "answered")) {
@@ -161,6 +162,11 @@ impl<K> Query<K> {
         pages.try_flatten().take(limit).boxed()
     }
 
+    fn height(mut self, name: &str, z: f64) -> Self {
+        self.request = self.request.map(|request| request.query([(name, Some(format!("{z:?}")))]));
+        self
+    }
+
     fn hits(mut self, radius: Option<f64>) -> BoxStream<'static, Result<Entry, Error>> {
         let (mode, values) = (self.target.mode(false), self.values);
         let radius = radius.map(|radius| format!("{radius:?}"));
@@ -174,6 +180,7 @@ impl<K> Query<K> {
                 position: Some(hit.position.into()),
                 value: values.then(|| hit.value.unwrap_or_default().0),
                 distance: hit.distance,
+                detail: None,
             });
             Ok((hits.collect(), next))
         })
@@ -188,6 +195,16 @@ impl Query<List> {
 }
 
 impl Query<Nearby> {
+    /// Only the objects at this height or above.
+    pub fn min_z(self, z: f64) -> Self {
+        self.height("minZ", z)
+    }
+
+    /// Only the objects at this height or below.
+    pub fn max_z(self, z: f64) -> Self {
+        self.height("maxZ", z)
+    }
+
     /// Only the objects within this distance. On Earth, in metres.
     pub fn radius(self, radius: f64) -> Self {
         Self { kind: Nearby { radius: Some(radius) }, ..self }
@@ -201,6 +218,16 @@ impl Query<Nearby> {
 }
 
 impl Query<Within> {
+    /// Only the objects at this height or above.
+    pub fn min_z(self, z: f64) -> Self {
+        self.height("minZ", z)
+    }
+
+    /// Only the objects at this height or below.
+    pub fn max_z(self, z: f64) -> Self {
+        self.height("maxZ", z)
+    }
+
     /// Yields the hits, and requests a page whenever the last one is used up.
     pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
         self.hits(None)

@@ -33,6 +33,8 @@ const READ_BYTES: usize = 16 << 10;
 pub(crate) struct Reply {
     pub events: Vec<WatchEvent>,
     pub acks: Vec<Ack>,
+    #[serde(skip)]
+    pub size_bytes: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -90,8 +92,8 @@ impl Socket {
         Ok(Self { stream, client: client.clone(), attempt: attempt.clone() })
     }
 
-    pub async fn send(&mut self, message: &serde_json::Value) -> Result<(), Failure> {
-        let sent = self.stream.send(Message::text(message.to_string()));
+    pub async fn send(&mut self, message: String) -> Result<(), Failure> {
+        let sent = self.stream.send(Message::text(message));
         within(self.client.0.settings.attempt_timeout, async {
             sent.await.map_err(Failure::broken)
         })
@@ -104,7 +106,8 @@ impl Socket {
             let frame = async { self.stream.next().await.transpose().map_err(Failure::broken) };
             match within(SILENCE_MAX, frame).await? {
                 Some(Message::Text(text)) => {
-                    return serde_json::from_str(&text).map_err(Failure::unexpected);
+                    let reply = serde_json::from_str(&text).map_err(Failure::unexpected)?;
+                    return Ok(Reply { size_bytes: text.len(), ..reply });
                 }
                 Some(Message::Close(Some(close))) if close.code == CloseCode::Size => {
                     let detail = format!("the request is too large: {}", close.reason);

@@ -1,19 +1,57 @@
 //! A local copy of the objects that a watch selects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use futures::future::BoxFuture;
 use tokio::{sync::watch, time::timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Client, Entry, Error, ErrorDetail, Event, EventKind, Selector, Watch, WatchBuilder};
+use crate::{
+    Area, Client, Entry, Error, ErrorDetail, Event, EventKind, Selector, Watch, WatchBuilder,
+    session::Controls,
+};
 
 /// The selected objects, which a task keeps up to date until the view is dropped. The entries remain
 /// while it reconnects.
 #[derive(Debug)]
 pub struct View {
     state: watch::Receiver<State>,
+    controls: Controls,
     _task: AbortOnDropHandle<()>,
+}
+
+type Callback = Arc<dyn Fn(&Event) + Send + Sync>;
+
+/// The callback of a view, if it has one.
+#[derive(Clone, Default)]
+pub(crate) struct OnChange(Option<Callback>);
+
+impl OnChange {
+    /// Applies an event, and then passes it to the callback.
+    fn after(&self, event: Event, apply: impl FnOnce(Event)) {
+        let Some(callback) = &self.0 else { return apply(event) };
+        apply(event.clone());
+        callback(&event);
+    }
+}
+
+impl fmt::Debug for OnChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnChange").finish_non_exhaustive()
+    }
+}
+
+impl WatchBuilder<View> {
+    /// Calls `callback` with each event, from the first of the snapshot, after the view has applied it.
+    /// It must not block.
+    pub fn on_change(mut self, callback: impl Fn(&Event) + Send + Sync + 'static) -> Self {
+        self.on_change = OnChange(Some(Arc::new(callback)));
+        self
+    }
 }
 
 #[derive(Debug, Default)]
@@ -40,41 +78,46 @@ impl IntoFuture for WatchBuilder<View> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let (deadline, mut state) = (self.target.deadline(), State::default());
+            let on_change = self.on_change.clone();
             let mut events = self.start(deadline).await?;
             while !state.has_caught_up {
                 let Ok(Some(event)) = timeout_at(deadline, events.next()).await else {
                     let late = "the snapshot has not arrived before the deadline";
                     return Err(Error::Unavailable(ErrorDetail::new(late)));
                 };
-                state.apply(event?);
+                on_change.after(event?, |event| state.apply(event));
             }
-            let (sender, state) = watch::channel(state);
-            Ok(View { state, _task: AbortOnDropHandle::new(tokio::spawn(follow(events, sender))) })
+            let ((sender, state), controls) = (watch::channel(state), events.1.clone());
+            let task = tokio::spawn(follow(events, sender, on_change));
+            Ok(View { state, controls, _task: AbortOnDropHandle::new(task) })
         })
     }
 }
 
-async fn follow(mut events: Watch, state: watch::Sender<State>) {
+async fn follow(mut events: Watch, state: watch::Sender<State>, on_change: OnChange) {
     while let Some(event) = events.next().await {
-        state.send_modify(|state| match event {
-            Ok(event) => state.apply(event),
-            Err(error) => (state.error, state.has_caught_up) = (Some(error), false),
-        });
+        match event {
+            Ok(event) => on_change.after(event, |event| state.send_modify(|it| it.apply(event))),
+            Err(error) => {
+                state.send_modify(|it| (it.error, it.has_caught_up) = (Some(error), false))
+            }
+        }
     }
 }
 
 impl State {
     fn apply(&mut self, event: Event) {
-        let Event { kind, id, version, position, value, distance, .. } = event;
+        let Event { kind, id, version, position, value, distance, detail, .. } = event;
         match kind {
             EventKind::Put | EventKind::Enter | EventKind::Inside => {
                 self.unconfirmed.remove(&id);
                 let version = version.unwrap_or_default();
-                self.entries.insert(id.clone(), Entry { id, version, position, value, distance });
+                self.entries
+                    .insert(id.clone(), Entry { id, version, position, value, distance, detail });
             }
             EventKind::Move => {
                 if let Some(entry) = self.entries.get_mut(&id) {
-                    (entry.position, entry.distance) = (position, distance);
+                    (entry.position, entry.distance, entry.detail) = (position, distance, detail);
                 }
             }
             EventKind::Delete | EventKind::Expire | EventKind::Exit => {
@@ -113,6 +156,11 @@ impl View {
     pub fn is_current(&self) -> bool {
         let state = self.state.borrow();
         state.has_caught_up && !state.is_degraded
+    }
+
+    /// Replaces the area. If the node refuses that, the view fails.
+    pub fn set_area(&self, area: &Area) {
+        self.controls.area.send_replace(Some(area.for_watch()));
     }
 
     /// Waits for an event since the last call.

@@ -16,7 +16,11 @@ use futures::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::{Area, Client, Error, Event, EventKind, Target, session::Session};
+use crate::{
+    Area, Client, Error, Event, EventKind, Target,
+    session::{Controls, Session},
+    view::OnChange,
+};
 
 /// The objects that a watch or a view follows.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,6 +45,8 @@ pub struct WatchBuilder<S> {
     /// The members of the message `start`, and of its `filter`.
     start: serde_json::Map<String, Value>,
     filter: serde_json::Map<String, Value>,
+    resume: Option<String>,
+    pub(crate) on_change: OnChange,
     pub(crate) target: Target,
     stream: PhantomData<fn() -> S>,
 }
@@ -54,8 +60,15 @@ impl Client {
 
 impl<S> WatchBuilder<S> {
     pub(crate) fn new(client: &Client, selector: Selector) -> Self {
-        let (start, filter) = Default::default();
-        let builder = Self { start, filter, target: Target::new(client), stream: PhantomData };
+        let (start, filter, resume, on_change) = Default::default();
+        let builder = Self {
+            start,
+            filter,
+            resume,
+            on_change,
+            target: Target::new(client),
+            stream: PhantomData,
+        };
         match selector {
             Selector::Ids(ids) => builder.with("ids", ids),
             Selector::Prefix(prefix) => builder.prefix(prefix),
@@ -80,6 +93,29 @@ impl<S> WatchBuilder<S> {
         self
     }
 
+    /// Only the objects of an area that are at this height or above.
+    pub fn min_z(mut self, z: f64) -> Self {
+        self.filter.insert("minZ".to_owned(), number(z));
+        self
+    }
+
+    /// Only the objects of an area that are at this height or below.
+    pub fn max_z(mut self, z: f64) -> Self {
+        self.filter.insert("maxZ".to_owned(), number(z));
+        self
+    }
+
+    /// For a circle: pairs of a radius and the changes per second within it, innermost first.
+    pub fn rings(self, rings: impl IntoIterator<Item = (f64, f64)>) -> Self {
+        let rings = rings.into_iter().map(|(radius, hz)| json!({ "radius": radius, "hz": hz }));
+        self.with("rings", rings.collect::<Value>())
+    }
+
+    /// An object enters or exits only after it has stayed on the other side this long.
+    pub fn dwell(self, dwell: Duration) -> Self {
+        self.with("dwellMs", u64::try_from(dwell.as_millis()).unwrap_or(u64::MAX))
+    }
+
     /// At most this many changes per second and object. The last one always arrives.
     pub fn max_hz(self, max_hz: f64) -> Self {
         self.with("maxHz", max_hz)
@@ -97,14 +133,17 @@ impl<S> WatchBuilder<S> {
     }
 
     pub(crate) async fn start(self, deadline: Instant) -> Result<Watch, Error> {
-        let Self { mut start, filter, target: Target { client, .. }, .. } = self;
+        let Self { mut start, filter, resume, target: Target { client, .. }, .. } = self;
         let with_values = filter.get("value") == Some(&Value::Bool(true));
         start.insert("filter".to_owned(), filter.into());
-        let session = Session::start(client, start, with_values, deadline).await?;
+        let controls = Controls::default();
+        controls.bookmark.send_replace(resume);
+        let session =
+            Session::start(client, (start, with_values), controls.clone(), deadline).await?;
         let events = stream::try_unfold(session, |mut session| async move {
             Ok(Some((session.next().await?, session)))
         });
-        Ok(Watch(events.fuse().boxed()))
+        Ok(Watch(events.fuse().boxed(), controls))
     }
 }
 
@@ -119,10 +158,15 @@ impl WatchBuilder<Watch> {
         self.with("kinds", kinds.into_iter().map(|kind| json!(kind)).collect::<Value>())
     }
 
-    /// An object enters or exits only after it has stayed on the other side this long.
-    pub fn dwell(self, dwell: Duration) -> Self {
-        self.with("dwellMs", u64::try_from(dwell.as_millis()).unwrap_or(u64::MAX))
+    /// Continues from the [bookmark](Watch::bookmark) of a watch with the same selector and filters.
+    pub fn resume(self, bookmark: impl Into<String>) -> Self {
+        Self { resume: Some(bookmark.into()), ..self }
     }
+}
+
+/// JSON would turn a number that is not finite into null, which a node takes for none. It refuses text.
+fn number(number: f64) -> Value {
+    if number.is_finite() { number.into() } else { number.to_string().into() }
 }
 
 impl IntoFuture for WatchBuilder<Watch> {
@@ -136,13 +180,24 @@ impl IntoFuture for WatchBuilder<Watch> {
 }
 
 /// A stream of events. It reconnects and resumes until it is dropped, and ends only after an error
-/// that another node would repeat. It reads from its socket only as fast as it is consumed.
-pub struct Watch(BoxStream<'static, Result<Event, Error>>);
+/// that another node would repeat.
+pub struct Watch(BoxStream<'static, Result<Event, Error>>, pub(crate) Controls);
 
 impl Watch {
     /// Returns the next event. It is safe to cancel.
     pub async fn next(&mut self) -> Option<Result<Event, Error>> {
         self.0.next().await
+    }
+
+    /// The token from which another watch can [continue](WatchBuilder::resume) after the events so far.
+    pub fn bookmark(&self) -> Option<String> {
+        self.1.bookmark.borrow().clone()
+    }
+
+    /// Replaces the area, once the watch is next polled. Only the differences are reported. If the node
+    /// refuses the area, the watch ends with that error.
+    pub fn set_area(&self, area: &Area) {
+        self.1.area.send_replace(Some(area.for_watch()));
     }
 }
 

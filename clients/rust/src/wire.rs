@@ -24,7 +24,8 @@ pub struct AskedArea {
     /// most 100,000 vertices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub geojson: Option<serde_json::Value>,
-    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y.
+    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A
+    /// height is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub polygon: Option<Vec<Vec<f64>>>,
 }

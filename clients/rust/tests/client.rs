@@ -55,7 +55,11 @@ async fn accept(listener: &TcpListener) -> (WebSocketStream<TcpStream>, Value) {
     (socket, serde_json::from_str(message.to_text().unwrap()).unwrap())
 }
 
-async fn send(socket: &mut WebSocketStream<TcpStream>, message: Value) {
+/// Events are for the socket's first watch.
+async fn send(socket: &mut WebSocketStream<TcpStream>, mut message: Value) {
+    for event in message.get_mut("events").and_then(Value::as_array_mut).into_iter().flatten() {
+        event["watch"] = 1.into();
+    }
     socket.send(Message::text(message.to_string())).await.unwrap();
 }
 

@@ -24,7 +24,10 @@ export interface components {
             geojson?: {
                 [key: string]: unknown;
             } | null;
-            /** @description The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. */
+            /**
+             * @description The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A height
+             *     is ignored.
+             */
             polygon?: number[][] | null;
         };
         /** @description A circle. */
@@ -270,6 +273,8 @@ export interface components {
             grants: string[];
             /** @description The subject; null without a credential. */
             subject?: string | null;
+            /** @description The first 8 of its roles that are not in `security.roles`; absent if there are none. */
+            unknownRoles?: string[];
         };
         /** @description The result of an increment. */
         Incremented: {

@@ -271,10 +271,16 @@ impl Worker for MembershipActor {
             next_request_id: 0,
             rescan: None,
         };
-        actor.step(cx, MembershipEvent::NetworkChanged(table));
-        let migration = args.view.load().settings.migration;
-        actor.step(cx, MembershipEvent::MigrationSet(migration));
-        actor.step(cx, MembershipEvent::AdvertsReceived(actor.known_adverts()));
+        // These publish no view: a machine that has not started has the role of one that has stopped.
+        for event in [
+            MembershipEvent::NetworkChanged(table),
+            MembershipEvent::MigrationSet(args.view.load().settings.migration),
+            MembershipEvent::AdvertsReceived(actor.known_adverts()),
+        ] {
+            for effect in actor.driver.step(cx, event, &()) {
+                actor.execute(cx, effect);
+            }
+        }
         actor.step(cx, MembershipEvent::Started { log });
         // Links outlive this actor, and those that are already up are not reported again.
         let links_up =

@@ -19,8 +19,11 @@ use crate::error::{ApiError, ErrorCode};
 /// Maximum streams on one node of a subject that has a rate limit. It may have as many pipelines.
 pub const STREAMS_MAX: usize = 16;
 
-/// Maximum watches on one such stream.
-pub const WATCHES_MAX: usize = 32;
+/// Maximum watches on all those streams together.
+pub const WATCHES_MAX: usize = 512;
+
+/// The kind of the streams that have watches.
+const STREAMS: &str = "streams";
 
 /// The leases by subject and kind of stream. Those of closed streams remain until the next check.
 #[derive(Default)]
@@ -58,30 +61,34 @@ pub struct Lease {
     reason: OnceLock<ApiError>,
     ended: CancellationToken,
     on_end: Box<dyn Fn() + Send + Sync>,
+    /// The number of the stream's watches.
+    watches: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
 impl Caller {
     /// Registers a stream; `None` if the caller has no credential. `on_end` runs if that expires or
-    /// is revoked.
+    /// is revoked. `watches` counts the stream's watches.
     ///
     /// # Errors
     /// The subject has too many streams.
     pub fn open_lease(
         &self,
         on_end: impl Fn() + Send + Sync + 'static,
+        watches: impl Fn() -> usize + Send + Sync + 'static,
     ) -> Result<Option<Arc<Lease>>, ApiError> {
-        self.open_lease_among("streams", Box::new(on_end))
+        self.open_lease_among(STREAMS, Box::new(on_end), Box::new(watches))
     }
 
     /// The same for a pipeline. Clients open these unasked, so they do not count against watches.
     pub fn open_pipeline_lease(&self) -> Result<Option<Arc<Lease>>, ApiError> {
-        self.open_lease_among("pipelines", Box::new(|| {}))
+        self.open_lease_among("pipelines", Box::new(|| {}), Box::new(|| 0))
     }
 
     fn open_lease_among(
         &self,
         kind: &'static str,
         on_end: Box<dyn Fn() + Send + Sync>,
+        watches: Box<dyn Fn() -> usize + Send + Sync>,
     ) -> Result<Option<Arc<Lease>>, ApiError> {
         let Some(access) = self.access() else { return Ok(None) };
         let mut all = self.guard.leases.0.lock();
@@ -98,15 +105,19 @@ impl Caller {
             reason: OnceLock::new(),
             ended: CancellationToken::new(),
             on_end,
+            watches,
         });
         own.push(Arc::downgrade(&lease));
         Ok(Some(lease))
     }
 
-    /// Checks that a stream with `count` watches may start another.
-    pub fn check_watch_count(&self, count: usize) -> Result<(), ApiError> {
-        if count >= WATCHES_MAX && self.is_limited() {
-            return Err(self.refuse_over_limit(&format!("{WATCHES_MAX} watches on this stream")));
+    /// Checks that the subject may start another watch.
+    pub fn check_watch_count(&self) -> Result<(), ApiError> {
+        let Some(access) = self.access().filter(|_| self.is_limited()) else { return Ok(()) };
+        let own = self.guard.leases.0.lock().get(&(access.subject().to_owned(), STREAMS)).cloned();
+        let leases = own.iter().flatten().filter_map(Weak::upgrade);
+        if leases.map(|lease| (lease.watches)()).sum::<usize>() >= WATCHES_MAX {
+            return Err(self.refuse_over_limit(&format!("{WATCHES_MAX} watches on this node")));
         }
         Ok(())
     }

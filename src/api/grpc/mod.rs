@@ -65,7 +65,7 @@ use super::{
     request_id::{self, REQUEST_ID},
     server::{
         body::{BoxError, LimitedBody},
-        listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
+        listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits, Windows},
     },
     watch::MESSAGE_BYTES_MAX,
 };
@@ -344,6 +344,10 @@ impl Edge for GrpcEdge {
         // Above the message limit, so that an oversized message is rejected by its length prefix
         // first, with a better error.
         self.inner.message_bytes_max + OVERHEAD_BYTES
+    }
+
+    fn windows(&self) -> Windows {
+        if self.is_link(LINK) { Windows::LINKS } else { Windows::SESSIONS }
     }
 
     fn is_exempt(&self, path: &str) -> bool {

@@ -17,9 +17,10 @@ const ERROR_CHARS_MAX: usize = 400;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AskedArea {
-    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y.
+    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A height
+    /// is ignored.
     #[schema(min_items = 3, max_items = 1000)]
-    polygon: Option<Vec<[f64; 2]>>,
+    polygon: Option<Vec<Vec<f64>>>,
     /// All points within a radius of a centre.
     circle: Option<AskedCircle>,
     /// A rectangle: minX, minY, maxX, maxY. On Earth, it crosses the antimeridian if minX is above
@@ -81,9 +82,13 @@ fn refuse(reason: &str) -> ApiError {
 impl AskedArea {
     fn into_shape(self) -> Result<Shape, ApiError> {
         let Self { polygon, circle, bbox, geojson, geofence } = self;
-        let corners = |all: Vec<[f64; 2]>| all.into_iter().map(|[x, y]| Corner { x, y }).collect();
+        let corner = |numbers: &Vec<f64>| match numbers[..] {
+            [x, y] | [x, y, _] => Ok(Corner { x, y }),
+            _ => Err(refuse(&format!("a corner has {} numbers, not 2 or 3", numbers.len()))),
+        };
+        let corners = polygon.map(|all| all.iter().map(corner).collect()).transpose()?;
         let shapes = [
-            polygon.map(|all| Shape::Polygon(Polygon { corners: corners(all) })),
+            corners.map(|corners| Shape::Polygon(Polygon { corners })),
             circle.map(|AskedCircle { x, y, radius }| Shape::Circle(Circle { x, y, radius })),
             bbox.map(rectangle),
             geojson.map(|text| Shape::Geojson(Box::<str>::from(text).into())),

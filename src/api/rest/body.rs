@@ -140,7 +140,9 @@ where
     Ok(if all.is_empty() { first } else { all.freeze() })
 }
 
-async fn discard<S, B>(parts: &mut S, max: u64)
+/// Reads the body of a refused request. Otherwise HTTP/1.1 closes the connection, and a client that is still
+/// writing never sees the refusal.
+pub async fn discard<S, B>(parts: &mut S, max: u64)
 where
     S: Stream<Item = Result<B, warp::Error>> + Unpin,
     B: Buf,

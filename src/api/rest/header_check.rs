@@ -2,6 +2,8 @@
 //!
 //! Accepting what a proxy parses differently would allow request smuggling.
 
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderValue, Request, Uri, Version, header, uri::Authority};
 
 use super::json::shorten;
@@ -95,6 +97,18 @@ fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
     })
 }
 
+/// Parses `Nomad-Timeout`: the milliseconds within which the client wants a response.
+pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
+    let Some(value) = headers.get("nomad-timeout") else { return Ok(None) };
+    let ms = value.to_str().ok().and_then(|text| text.parse::<u32>().ok()).filter(|ms| *ms > 0);
+    ms.map(|ms| Some(Duration::from_millis(ms.into()))).ok_or_else(|| {
+        let text = String::from_utf8_lossy(value.as_bytes());
+        let text = super::json::shorten(&text);
+        let detail = format!("Nomad-Timeout is {text:?}, but must be milliseconds, such as 500");
+        ApiError::invalid("Nomad-Timeout", detail)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use http::{HeaderName, HeaderValue};
@@ -168,5 +182,17 @@ mod tests {
             let headers: Vec<_> = [host.clone()].into_iter().chain(codings).collect();
             assert_eq!(status(Version::HTTP_11, "/a", &headers), expected, "{headers:?}");
         }
+    }
+
+    #[test]
+    fn timeout_is_whole_milliseconds() {
+        let parse = |text: &str| {
+            timeout(&HeaderMap::from_iter([(
+                "nomad-timeout".parse().unwrap(),
+                text.parse().unwrap(),
+            )]))
+        };
+        assert_eq!(parse("250"), Ok(Some(Duration::from_millis(250))));
+        assert!(["0", "1s", "-1", ""].into_iter().all(|text| parse(text).is_err()));
     }
 }

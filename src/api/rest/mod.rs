@@ -65,7 +65,7 @@ use std::{convert::Infallible, error::Error, future::Future, net::TcpListener, s
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use http::{Method, Request, StatusCode, header};
+use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tower_service::Service as _;
@@ -183,11 +183,30 @@ impl Edge for RestEdge {
     }
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response {
-        let (headers, backend) = (request.headers(), &self.shared.backend);
-        let mut response =
-            request::error_response(backend, request_id::trace(headers), error.clone());
-        let request_origin = headers.get(header::ORIGIN).cloned();
-        cors::set_headers(&backend.config.rest.cors.origins, request_origin, &mut response);
+        let (backend, trace) = (&self.shared.backend, request_id::trace(request.headers()));
+        let response = request::error_response(backend, trace, error.clone());
+        Browser::of(request).adapt(&backend.config.rest.cors.origins, response)
+    }
+}
+
+/// What a response to a browser depends on.
+pub struct Browser {
+    origin: Option<HeaderValue>,
+    is_event_source: bool,
+}
+
+impl Browser {
+    pub fn of<B>(request: &Request<B>) -> Self {
+        let origin = request.headers().get(header::ORIGIN).cloned();
+        Self { origin, is_event_source: watch::sse::is_event_source(request) }
+    }
+
+    /// Lets a page of one of `origins` read the response, and an `EventSource` reconnect after it.
+    pub fn adapt(self, origins: &[String], mut response: Response) -> Response {
+        if self.is_event_source {
+            response = watch::sse::keep_reconnecting(response);
+        }
+        cors::set_headers(origins, self.origin, &mut response);
         response
     }
 }
@@ -211,16 +230,14 @@ impl RestEdge {
         B::Data: Send + 'static,
     {
         let origins = &self.shared.backend.config.rest.cors.origins;
-        let headers = request.headers();
-        let request_origin = headers.get(header::ORIGIN).cloned();
-        let mut response = match cors::preflight(origins, request.method(), headers) {
+        let (headers, browser) = (request.headers(), Browser::of(&request));
+        let response = match cors::preflight(origins, request.method(), headers) {
             Some(response) => {
                 record(&self.shared, "a preflight", request_id::trace(headers), response)
             }
             None => self.dispatch(request).await,
         };
-        cors::set_headers(origins, request_origin, &mut response);
-        response
+        browser.adapt(origins, response)
     }
 
     async fn dispatch<B>(&self, mut request: Request<B>) -> Response
@@ -232,13 +249,20 @@ impl RestEdge {
             return self.refuse_without_path(&request);
         }
         let (headers, config) = (request.headers(), &self.shared.backend.config);
-        let origins = &config.rest.cors.origins;
-        if let Err(error) = origin::check(request.method(), headers, config.node.listen, origins) {
+        if let Err(error) = origin::check(request.method(), headers, config) {
             let trace = request_id::trace(headers);
             return refuse(&self.shared, "a request from elsewhere", trace, error);
         }
         if let Err(error) = request_id::check(headers) {
             return refuse(&self.shared, "a request with a broken id", None, error);
+        }
+        if let Err(error) = header_check::timeout(headers) {
+            return refuse(
+                &self.shared,
+                "a request that breaks HTTP",
+                request_id::trace(headers),
+                error,
+            );
         }
         if let Some(query) = request.uri().query().map(str::to_owned) {
             request.extensions_mut().insert(RawQuery(query));
@@ -412,12 +436,17 @@ where
         .and(route::match_method(rest_route))
         .and(route::query())
         .and(warp::body::stream())
-        .then(move |matched_path: MatchedPath, head: RequestHead, query: String, parts| {
+        .then(move |matched_path: MatchedPath, head: RequestHead, query: String, mut parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
             let response = async move {
                 let has_body = matches!(head.method, Method::PUT | Method::POST | Method::PATCH);
                 let mut request = RestRequest::new(shared, matched_path, head, query);
                 if let Err(refusal) = request.admit(rest_route, Fallback::None).await {
+                    let awaits_prompt = request.headers().contains_key(header::EXPECT);
+                    if refusal.status() == StatusCode::TOO_MANY_REQUESTS && !awaits_prompt {
+                        let max = request.backend().config.node.storage.max_object_bytes;
+                        body::discard(&mut parts, max).await;
+                    }
                     return *refusal;
                 }
                 if has_body {

@@ -15,7 +15,7 @@ use super::{
     request::{RestRequest, RestResult},
     response,
     route::{BodyKind, RestRoute},
-    spatial_page::{FeatureCollection, PlacePage},
+    spatial_page::{FeatureCollection, GEOJSON, PlacePage},
 };
 use crate::{
     area,
@@ -41,8 +41,6 @@ pub static WITHIN: RestRoute = RestRoute::new(
 
 /// States whether the result is complete.
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
-
-const GEOJSON: &str = "application/geo+json";
 
 /// The form of a query's result.
 #[derive(IntoParams)]
@@ -236,7 +234,9 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     };
     let found = spatial::find(call, params, request.retrieval_mode()?).await?;
     let mut response = match is_geojson {
-        true => response::ok(&FeatureCollection::from(PlacePage::of(&found))),
+        true => response::ok(&FeatureCollection::of(PlacePage::of(&found), |next| {
+            request.page_url(next)
+        })),
         false => response::ok(&PlacePage::of(&found)),
     };
     let headers = response.headers_mut();
@@ -245,6 +245,7 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     }
     let complete = if found.is_complete { "true" } else { "false" };
     headers.insert(COMPLETE, HeaderValue::from_static(complete));
+    request.set_world(headers);
     headers.insert(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
 }

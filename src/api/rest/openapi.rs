@@ -3,6 +3,8 @@
 //! A node serves the checked-in `openapi.json`, because the generator would be 5% of the binary. A
 //! test checks that the file matches the handlers.
 
+use indexmap::IndexMap;
+use serde::Serialize;
 use serde_json::Value;
 use utoipa::{
     Modify, OpenApi,
@@ -36,7 +38,8 @@ pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
         description = "The objects of a virtual world, stored on the machines that take part in it.\n\n\
             Every response has a request id in `Nomad-Request-Id` and states its durability in `Nomad-Durability`. \
             A write also states the object's number of replicas in `Nomad-Replicas`. \
-            On a write, a client's own `Nomad-Request-Id` is an idempotency key. Every error is a problem document \
+            On a write, a client's own `Nomad-Request-Id` is an idempotency key. \
+            `Nomad-Timeout` lowers the time for a request, in milliseconds. Every error is a problem document \
             (RFC 9457)."
     ),
     paths(
@@ -192,7 +195,43 @@ pub fn json(page_size: usize) -> Value {
 )]
 pub async fn document(request: RestRequest) -> Response {
     let document = json(request.backend().config.limits.page_size);
-    request.respond_untraced(Ok(response::ok(&document)))
+    request.respond_untraced(Ok(response::ok(&OrderedDocument::of(&document))))
+}
+
+/// The document with the most used paths first. The API page shows them in this order.
+#[derive(Serialize)]
+struct OrderedDocument<'a> {
+    #[serde(flatten)]
+    others: IndexMap<&'a String, &'a Value>,
+    paths: IndexMap<&'a String, &'a Value>,
+}
+
+impl<'a> OrderedDocument<'a> {
+    fn of(document: &'a Value) -> Self {
+        const FIRST: [&str; 8] = [
+            "objects/{id}",
+            "objects",
+            "nearby",
+            "within",
+            "watch",
+            "objects/{id}/position",
+            "positions",
+            "transaction",
+        ];
+        let rank = |path: &str| {
+            let name = path.strip_prefix("/nomad/v1/").unwrap_or_default();
+            let other = FIRST.len() + usize::from(!name.starts_with("objects/"));
+            FIRST.iter().position(|first| *first == name).unwrap_or(other)
+        };
+        let members =
+            |value: Option<&'a Value>| value.and_then(Value::as_object).into_iter().flatten();
+        let mut paths: IndexMap<_, _> = members(document.get("paths")).collect();
+        paths.sort_by_cached_key(|path, _| rank(path));
+        Self {
+            others: members(Some(document)).filter(|(name, _)| *name != "paths").collect(),
+            paths,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -270,5 +309,14 @@ mod tests {
         let parameters = &document["paths"]["/nomad/v1/objects"]["get"]["parameters"];
         assert_eq!(parameters[1]["schema"]["maximum"], 7, "{parameters}");
         assert_eq!(parameters[1]["schema"]["type"], "integer", "{parameters}");
+    }
+
+    #[test]
+    fn objects_and_queries_come_first() {
+        let document = json(1_000);
+        let ordered = OrderedDocument::of(&document);
+        let first = ordered.paths.keys().take(4).map(|path| &path["/nomad/v1/".len()..]);
+        assert!(first.eq(["objects/{id}", "objects", "nearby", "within"]));
+        assert_eq!(serde_json::to_value(ordered).unwrap(), document);
     }
 }

@@ -11,24 +11,24 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header, uri::Authority};
 
 use super::{cors::is_listed, json::shorten};
 use crate::error::{ApiError, ErrorCode};
+use nomad_config::{Config, SecurityMode};
 
-/// Checks `Origin` and `Host` for a node that listens on `listen` and allows writes from `origins`.
+/// Checks `Origin` and `Host`.
 ///
 /// # Errors
-/// [`ErrorCode::PermissionDenied`] for a write from any other origin, and for a host name that may
+/// [`ErrorCode::PermissionDenied`] for a write from a foreign origin, and for a host name that may
 /// have been rebound to the loopback address.
-pub fn check(
-    method: &Method,
-    headers: &HeaderMap,
-    listen: IpAddr,
-    origins: &[String],
-) -> Result<(), ApiError> {
+pub fn check(method: &Method, headers: &HeaderMap, config: &Config) -> Result<(), ApiError> {
+    let (listen, security) = (config.node.listen, &config.security);
+    // A page that has rebound its name has no credential.
+    let is_at_risk =
+        listen.to_canonical().is_loopback() && security.mode() != SecurityMode::Enforced;
     if let Some(foreign) = values(headers, &header::HOST)
-        .find(|host| listen.to_canonical().is_loopback() && !is_ip_or_localhost(host))
+        .find(|host| is_at_risk && !is_trusted(host, &security.hostnames))
     {
         let detail = format!(
             "the request was sent to the host {}, but this node listens on {listen} alone; send it \
-             to that address, or to localhost",
+             to that address or to localhost, or add the name of your proxy to security.hostnames",
             quoted(foreign)
         );
         return refuse("Host", detail);
@@ -36,7 +36,7 @@ pub fn check(
     if !matches!(*method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE) {
         return Ok(());
     }
-    check_writer(headers, origins)
+    check_writer(headers, &config.rest.cors.origins)
 }
 
 /// Checks that a request comes from no browser, from this node's own page, or from one of `origins`.
@@ -78,8 +78,8 @@ fn values<'a>(
     headers.get_all(name).into_iter()
 }
 
-/// Returns whether the host is independent of DNS.
-fn is_ip_or_localhost(host: &HeaderValue) -> bool {
+/// Returns whether the host is independent of DNS, or one of `names`, which may start with `*.`.
+fn is_trusted(host: &HeaderValue, names: &[String]) -> bool {
     // Fast path: an address and a port.
     if host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok()) {
         return true;
@@ -87,7 +87,13 @@ fn is_ip_or_localhost(host: &HeaderValue) -> bool {
     let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
     let name = authority.host();
     let bare = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    bare.parse::<IpAddr>().is_ok() || name.eq_ignore_ascii_case("localhost")
+    let matches = |listed: &str| match (listed.strip_prefix("*."), name.split_once('.')) {
+        (Some(domain), Some((_, rest))) => rest.eq_ignore_ascii_case(domain),
+        _ => name.eq_ignore_ascii_case(listed),
+    };
+    bare.parse::<IpAddr>().is_ok()
+        || matches("localhost")
+        || names.iter().any(|listed| matches(listed.trim_end_matches('.')))
 }
 
 fn quoted(value: &HeaderValue) -> String {
@@ -105,8 +111,11 @@ mod tests {
 
     fn check(method: Method, headers: &[(HeaderName, &str)], listen: IpAddr) -> Result<(), String> {
         let pairs = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
-        let listed = ["https://game.example".to_owned()];
-        super::check(&method, &pairs.collect(), listen, &listed).map_err(|error| {
+        let mut config = Config::default();
+        config.node.listen = listen;
+        config.rest.cors.origins = vec!["https://game.example".to_owned()];
+        config.security.hostnames = vec!["proxy.example".to_owned(), "*.eu.example".to_owned()];
+        super::check(&method, &pairs.collect(), &config).map_err(|error| {
             assert_eq!(error.code, ErrorCode::PermissionDenied);
             error.detail
         })
@@ -161,5 +170,18 @@ mod tests {
             );
         }
         assert_eq!(check(Method::GET, &[], LOOPBACK), Ok(()), "HTTP/1.0 names no host");
+    }
+
+    #[test]
+    fn proxy_may_pass_on_a_listed_host_and_any_to_a_secure_node() {
+        let table =
+            [("Proxy.example:443", true), ("a.eu.example", true), ("a.b.eu.example", false)];
+        for (host, is_allowed) in table {
+            assert_eq!(check(Method::GET, &[(header::HOST, host)], LOOPBACK).is_ok(), is_allowed);
+        }
+        let mut config = Config::default();
+        (config.node.listen, config.security.mode) = (LOOPBACK, Some(SecurityMode::Enforced));
+        let headers = HeaderMap::from_iter([(header::HOST, "any.example".parse().unwrap())]);
+        assert!(super::check(&Method::GET, &headers, &config).is_ok());
     }
 }

@@ -33,15 +33,16 @@ const MAP_MODULES: [&str; 11] = [
     include_str!("map/main.js"),
 ];
 
-/// The map with its style, and with its modules joined into one, without their one-line comments.
+/// The map with its style, and with its modules joined into one, without their comments and blank lines.
 static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
-    let lines = MAP_MODULES.iter().flat_map(|module| module.lines());
-    let is_comment = |line: &str| {
-        let is_block = line.starts_with("/*") && line.find("*/") == Some(line.len() - 2);
-        is_block || line.starts_with("//")
-    };
-    let lines = lines.filter(|line| !line.starts_with("import ")).map(str::trim_start);
-    let script: Vec<_> = lines.filter(|line| !is_comment(line)).collect();
+    let modules = MAP_MODULES.join("\n");
+    let mut parts = modules.split("/**");
+    let first = parts.next().into_iter();
+    let code: String =
+        first.chain(parts.filter_map(|part| Some(part.split_once("*/")?.1))).collect();
+    let is_code =
+        |line: &&str| !(line.is_empty() || line.starts_with("//") || line.starts_with("import "));
+    let script: Vec<_> = code.lines().map(str::trim).filter(is_code).collect();
     include_str!("map/index.html").replacen("{script}", &script.join("\n"), 1).replacen(
         "{style}",
         include_str!("map/style.css"),

@@ -173,6 +173,27 @@ impl RestRequest {
         &self.head.method
     }
 
+    /// Returns the request's URL with another `cursor`. It is absolute, since some clients of OGC API
+    /// Features resolve no other.
+    pub fn page_url(&self, cursor: &str) -> String {
+        let header = |name| self.header(name).ok().flatten();
+        let is_tls = self.head.transport.as_ref().is_some_and(|transport| transport.is_tls);
+        let is_https = is_tls || header("x-forwarded-proto") == Some("https");
+        let scheme = if is_https { "https" } else { "http" };
+        let origin = header("host").map(|host| format!("{scheme}://{host}")).unwrap_or_default();
+        let path = self.head.call.split_once(' ').unwrap_or_default().1;
+        let others =
+            self.query.split('&').filter(|it| !it.is_empty() && !it.starts_with("cursor="));
+        let others: String = others.flat_map(|parameter| [parameter, "&"]).collect();
+        format!("{origin}{path}?{others}cursor={cursor}")
+    }
+
+    /// Names the kind of the world, and so the unit of a response's distances.
+    pub fn set_world(&self, headers: &mut HeaderMap) {
+        let kind = self.backend().service.view.load().world.geometry.as_str();
+        headers.insert("nomad-world", http::HeaderValue::from_static(kind));
+    }
+
     pub fn headers(&self) -> &HeaderMap {
         &self.head.headers
     }
@@ -293,7 +314,8 @@ impl RestRequest {
             return pending_call;
         }
         let trace = request_id::trace(&self.head.headers);
-        let mut call = Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None);
+        let timeout = super::header_check::timeout(&self.head.headers).unwrap_or_default();
+        let mut call = Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, timeout);
         call.set_caller(self.caller.clone());
         if let Some((age, previous)) = request_id::resend(&self.head.headers) {
             call.set_resend(age, previous);

@@ -41,6 +41,9 @@ pub struct Identity<'a> {
     credential: &'static str,
     /// Its grants, including those of its roles.
     grants: &'a [String],
+    /// The first 8 of its roles that are not in `security.roles`; absent if there are none.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    unknown_roles: &'a [String],
     /// When it expires, as in RFC 3339.
     expires_at: Option<String>,
 }
@@ -119,11 +122,16 @@ fn identity(call: &Call) -> Response {
             subject: Some(credential.access().subject()),
             credential: credential.kind(),
             grants: credential.grants(),
+            unknown_roles: credential.access().unknown_roles(),
             expires_at: Some(rfc3339(credential.expires_at())),
         },
-        None => {
-            Identity { subject: None, credential: "none", grants: &everything, expires_at: None }
-        }
+        None => Identity {
+            subject: None,
+            credential: "none",
+            grants: &everything,
+            unknown_roles: &[],
+            expires_at: None,
+        },
     })
 }
 

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use serde::Serialize;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::object_json::{AsText, Base64, PointJson};
 use crate::spatial::{SpatialHit, SpatialHits};
 use nomad_core::model::object::Version;
+
+pub const GEOJSON: &str = "application/geo+json";
 
 /// A page of spatial query results.
 #[derive(Debug, Serialize, ToSchema)]
@@ -79,6 +83,9 @@ pub struct FeatureCollection<'a> {
     features: Vec<Feature<'a>>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
+    /// The next page, as in OGC API Features; absent on the last page.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    links: Vec<Link>,
     /// Whether all matching objects could be found.
     complete: bool,
     /// With `count=true`: the number of objects.
@@ -91,6 +98,17 @@ pub struct FeatureCollection<'a> {
     /// Probable errors in the query.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+}
+
+/// A link to another page. That of a POST takes the same body again.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Link {
+    /// `next`.
+    rel: &'static str,
+    /// `application/geo+json`.
+    r#type: &'static str,
+    /// The page's URL.
+    href: String,
 }
 
 /// An object as a GeoJSON Feature.
@@ -116,7 +134,8 @@ pub struct PointGeometry {
     coordinates: Vec<f64>,
 }
 
-/// The members of a `PlaceItem`, but for its position.
+/// The members of a `PlaceItem`, but for its position. With `value=true`, the members of a value that is
+/// a JSON object follow; one that has the name of another property gets the prefix `value.`.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FeatureProperties<'a> {
@@ -137,6 +156,9 @@ pub struct FeatureProperties<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
     value: Option<Base64<'a>>,
+    #[serde(flatten)]
+    #[schema(ignore)]
+    members: IndexMap<String, &'a RawValue>,
 }
 
 impl<'a> PlacePage<'a> {
@@ -163,12 +185,15 @@ impl<'a> PlacePage<'a> {
     }
 }
 
-impl<'a> From<PlacePage<'a>> for FeatureCollection<'a> {
-    fn from(page: PlacePage<'a>) -> Self {
+impl<'a> FeatureCollection<'a> {
+    /// `url_of` returns the URL of the page after a cursor.
+    pub fn of(page: PlacePage<'a>, url_of: impl FnOnce(&str) -> String) -> Self {
         let PlacePage { items, next, complete, count, groups, directory_age_ms, warnings } = page;
         let (r#type, features) =
             ("FeatureCollection", items.into_iter().map(Feature::from).collect());
-        Self { r#type, features, next, complete, count, groups, directory_age_ms, warnings }
+        let link = |href| Link { rel: "next", r#type: GEOJSON, href };
+        let links = Vec::from_iter(next.as_deref().map(url_of).map(link));
+        Self { r#type, features, next, links, complete, count, groups, directory_age_ms, warnings }
     }
 }
 
@@ -176,11 +201,29 @@ impl<'a> From<PlaceItem<'a>> for Feature<'a> {
     fn from(item: PlaceItem<'a>) -> Self {
         let PlaceItem { id, version, position, position_version, distance, home, value } = item;
         let coordinates = [position.x, position.y].into_iter().chain(position.z).collect();
+        let members = value.as_ref().map(|Base64(value)| members(value)).unwrap_or_default();
         Self {
             r#type: "Feature",
             id,
             geometry: PointGeometry { r#type: "Point", coordinates },
-            properties: FeatureProperties { id, version, position_version, distance, home, value },
+            properties: FeatureProperties {
+                id,
+                version,
+                position_version,
+                distance,
+                home,
+                value,
+                members,
+            },
         }
     }
+}
+
+/// Returns the members of a value that is a JSON object, under their names as properties.
+fn members(value: &[u8]) -> IndexMap<String, &RawValue> {
+    const TAKEN: [&str; 6] = ["id", "version", "positionVersion", "distance", "home", "value"];
+    let members: IndexMap<String, _> = serde_json::from_slice(value).unwrap_or_default();
+    let is_taken = |name: &str| TAKEN.contains(&name) || name.starts_with("value.");
+    let rename = |name: String| if is_taken(&name) { format!("value.{name}") } else { name };
+    members.into_iter().map(|(name, json)| (rename(name), json)).collect()
 }

@@ -253,7 +253,7 @@ async fn steps(request: &RestRequest) -> RestResult {
     let limit = limit.map_or(STEPS_DEFAULT, |limit| limit as usize);
     let wait = request.query_number("wait", 0..=WAIT_SECS_MAX)?.unwrap_or_default();
     let _permit = if wait > 0 { Some(request.acquire_long_poll()?) } else { None };
-    let lease = request.caller().filter(|_| wait > 0).map(|caller| caller.open_lease(|| {}));
+    let lease = request.caller().filter(|_| wait > 0).map(|caller| caller.open_lease(|| {}, || 0));
     let lease = lease.transpose()?.flatten();
     let mut phase = request.backend().phase.clone();
     // A draining node waits for its requests, so a long poll must end at the drain. A closed

@@ -199,7 +199,7 @@ async fn serve_http<E: Edge>(
         (_, protocol) => Some(protocol),
     };
     let Some(protocol) = protocol else { return };
-    let limits = remote.listener_limits.limits.clone();
+    let (limits, windows) = (remote.listener_limits.limits.clone(), edge.windows());
     let (task, upgrade_slot) = (SharedTask::default(), Arc::<UpgradeSlot>::default());
     let io = TokioIo::new(MonitoredStream::new(
         stream,
@@ -254,8 +254,8 @@ async fn serve_http<E: Edge>(
                     // by default the 21st would close the connection.
                     .max_pending_accept_reset_streams(streams_max(limits.requests).max(20) as usize)
                     .max_header_list_size((limits.header_bytes * HEADER_READ_FACTOR) as u32)
-                    .initial_stream_window_size(1 << 20)
-                    .initial_connection_window_size(4 << 20)
+                    .initial_stream_window_size(windows.stream_bytes)
+                    .initial_connection_window_size(windows.connection_bytes)
                     .max_send_buf_size(SEND_BUFFER_BYTES)
                     .serve_connection(io, service);
             let served = drive(connection, |connection| connection.graceful_shutdown(), &mut watch);

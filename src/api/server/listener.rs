@@ -41,6 +41,27 @@ use nomad_runtime::{ActorContext, ActorMessage, Outcome, Reply, Traceable, Worke
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
+/// The receive windows of HTTP/2.
+///
+/// h2 charges each unread frame what it lacks of 256 bytes, and closes the connection once the sum exceeds
+/// half of the connection's window. hyper cannot set that budget. So where clients stream small messages,
+/// the stream's window must fill first: one of `W` bytes costs up to `W * 251 / 5` with empty gRPC messages,
+/// and `W * 3` with messages of 64 bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Windows {
+    pub stream_bytes: u32,
+    pub connection_bytes: u32,
+}
+
+impl Windows {
+    /// For bodies that are read as they arrive.
+    pub const REQUESTS: Self = Self { stream_bytes: 1 << 20, connection_bytes: 4 << 20 };
+    /// Enough for one full stream of empty messages, or twenty of 64 bytes.
+    pub const SESSIONS: Self = Self { stream_bytes: 256 << 10, connection_bytes: 32 << 20 };
+    /// Enough for the one stream of a link, whose messages have at least 16 bytes.
+    pub const LINKS: Self = Self { stream_bytes: 1 << 20, connection_bytes: 32 << 20 };
+}
+
 /// The request handler of a listener.
 pub trait Edge: Clone + Send + Sync + Unpin + 'static {
     type Body: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>
@@ -53,6 +74,10 @@ pub trait Edge: Clone + Send + Sync + Unpin + 'static {
 
     /// Returns the maximum size of a request body.
     fn body_bytes_max(&self) -> u64;
+
+    fn windows(&self) -> Windows {
+        Windows::REQUESTS
+    }
 
     /// Returns whether a path is exempt from the normal permits, so that an overloaded node can
     /// still be inspected.

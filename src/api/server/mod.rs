@@ -3,6 +3,7 @@
 
 pub mod admission;
 pub mod body;
+mod browser_certificates;
 pub mod connection;
 pub mod connection_limit;
 mod handshake_limit;

@@ -14,6 +14,7 @@ use tokio::{
 use tracing::warn;
 
 use super::{
+    browser_certificates::{Agent, BrowserCertificates},
     handshake_limit::HandshakeSlots,
     timeouts::TimeoutWatcher,
     transport::{LimitedSocket, Stream, Transport},
@@ -22,7 +23,7 @@ use nomad_core::model::log_limiter::LogLimiter;
 use nomad_ports::Clock;
 use nomad_security::{
     CHAIN_BYTES_MAX, CertificateDer, Channel, NodeSecurity, SecurityMode, explain_tls_failure,
-    tokio_rustls,
+    rustls::server::Acceptor, tokio_rustls,
 };
 
 /// The first byte of a TLS handshake record. No HTTP request starts with it.
@@ -47,6 +48,7 @@ pub struct TlsAcceptor {
     security: Arc<NodeSecurity>,
     channel: Channel,
     handshakes: HandshakeSlots,
+    browsers: BrowserCertificates,
     /// By reason, so that one kind of refusal cannot hide the others.
     log: Mutex<LogLimiter>,
     clock: Arc<dyn Clock>,
@@ -74,6 +76,7 @@ impl TlsAcceptor {
             security: Arc::clone(security),
             channel,
             handshakes: HandshakeSlots::default(),
+            browsers: BrowserCertificates::default(),
             log: Mutex::default(),
             clock: Arc::clone(clock),
         })
@@ -126,20 +129,27 @@ impl TlsAcceptor {
         socket: TcpStream,
         address: IpAddr,
     ) -> Result<(Stream, Transport), Option<TcpStream>> {
-        let config = match self.channel {
-            Channel::Client => self.security.client_server_config(),
-            _ => self.security.peer_server_config(),
-        };
-        let socket = LimitedSocket { socket, remaining_bytes: Some(HANDSHAKE_BYTES_MAX) };
-        let accept = tokio_rustls::TlsAcceptor::from(config).accept(socket).into_fallible();
-        let mut stream = accept.await.map_err(|(error, socket)| {
+        let refuse = |error: io::Error, socket: Option<LimitedSocket>| {
             let reason = explain_tls_failure(&error).unwrap_or_else(|| match error.kind() {
                 io::ErrorKind::InvalidData => error.to_string(),
                 _ => "it has closed the connection during the handshake".to_owned(),
             });
             self.refuse(address, &reason);
-            Some(socket.socket)
-        })?;
+            socket.map(|socket| socket.socket)
+        };
+        let socket = LimitedSocket { socket, remaining_bytes: Some(HANDSHAKE_BYTES_MAX) };
+        let mut acceptor = tokio_rustls::LazyConfigAcceptor::new(Acceptor::default(), socket);
+        let start = (&mut acceptor).await.map_err(|error| refuse(error, acceptor.take_io()))?;
+        let agent = Agent::of(&start.client_hello());
+        let config = match self.channel {
+            Channel::Client if self.browsers.may_ask(agent, address) => {
+                self.security.client_server_config()
+            }
+            Channel::Client => self.security.anonymous_server_config(),
+            _ => self.security.peer_server_config(),
+        };
+        let accepted = start.into_stream(config).into_fallible().await;
+        let mut stream = accepted.map_err(|(error, socket)| refuse(error, Some(socket)))?;
         let (socket, session) = stream.get_mut();
         socket.remaining_bytes = None;
         acknowledge_now(&socket.socket);
@@ -150,6 +160,9 @@ impl TlsAcceptor {
             self.refuse(address, &error.to_string());
             None
         })?;
+        if peer.is_some() {
+            self.browsers.on_certificate(agent, address);
+        }
         Ok((Stream::Tls(Box::new(stream)), Transport { is_tls: true, chain, peer, address }))
     }
 

@@ -14,7 +14,7 @@ use crate::{
     live::{self, MOVES_MAX},
     server::session::SessionContext,
 };
-use nomad_core::{model::object::Version, world::Geometry};
+use nomad_core::{model::object::Version, watch::ResumeToken, world::Geometry};
 use nomad_proto::spatial::{
     Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
     watch_request::Request,
@@ -79,11 +79,11 @@ impl RequestHandler {
     }
 
     /// Runs a command with the grants of `caller`.
-    async fn command<F: Future<Output = Result<(), ServiceError>>>(
+    async fn command<T, F: Future<Output = Result<T, ServiceError>>>(
         &self,
         caller: Option<Caller>,
         run: impl FnOnce(WatchControl) -> F,
-    ) -> Result<(), ApiError> {
+    ) -> Result<T, ApiError> {
         let control = match caller.as_ref().and_then(Caller::access) {
             Some(access) => self.control.clone().with_access(Arc::clone(access)),
             None => self.control.clone(),
@@ -105,7 +105,7 @@ impl RequestHandler {
     /// Executes a request of a multiplexed stream. A refusal becomes an `error` event.
     pub(crate) async fn handle(&self, request: WatchRequest) {
         let (watch, result) = match request.request {
-            Some(Request::Start(start)) => (start.watch, self.start(start).await),
+            Some(Request::Start(start)) => (start.watch, self.start(start).await.map(drop)),
             Some(Request::Update(update)) => (update.watch, self.update(update).await),
             Some(Request::Cancel(Cancel { watch })) => (watch, self.cancel(watch).await),
             Some(Request::Positions(batch)) => {
@@ -136,8 +136,8 @@ impl RequestHandler {
         self.reply(Reply::End(error), 0).await;
     }
 
-    /// Starts a watch.
-    pub(crate) async fn start(&self, start: Start) -> Result<(), ApiError> {
+    /// Starts a watch. Returns a token from which it continues with a gap.
+    pub(crate) async fn start(&self, start: Start) -> Result<ResumeToken, ApiError> {
         let _handling = Handling::new(&self.state);
         let (watch, with_versions) = (start.watch, start.versions);
         if self.state.lock().watches.contains_key(&watch) {
@@ -149,7 +149,7 @@ impl RequestHandler {
         }
         let caller = self.admit()?;
         if let Some(caller) = &caller {
-            caller.check_watch_count(self.state.lock().watches.len())?;
+            caller.check_watch_count()?;
         }
         let spec = request::spec(self.geometry(), start).await?;
         // Before the start, because the first events may arrive before its result.

@@ -109,9 +109,11 @@ pub(crate) fn open(
     let batches = Arc::new(Mutex::new(Some(batches)));
     let unread = Arc::downgrade(&batches);
     let end_watches = move || drop(unread.upgrade().and_then(|batches| batches.lock().take()));
-    let lease = caller.map(|caller| caller.open_lease(end_watches)).transpose()?.flatten();
-    let (sender, receiver) = mpsc::channel(REPLIES_MAX);
     let state = Arc::<Mutex<State>>::default();
+    let counted = Arc::clone(&state);
+    let watches = move || counted.lock().watches.len();
+    let lease = caller.map(|caller| caller.open_lease(end_watches, watches)).transpose()?.flatten();
+    let (sender, receiver) = mpsc::channel(REPLIES_MAX);
     let idle_timeout = backend.config.limits.idle_timeout;
     let responses = Responses::new(
         (batches, lease.clone()),

@@ -74,10 +74,18 @@ impl Response {
             is_ended: *is_ended,
             ..EventView::of_error(error)
         });
-        let events = self.events.iter().filter_map(|(watch, event)| {
+        // The next bookmark carries it, because a released client may fail on a new kind of event.
+        let mut warning = "";
+        let events = self.events.iter().filter_map(move |(watch, event)| {
+            if let WatchEvent::Warning(text) = event {
+                warning = text;
+            }
             let options = self.watches.as_ref().and_then(|watches| watches.get(watch));
             let mut view = EventView::of(event, options.copied().unwrap_or_default())?;
             view.watch = *watch;
+            if view.kind == Kind::Bookmark {
+                view.message = std::mem::take(&mut warning).into();
+            }
             Some(view)
         });
         errors.chain(events)

@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, builder::NonEmptyStringValueParser};
+use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
 use encoding_rs::Encoding;
 
 use super::{Format, cell::DecimalMark};
-use crate::args::{ConnectionArgs, storage_mode};
+use crate::{
+    area_file::LongSides,
+    args::{ConnectionArgs, storage_mode},
+};
 use nomad_core::group::StorageMode;
 
 pub(crate) const IMPORT_HELP: &str = "\
@@ -14,10 +17,10 @@ Examples:
   nomad import shops.csv --id-prefix shop:
   nomad import stops.geojson --id stop_code --dry-run
   nomad import trees.csv --x easting --y northing --text zip
-  zcat tracks.ndjson.gz | nomad import
+  nomad import cities.tsv.gz --columns id,name,,lat,lon --quoting none
 
-The columns id, x or lon, y or lat, and z are found by name. The others become a JSON value. A GeoJSON Point
-becomes the position; a Feature with another geometry is stored whole, without a position.
+The columns id, x or lon, y or lat, and z are found by name. The others become a JSON value. A GeoJSON or WKT
+point becomes the position; a Feature with another geometry is stored whole, without a position.
 Existing objects are replaced, so an import can be run again. Of several rows with one id, the last wins.
 Bad rows are skipped and reported with their line, and the exit code is then 1.";
 
@@ -25,7 +28,7 @@ pub(crate) const EXPORT_HELP: &str = "\
 Examples:
   nomad export objects.csv
   nomad export shops.geojson --prefix shop:
-  nomad export | gzip > objects.ndjson.gz
+  nomad export objects.ndjson.gz
 
 Covers all groups, and fails if one does not answer; a file is then left as it was. nomad import restores
 ids, values, content types, expiries and positions exactly. For a backup, see nomad snapshot.";
@@ -71,16 +74,34 @@ pub(super) struct ReadOptions {
     /// The column of the height [default: z, alt, altitude or elevation]
     #[arg(long, value_name = "COLUMN")]
     pub z: Option<String>,
-    /// Take no column for a coordinate
-    #[arg(long, conflicts_with_all = ["x", "y", "z"])]
+    /// The column of whole points: WKT, GeoJSON, [x,y], or an object with lon and lat
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["x", "y"])]
+    pub position: Option<String>,
+    /// Give the objects no position; coordinates stay in the value
+    #[arg(long, conflicts_with_all = ["x", "y", "z", "position"])]
     pub no_position: bool,
-    /// CSV: store this column as text, even where it looks like a number; may be repeated
+    /// Take no column for the height
+    #[arg(long, conflicts_with = "z")]
+    pub no_height: bool,
+    /// On Earth, how a polygon's side runs that spans more than 180 degrees [default: across]
+    #[arg(long, value_enum)]
+    pub long_sides: Option<LongSides>,
+    /// Store this column as text, even where it looks like a number; may be repeated
     #[arg(long, value_name = "COLUMN")]
     pub text: Vec<String>,
-    /// CSV: the separator, one character or "tab" [default: comma, semicolon, tab or |, by the header]
+    /// CSV: the separator, one character, "tab" or "space" [default: comma, semicolon, tab or |, by the header]
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     pub separator: Option<u8>,
-    /// CSV: the decimal mark [default: by the first rows]
+    /// CSV: the names of the columns. The input then has no header, unless --header names its line
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    pub columns: Vec<String>,
+    /// CSV: the line of the header [default: the first that looks like one]
+    #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..=100))]
+    pub header: Option<u64>,
+    /// CSV: what a double quote means [default: csv, unless quotes seem to join rows]
+    #[arg(long, value_enum)]
+    pub quoting: Option<Quoting>,
+    /// The decimal mark of numbers in text [default: in CSV by the first rows, else point]
     #[arg(long, value_enum)]
     pub decimal: Option<DecimalMark>,
     /// The encoding, such as windows-1251 [default: UTF-8, UTF-16 or Windows-1252, by the content]
@@ -88,10 +109,25 @@ pub(super) struct ReadOptions {
     pub encoding: Option<&'static Encoding>,
 }
 
+impl ReadOptions {
+    /// The columns that flags name for coordinates or as text.
+    pub fn named_columns(&self) -> impl Iterator<Item = &String> {
+        [&self.x, &self.y, &self.z, &self.position].into_iter().flatten().chain(&self.text)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Quoting {
+    /// It can enclose a cell
+    Csv,
+    /// It is ordinary text
+    None,
+}
+
 /// `nomad export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// The file to create or replace; standard output if - or omitted
+    /// The file to create or replace, compressed if it ends in .gz; standard output if - or omitted
     pub(super) file: Option<PathBuf>,
     /// The format [default: by the file's name, or else ndjson]
     #[arg(long, value_enum)]
@@ -99,19 +135,30 @@ pub(crate) struct ExportArgs {
     /// Export only the objects whose ids begin with this
     #[arg(long)]
     pub(super) prefix: Option<String>,
+    #[command(flatten)]
+    pub(super) write: WriteOptions,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// How records become a file.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(super) struct WriteOptions {
     /// Give a JSON object's members their own columns even if an import would then change its
     /// spacing, escapes or order
     #[arg(long)]
-    pub(super) reformat: bool,
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
+    pub reformat: bool,
+    /// CSV: add a column with each point or shape as WKT, which GDAL and QGIS read as the geometry
+    #[arg(long)]
+    pub wkt: bool,
 }
 
 fn separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" | b"\t" => Ok(b'\t'),
+        b"space" | b" " => Ok(b' '),
         [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
-        _ => Err("give one punctuation character other than a quote, or tab"),
+        _ => Err("give one punctuation character other than a quote, or tab or space"),
     }
 }
 

@@ -10,8 +10,9 @@ use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     objects::MODE,
-    snapshot::send_with_retry,
+    snapshot::RETRY,
 };
+use nomad_client::transport::Retry;
 use nomad_core::group::StorageMode;
 
 /// The number of batches in flight.
@@ -61,8 +62,10 @@ impl<'a> Batches<'a> {
         };
         let response = loop {
             let completed = self.completed.get();
-            match send_with_retry(self.client, request).await {
-                // Under a rate limit, one batch can lose to the others for any length of time.
+            // An overloaded node closes the connection without reading a large body.
+            let retry = Retry { without_response: completed > 0, ..RETRY };
+            match self.client.send_with_retry(request(), retry, |error| error).await {
+                // Under overload, one batch can lose to the others for any length of time.
                 Err(error) if error.is_transient() && self.completed.get() > completed => {}
                 Err(CliError::Refused { refused, .. })
                     if refused.status == StatusCode::PAYLOAD_TOO_LARGE =>

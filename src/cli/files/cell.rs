@@ -59,22 +59,30 @@ pub(super) fn to_text(cell: &str) -> &str {
     cell.strip_prefix('\'').filter(|text| needs_apostrophe(text)).unwrap_or(cell)
 }
 
-/// Returns the cell for a column that is always read as text.
-pub(super) fn of_text(text: &str) -> Cow<'_, str> {
-    match text.is_empty() || starts_formula(text) || to_text(text) != text {
-        true => format!("'{text}").into(),
-        false => text.into(),
-    }
+/// Returns the cell, with its quotes, for a column that is always read as text.
+pub(super) fn of_text(text: &str) -> String {
+    enclosed(text.is_empty() || starts_formula(text) || to_text(text) != text, text)
 }
 
-/// Returns the cell for compact JSON, or `None` if no cell can represent it.
-pub(super) fn of_json(json: &str) -> Option<String> {
-    if !json.starts_with('"') {
-        return literal(json, DecimalMark::Point).map(Cow::into_owned);
+/// Returns the cell for compact JSON, with quotes unless it is a number. `None` if no cell can represent it,
+/// or with `is_exact` if an import would give other escapes.
+pub(super) fn of_json(json: &str, is_exact: bool) -> Option<String> {
+    let is_number = |text| number(text, DecimalMark::Point).is_some();
+    if is_number(json) {
+        return Some(json.to_owned());
     }
-    let text: String =
-        serde_json::from_str(json).ok().filter(|text: &String| is_printable(text))?;
-    Some(if needs_apostrophe(&text) { format!("'{text}") } else { text })
+    if !json.starts_with('"') {
+        return literal(json, DecimalMark::Point).map(|json| enclosed(false, &json));
+    }
+    let text: String = serde_json::from_str(json).ok()?;
+    let is_usable = is_printable(&text) && (!is_exact || json_string(&text) == json);
+    // Its quotes mark a number as text.
+    let has_apostrophe = starts_formula(&text) || (needs_apostrophe(&text) && !is_number(&text));
+    is_usable.then(|| enclosed(has_apostrophe, &text))
+}
+
+fn enclosed(has_apostrophe: bool, text: &str) -> String {
+    format!("\"{}{}\"", if has_apostrophe { "'" } else { "" }, text.replace('"', "\"\""))
 }
 
 /// Whether the text has no control characters other than tabs and line ends.

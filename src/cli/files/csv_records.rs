@@ -30,8 +30,9 @@ enum State {
 }
 
 impl State {
-    fn after(self, byte: u8, separator: u8) -> Self {
+    fn after(self, byte: u8, Dialect { separator, has_quotes }: Dialect) -> Self {
         match (self, byte) {
+            (_, b'"') if !has_quotes => Self::Unquoted,
             (Self::Quoted, b'"') => Self::QuoteSeen,
             (Self::Quoted, _) | (Self::CellStart | Self::QuoteSeen, b'"') => Self::Quoted,
             _ if byte == separator => Self::CellStart,
@@ -43,20 +44,42 @@ impl State {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Dialect {
+    pub separator: u8,
+    /// Whether quotes can enclose a cell.
+    pub has_quotes: bool,
+}
+
 pub(super) struct Records {
-    separator: u8,
+    pub dialect: Dialect,
     raw: Vec<u8>,
     splitter: csv::Reader<VecDeque<u8>>,
     /// The cells of the last good record. Those without quotes are trimmed.
     pub cells: StringRecord,
+    /// Whether each of them had quotes.
+    pub quoted: Vec<bool>,
 }
 
 impl Records {
-    pub fn new(separator: u8) -> Self {
+    pub fn new(dialect: Dialect) -> Self {
         let mut builder = ReaderBuilder::new();
-        builder.delimiter(separator).has_headers(false).flexible(true);
+        builder
+            .delimiter(dialect.separator)
+            .quoting(dialect.has_quotes)
+            .has_headers(false)
+            .flexible(true);
         let splitter = builder.from_reader(VecDeque::new());
-        Self { separator, raw: Vec::new(), splitter, cells: StringRecord::new() }
+        Self { dialect, raw: Vec::new(), splitter, cells: StringRecord::new(), quoted: Vec::new() }
+    }
+
+    /// Returns whether the last record has several lines, each with the separators of a whole row.
+    pub fn has_joined_rows(&self, width: usize) -> bool {
+        let is_row = |line: &[u8]| {
+            line.iter().filter(|byte| **byte == self.dialect.separator).count() + 1 >= width.max(2)
+        };
+        let mut lines = self.raw.split(|byte| is_line_end(*byte)).filter(|line| !line.is_empty());
+        lines.clone().nth(1).is_some() && lines.all(is_row)
     }
 
     /// Reads the next record that is not blank. Returns its first line, and why it is bad if it is.
@@ -64,13 +87,14 @@ impl Records {
         &mut self,
         text: &mut Text<impl Read>,
     ) -> Result<Option<(u64, Option<String>)>, FileError> {
-        const UNCLOSED: &str = "a quote that opens a cell is not closed";
+        const UNCLOSED: &str =
+            "a quote that opens a cell is not closed; if quotes are text, give --quoting none";
         while text.skip(is_line_end)?.is_some() {
-            let (line, separator, mut state) = (text.line(), self.separator, State::CellStart);
+            let (line, dialect, mut state) = (text.line(), self.dialect, State::CellStart);
             self.raw.clear();
             text.take_while(&mut self.raw, UNCLOSED, |byte| {
                 let is_end = is_line_end(byte) && state != State::Quoted;
-                state = state.after(byte, separator);
+                state = state.after(byte, dialect);
                 !is_end
             })?;
             if state == State::Quoted {
@@ -92,21 +116,24 @@ impl Records {
 
     /// Passes `raw` to the splitter without the spaces around its cells.
     fn split(&mut self) -> Result<(), String> {
-        let (mut state, mut columns) = (State::CellStart, 1);
+        let (mut state, mut is_quoted) = (State::CellStart, false);
+        self.quoted.clear();
         // `end` follows the last byte that is certain to stay.
         let (mut trimmed, mut end) = (Vec::with_capacity(self.raw.len() + 1), 0);
         for &byte in &self.raw {
-            state = state.after(byte, self.separator);
-            let is_separator = byte == self.separator && state == State::CellStart;
+            state = state.after(byte, self.dialect);
+            is_quoted |= state == State::Quoted;
+            let is_separator = byte == self.dialect.separator && state == State::CellStart;
             match state {
                 State::Misquoted => {
                     let reason = "text follows the quote that closes a cell; a quote is missing, \
-                                  or one inside the cell is not doubled";
+                                  or one inside the cell is not doubled; if quotes are text, give \
+                                  --quoting none";
                     return Err(reason.to_owned());
                 }
                 _ if is_separator => {
                     trimmed.truncate(end);
-                    columns += 1;
+                    self.quoted.push(std::mem::take(&mut is_quoted));
                 }
                 State::CellStart | State::Closed => continue,
                 _ => {}
@@ -116,7 +143,8 @@ impl Records {
                 end = trimmed.len();
             }
         }
-        if columns > COLUMNS_MAX {
+        self.quoted.push(is_quoted);
+        if self.quoted.len() > COLUMNS_MAX {
             return Err(format!("the row has more than {COLUMNS_MAX} cells"));
         }
         trimmed.truncate(end);

@@ -1,22 +1,19 @@
 //! Writes records as CSV. The header depends on all of them, so they wait in a temporary file.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeSet, HashMap, HashSet},
     fs::File,
     io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write},
 };
 
-use csv::{QuoteStyle, WriterBuilder};
-
 use super::{
     FileError,
-    args::ReadOptions,
-    cell::{self, DecimalMark},
-    json_record,
+    args::WriteOptions,
+    cell, json_record,
     json_writer::{self, MEMBERS_MAX},
     record::Record,
-    roles::{self, BASE64, CONTENT_TYPE, RESERVED, VALUE},
+    roles::{self, BASE64, CONTENT_TYPE, EXPIRES, RESERVED, VALUE, WKT},
+    shape,
 };
 use crate::error::CliError;
 
@@ -26,6 +23,7 @@ const NAME_BYTES_MAX: usize = 256;
 pub(super) struct CsvWriter {
     /// The records, as NDJSON.
     spool: BufWriter<File>,
+    separator: u8,
     reformat: bool,
     /// The optional columns other than members that a record needs.
     needed: HashSet<&'static str>,
@@ -36,10 +34,14 @@ pub(super) struct CsvWriter {
 }
 
 impl CsvWriter {
-    pub fn new(reformat: bool) -> Result<Self, FileError> {
+    pub fn new(
+        separator: u8,
+        WriteOptions { reformat, wkt }: WriteOptions,
+    ) -> Result<Self, FileError> {
         let spool = BufWriter::new(tempfile::tempfile().map_err(FileError::Spool)?);
-        let (needed, members, predecessors) = Default::default();
-        Ok(Self { spool, reformat, needed, members, predecessors })
+        let needed = HashSet::from_iter(wkt.then_some(WKT));
+        let (members, predecessors) = Default::default();
+        Ok(Self { spool, separator, reformat, needed, members, predecessors })
     }
 
     pub fn add(&mut self, record: &Record) -> Result<(), FileError> {
@@ -62,24 +64,20 @@ impl CsvWriter {
         writeln!(self.spool, "{}", json_writer::line(record, false)).map_err(FileError::Spool)
     }
 
-    pub fn finish(mut self, into: impl Write) -> Result<(), CliError> {
+    pub fn finish(mut self, mut into: impl Write) -> Result<(), CliError> {
         let header = self.header();
         let indexes: HashMap<_, _> = header.iter().map(String::as_str).zip(0..).collect();
-        // Quotes preserve the spaces around a text.
-        let mut table = WriterBuilder::new().quote_style(QuoteStyle::NonNumeric).from_writer(into);
-        let mut write = |cells: &[Cow<'_, str>]| {
-            table.write_record(cells.iter().map(|cell| cell.as_bytes())).map_err(output_error)
-        };
+        let separator = char::from(self.separator).to_string();
+        let mut write = |cells: &[String]| writeln!(into, "{}", cells.join(&separator));
         write(&header.iter().map(|name| cell::of_text(name)).collect::<Vec<_>>())?;
         let mut spool = self.spool.into_inner().map_err(|it| FileError::Spool(it.into_error()))?;
         spool.rewind().map_err(FileError::Spool)?;
-        let options = ReadOptions::default();
         for line in BufReader::new(spool).lines() {
-            let record = json_record::parse(&line.map_err(FileError::Spool)?, &options, false);
+            let record = json_record::parse_plain(&line.map_err(FileError::Spool)?, false);
             let record = record.map_err(|reason| FileError::Spool(io::Error::other(reason)))?;
             write(&row(&record, &indexes, self.reformat))?;
         }
-        Ok(table.flush()?)
+        Ok(())
     }
 
     /// Orders the members as the values do. Values that contradict each other may have to be
@@ -104,6 +102,7 @@ impl CsvWriter {
         }
         let reserved = RESERVED.iter().filter(|(name, _)| self.needed.contains(name));
         header.extend(reserved.map(|(name, _)| (*name).to_owned()));
+        header.extend(self.needed.contains(WKT).then(|| WKT.to_owned()));
         header
     }
 }
@@ -112,18 +111,14 @@ impl CsvWriter {
 fn member_cells(record: &Record, reformat: bool) -> Option<Vec<(String, String)>> {
     let members = json_writer::spread(&record.value, reformat)?.into_iter();
     let cells = members.map(|(name, json)| {
-        let cell = cell::of_json(&json)?;
-        let is_equal = reformat || cell::to_json(&cell, DecimalMark::Point) == json;
-        (is_equal && name.len() <= NAME_BYTES_MAX).then_some((name, cell))
+        let cell = cell::of_json(&json, !reformat)?;
+        (name.len() <= NAME_BYTES_MAX).then_some((name, cell))
     });
     cells.collect()
 }
 
-fn row<'a>(
-    record: &'a Record,
-    indexes: &HashMap<&str, usize>,
-    reformat: bool,
-) -> Vec<Cow<'a, str>> {
+/// Returns the cells of a record. Text has quotes, and numbers and absent cells have none.
+fn row(record: &Record, indexes: &HashMap<&str, usize>, reformat: bool) -> Vec<String> {
     let index = |name: &str| indexes.get(name).copied();
     let members = member_cells(record, reformat).and_then(|cells| {
         let indexed = |(name, cell): (String, String)| {
@@ -133,23 +128,18 @@ fn row<'a>(
     });
     let members = members.filter(|cells| reformat || cells.is_sorted_by_key(|(index, _)| *index));
     let reserved = json_writer::reserved(record, members.is_some()).into_iter();
-    let named = reserved.map(|(name, text)| (name, cell::of_text(&text).into_owned()));
-    let named = named.chain(json_writer::coordinates(record));
+    let named = reserved.map(|(name, text)| {
+        (name, if name == EXPIRES { text.into() } else { cell::of_text(&text) })
+    });
+    let wkt = index(WKT).and_then(|_| Some((WKT, cell::of_text(&shape::wkt_of(record)?))));
+    let named = named.chain(json_writer::coordinates(record)).chain(wkt);
     let named = named.filter_map(|(name, cell)| Some((index(name)?, cell)));
     let mut cells = vec![cell::of_text(&record.id)];
-    cells.resize(indexes.len(), Cow::from(""));
+    cells.resize(indexes.len(), String::new());
     for (index, cell) in named.chain(members.into_iter().flatten()) {
         if let Some(slot) = cells.get_mut(index) {
-            *slot = cell.into();
+            *slot = cell;
         }
     }
     cells
-}
-
-/// Retains the kind of the error, by which a closed pipe is recognised.
-fn output_error(error: csv::Error) -> io::Error {
-    match error.kind() {
-        csv::ErrorKind::Io(cause) => io::Error::new(cause.kind(), error),
-        _ => io::Error::other(error),
-    }
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 
@@ -18,6 +19,7 @@ use super::{
     args::ExportArgs,
     bar::Bar,
     batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX, Point},
+    is_gzip_name,
     json_record::json_string,
     record::Record,
     writer::Writer,
@@ -69,7 +71,13 @@ async fn to_file(client: &ApiClient, args: &ExportArgs, path: &Path) -> Result<u
     let directory = path.parent().unwrap_or(&path);
     let mut builder = tempfile::Builder::new();
     let file = builder.prefix(".nomad-export-").permissions(permissions).tempfile_in(directory)?;
-    let count = write_all(client, args, file.as_file()).await?;
+    let count = if args.file.as_deref().is_some_and(is_gzip_name) {
+        let mut compressed = GzEncoder::new(file.as_file(), Compression::default());
+        let count = write_all(client, args, &mut compressed).await?;
+        compressed.finish().map(|_| count)?
+    } else {
+        write_all(client, args, file.as_file()).await?
+    };
     file.as_file().sync_all()?;
     file.persist(&path).map_err(|error| error.error)?;
     Ok(count)
@@ -81,7 +89,13 @@ async fn write_all(
     into: impl Write,
 ) -> Result<u64, CliError> {
     let format = args.format.or_else(|| Format::of_name(args.file.as_ref()?));
-    let mut writer = Writer::new(format.unwrap_or(Format::Ndjson), args.reformat, into)?;
+    if format.is_none() && args.file.as_ref().is_some_and(|path| path.extension().is_some()) {
+        print_status(
+            "warning: the file's name gives no format, so it is NDJSON; --format names another",
+        );
+    }
+    let mut writer = Writer::new(format.unwrap_or(Format::Ndjson), args.write, into)?;
+    snapshot::limited_subject(client).await?.iter().for_each(|it| snapshot::warn_of_limit(it));
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let pages = stream::try_unfold(Some(None), async |cursor: Option<Option<String>>| {
         let Some(cursor) = cursor else { return Ok::<_, CliError>(None) };

@@ -4,7 +4,7 @@ use std::{
     cell::RefCell,
     collections::BTreeSet,
     fs::File,
-    io::{self, IsTerminal as _, Read, stdin},
+    io::{self, BufRead as _, BufReader, IsTerminal as _, Read, stdin},
     os::fd::AsFd as _,
     sync::{
         Arc,
@@ -13,8 +13,8 @@ use std::{
     thread,
 };
 
+use flate2::bufread::MultiGzDecoder;
 use futures::{executor::block_on, future::try_join_all};
-use serde::Deserialize;
 use tokio::{
     runtime::Builder,
     sync::{Semaphore, mpsc, oneshot},
@@ -30,12 +30,12 @@ use super::{
     rows::Rows,
 };
 use crate::{
-    client::{ApiClient, CliRequest},
+    client::ApiClient,
     error::CliError,
     find_client,
     format::{one_line, pluralize, print_status},
     output, runtime,
-    snapshot::send_with_retry,
+    snapshot::GZIP_MAGIC,
     world::WorldJson,
 };
 use nomad_core::{model::truncate::truncate, world::World};
@@ -64,16 +64,19 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
     let (size_bytes, read_bytes) = (input.size_bytes, input.read_bytes.clone());
     let (lanes, queues): (Vec<_>, Vec<_>) =
         (0..BATCHES_MAX).map(|_| mpsc::channel(OPERATIONS_MAX)).unzip();
+    let world = match client {
+        Some(client) => Some(WorldJson::fetch(client).await?.to_world()),
+        None => None,
+    };
     let destination = match client {
         Some(_) if !args.dry_run => {
             Destination::Lanes(lanes, Arc::new(Semaphore::new(QUEUED_BYTES_MAX as usize)))
         }
-        Some(client) => Destination::Check(Some(world(client).await?)),
-        None => Destination::Check(None),
+        _ => Destination::Check(world),
     };
     let format = args.read.format.or_else(|| Format::of_name(args.file.as_ref()?));
     let options = ReadOptions { format, ..args.read.clone() };
-    let (mut outcomes, ended) = start_reader(input, options, destination)?;
+    let (mut outcomes, ended) = start_reader(input, (options, world), destination)?;
 
     let verb = if args.dry_run { "checked" } else { "imported" };
     let state = RefCell::new((Tally::default(), Bar::new(verb)));
@@ -107,15 +110,6 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
     tally.conclude(verb, result)
 }
 
-async fn world(client: &ApiClient) -> Result<World, CliError> {
-    #[derive(Deserialize)]
-    struct WorldPage {
-        world: WorldJson,
-    }
-    let request = || CliRequest::get("/nomad/v1/world", "get the size of the world");
-    Ok(send_with_retry(client, request).await?.json::<WorldPage>()?.world.to_world())
-}
-
 /// A file or standard input, which counts the bytes read from it.
 struct Input {
     file: File,
@@ -136,6 +130,15 @@ impl Input {
         let file = file.map_err(|source| FileError::Open { path, source })?;
         let size_bytes = file.metadata().ok().filter(|it| it.is_file()).map(|it| it.len());
         Ok(Self { file, size_bytes, read_bytes: Arc::default() })
+    }
+
+    /// Blocks until the first byte arrives. An error recurs at the next read.
+    fn decompressed(self) -> Box<dyn Read> {
+        let mut input = BufReader::new(self);
+        match input.fill_buf().is_ok_and(|bytes| bytes.first() == Some(&GZIP_MAGIC)) {
+            true => Box::new(MultiGzDecoder::new(input)),
+            false => Box::new(input),
+        }
     }
 }
 
@@ -186,12 +189,12 @@ type Ended = (Vec<String>, Result<(), CliError>);
 /// the outcomes of the rows that take no lane.
 fn start_reader(
     input: Input,
-    options: ReadOptions,
+    (options, world): (ReadOptions, Option<World>),
     destination: Destination,
 ) -> Result<(mpsc::Receiver<Outcome>, oneshot::Receiver<Ended>), CliError> {
     let (report, outcomes) = mpsc::channel(OPERATIONS_MAX);
     let (end, ended) = oneshot::channel();
-    let distribute = move |rows: &mut Rows<Input>| {
+    let distribute = move |rows: &mut Rows<Box<dyn Read>>| {
         while let Some((line, parsed)) = rows.next()? {
             let outcome = match parsed {
                 Ok(record) => destination.accept(line, &record)?,
@@ -204,13 +207,15 @@ fn start_reader(
         Ok(())
     };
     let read = move || {
-        let _ = end.send(match Rows::open(input, options) {
-            Ok(mut rows) => {
-                let result = distribute(&mut rows);
-                (rows.warnings(), result)
-            }
-            Err(error) => (Vec::new(), Err(error.into())),
-        });
+        let _ = end.send(
+            match Rows::open(input.decompressed(), options, world.map(|world| world.geometry)) {
+                Ok(mut rows) => {
+                    let result = distribute(&mut rows);
+                    (rows.warnings(), result)
+                }
+                Err(error) => (Vec::new(), Err(error.into())),
+            },
+        );
     };
     thread::Builder::new().spawn(read).map_err(CliError::setup("read the input"))?;
     Ok((outcomes, ended))

@@ -8,7 +8,7 @@ use super::{
     args::ReadOptions,
     json_record::{self, Members, StringTracker},
     quoted,
-    record::Parsed,
+    record::{Findings, Parsed},
     text::{Text, is_line_end},
 };
 
@@ -39,7 +39,7 @@ impl JsonReader {
         let line = std::str::from_utf8(line).unwrap_or_default();
         let is_collection =
             |(name, json): &(String, &str)| name == "type" && json.as_bytes() == COLLECTION;
-        match Members::parse(line, "") {
+        match Members::parse(&json_record::without_nan(line), "") {
             Ok(members) if !members.0.iter().any(is_collection) => Self::Lines,
             _ => Self::Values,
         }
@@ -48,7 +48,7 @@ impl JsonReader {
     pub fn next(
         &mut self,
         text: &mut Text<impl Read>,
-        options: &ReadOptions,
+        context: (&ReadOptions, &mut Findings),
     ) -> Result<Option<(u64, Parsed)>, FileError> {
         let mut row = Vec::new();
         let line = loop {
@@ -98,7 +98,7 @@ impl JsonReader {
             }
         };
         let is_feature = matches!(self, Self::Features { .. });
-        Ok(Some((line, json_record::parse(&String::from_utf8_lossy(&row), options, is_feature))))
+        Ok(Some((line, json_record::parse(&String::from_utf8_lossy(&row), context, is_feature))))
     }
 }
 

@@ -7,27 +7,20 @@ use serde::{
     Deserialize, Deserializer,
     de::{Error as _, MapAccess, Visitor},
 };
-use serde_json::value::RawValue;
+use serde_json::{json, value::RawValue};
 
 use super::{
     args::ReadOptions,
+    cell::DecimalMark,
     csv_records::COLUMNS_MAX,
     quoted,
-    record::{Field, GEOJSON, Parsed, Record},
-    roles::{self, Wanted},
+    record::{Field, Findings, GEOJSON, OtherPosition, Parsed, Record, spot},
+    roles::{self, BASE64, Role, VALUE, Wanted},
+    shape::{self, SHAPES},
 };
-use nomad_core::{model::position::Spot, world::Position};
+use nomad_core::model::position::Spot;
 
-/// The geometries that are stored in the value.
-const SHAPES: [&str; 6] = [
-    "MultiPoint",
-    "LineString",
-    "MultiLineString",
-    "Polygon",
-    "MultiPolygon",
-    "GeometryCollection",
-];
-/// How the value of a Feature with such a geometry begins.
+/// How the value of a Feature begins whose geometry is not a Point.
 pub(super) const FEATURE_START: &str = r#"{"type":"Feature","#;
 
 /// The names and the JSON of an object's members, in order.
@@ -74,82 +67,139 @@ impl<'a> Members<'a> {
     }
 
     /// Returns a member that is not null.
-    fn get(&self, name: &str) -> Option<&'a str> {
+    pub fn get(&self, name: &str) -> Option<&'a str> {
         let mut found = self.0.iter().filter(|(other, json)| other == name && *json != "null");
         found.next().map(|(_, json)| *json)
     }
 
-    fn kind(&self) -> String {
+    pub fn kind(&self) -> String {
         self.get("type").and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
-    fn record(&self, options: &ReadOptions, wanted: Wanted, point: Option<Spot>) -> Parsed {
+    /// `point` is the position in a Feature's geometry, if it has one.
+    fn record(
+        &self,
+        (options, findings): (&ReadOptions, &mut Findings),
+        wanted: Wanted,
+        point: Option<Option<Spot>>,
+    ) -> Parsed {
         let names: Vec<_> = self.0.iter().map(|(name, _)| name.as_str()).collect();
+        let has_column = |given: &str| names.iter().any(|name| roles::is_named(name, given));
+        findings.unseen_columns.retain(|given| !has_column(given));
         let roles = roles::assign(&names, options, wanted)?;
-        let fields = self.0.iter().zip(&roles);
-        Record::of(fields.map(|((name, json), role)| (&**name, *role, Field::Json(json))), point)
+        let other = match point {
+            _ if options.position.is_some() => OtherPosition::Members(options, findings),
+            None if wanted.position && !roles.contains(&Role::X) && options.x.is_none() => {
+                OtherPosition::Members(options, findings)
+            }
+            point => OtherPosition::Given(point.flatten()),
+        };
+        let mark = options.decimal.unwrap_or(DecimalMark::Point);
+        let fields = self.0.iter().zip(&roles).map(|((name, json), role)| {
+            let is_text = options.text.iter().any(|given| roles::is_named(name, given));
+            (&**name, *role, Field { is_text, mark, ..Field::json(json) })
+        });
+        Record::of(fields, (other, options.z.is_some()))
     }
 }
 
+/// Parses a row as an import without flags does.
+pub(super) fn parse_plain(json: &str, is_feature: bool) -> Parsed {
+    parse(json, (&ReadOptions::default(), &mut Findings::default()), is_feature)
+}
+
 /// `is_feature` if the object is in a FeatureCollection.
-pub(super) fn parse(json: &str, options: &ReadOptions, is_feature: bool) -> Parsed {
-    let members = Members::parse(json, "the row")?;
+pub(super) fn parse(
+    json: &str,
+    (options, findings): (&ReadOptions, &mut Findings),
+    is_feature: bool,
+) -> Parsed {
+    let json = without_nan(json);
+    let members = Members::parse(&json, "the row")?;
     let has_geometry = members.0.iter().any(|(name, _)| name == "geometry");
     match members.kind().as_str() {
-        "Feature" if is_feature || has_geometry => feature(&members, options),
+        "Feature" if is_feature || has_geometry => feature(&members, (options, findings)),
         "FeatureCollection" if members.get("features").is_some() => {
             Err("the row is a FeatureCollection; give --format geojson".to_owned())
         }
         kind if is_feature => Err(format!("the type is {}, but must be \"Feature\"", quoted(kind))),
-        _ => members.record(options, Wanted::of(options), None),
+        _ => members.record((options, findings), Wanted::of(options), None),
     }
 }
 
-fn feature(feature: &Members<'_>, options: &ReadOptions) -> Parsed {
+/// Replaces the `NaN` that Python writes for a missing number by `null`.
+pub(super) fn without_nan(json: &str) -> Cow<'_, str> {
+    if !json.contains("NaN") {
+        return json.into();
+    }
+    let (mut strings, mut text) = (StringTracker::default(), String::new());
+    for part in json.split_inclusive("NaN") {
+        let is_in_string = part.bytes().fold(false, |_, byte| strings.is_in_string(byte));
+        match part.strip_suffix("NaN").filter(|_| !is_in_string) {
+            Some(before) => text.extend([before, "null"]),
+            None => text.push_str(part),
+        }
+    }
+    text.into()
+}
+
+fn feature(feature: &Members<'_>, (options, findings): (&ReadOptions, &mut Findings)) -> Parsed {
     let properties = feature.get("properties").unwrap_or("{}");
     let geometry = feature.get("geometry");
     let (mut point, mut shape) = (None, None);
     if let Some(json) = geometry {
         let geometry = Members::parse(json, "the geometry")?;
         match geometry.kind().as_str() {
+            "Point" if options.no_position => shape = Some(json),
             "Point" => point = coordinates(geometry.get("coordinates").unwrap_or("null"))?,
             kind if SHAPES.contains(&kind) => shape = Some(json),
             kind => return Err(format!("{} is not a type of GeoJSON geometry", quoted(kind))),
         }
     }
     let own_id = feature.get("id").filter(|_| options.id.is_none() && !options.number_rows);
+    let position = options.x.is_some() || options.y.is_some();
     let wanted = Wanted {
         id: own_id.is_none() && !options.number_rows,
-        position: options.x.is_some() || options.y.is_some(),
+        position,
+        height: (position && !options.no_height) || options.z.is_some(),
     };
-    let mut record = Members::parse(properties, "properties")?.record(options, wanted, point)?;
+    let members = Members::parse(properties, "properties")?;
+    let mut record = members.record((options, findings), wanted, Some(point))?;
     if let Some(id) = own_id.or(feature.get("id").filter(|_| options.id.as_deref() == Some("id")))
         && record.id.is_empty()
     {
-        record.id = Field::Json(id).text("the id")?.into_owned();
+        record.id = Field::json(id).text("the id")?.into_owned();
     }
-    if let Some(shape) = shape {
+    // An export repeats the shape of a whole value as the geometry, which an editor may then change.
+    let is_whole = [VALUE, BASE64].iter().any(|name| members.get(name).is_some());
+    let is_repeated =
+        |json| is_whole && shape::of_value(&record.value) == serde_json::from_str(json).ok();
+    if let Some(shape) = shape.filter(|json| !is_repeated(*json)) {
+        let flag = options.long_sides.map(|sides| json!(sides).to_string());
+        let sides = feature.get("longSides").or(flag.as_deref());
+        let sides = sides.map(|json| format!(r#""longSides":{json},"#)).unwrap_or_default();
         let (shape, properties) = (compact(shape), compact(properties));
-        record.value = format!(r#"{FEATURE_START}"geometry":{shape},"properties":{properties}}}"#)
-            .into_bytes();
+        record.value =
+            format!(r#"{FEATURE_START}{sides}"geometry":{shape},"properties":{properties}}}"#)
+                .into();
         record.content_type = Some(GEOJSON.to_owned());
     }
     Ok(record)
 }
 
-/// Parses a Point's coordinates. An empty Point is no position (RFC 7946, section 3.1).
-fn coordinates(json: &str) -> Result<Option<Spot>, String> {
+/// Parses a Point's coordinates. An empty Point is no position, and a fourth number is ignored (RFC 7946,
+/// section 3.1).
+pub(super) fn coordinates(json: &str) -> Result<Option<Spot>, String> {
     let refuse =
         || format!("the coordinates are {}, but must be [x, y] or [x, y, z]", quoted(json));
-    let number = |json: &RawValue, name| Field::Json(json.get()).coordinate(name);
     let parts: Vec<&RawValue> = serde_json::from_str(json).map_err(|_| refuse())?;
-    let (x, y, z) = match parts[..] {
-        [] => return Ok(None),
-        [x, y] => (x, y, None),
-        [x, y, z] => (x, y, Some(number(z, "the height")?)),
-        _ => return Err(refuse()),
-    };
-    Ok(Some(Spot { z, ..Spot::of(Position { x: number(x, "x")?, y: number(y, "y")? }) }))
+    let parts: Vec<_> = parts.into_iter().map(|part| Field::json(part.get())).collect();
+    match parts[..] {
+        [] => Ok(None),
+        [x, y] => spot(x, y, None),
+        [x, y, z] | [x, y, z, _] => spot(x, y, Some(z)),
+        _ => Err(refuse()),
+    }
 }
 
 pub(super) fn json_string(text: &str) -> String {

@@ -8,8 +8,10 @@ use super::{
     args::ReadOptions,
     cell,
     json_record::{self, FEATURE_START, Members, compact, json_string},
-    record::{GEOJSON, JSON, Record},
+    point,
+    record::{Field, GEOJSON, JSON, Record},
     roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, MEMBER_PREFIX, VALUE},
+    shape,
 };
 
 /// A larger value is written in base64, because escapes could make it exceed the size of a row.
@@ -64,8 +66,18 @@ pub(super) fn coordinates(record: &Record) -> Vec<(&'static str, String)> {
 /// A line of NDJSON, without its end.
 pub(super) fn line(record: &Record, reformat: bool) -> String {
     let own = [("id", json_string(&record.id))].into_iter().chain(coordinates(record));
-    let own = own.map(|(name, json)| (name.to_owned(), json.into()));
-    object(own.chain(properties(record, reformat, true)))
+    let mut fields: Spread<'_> = own.map(|(name, json)| (name.to_owned(), json.into())).collect();
+    let properties = properties(record, reformat, true);
+    let is_point_free = || {
+        let members: Vec<_> =
+            properties.iter().map(|(name, json)| (&**name, Field::json(json))).collect();
+        point::find(&members, &ReadOptions::default()) == Ok(None)
+    };
+    // Otherwise an import would take a position from the members.
+    if record.spot.is_none() && !is_point_free() {
+        fields.extend(["x", "y"].map(|name| (name.to_owned(), "null".into())));
+    }
+    object(fields.into_iter().chain(properties))
 }
 
 pub(super) fn feature(record: &Record, reformat: bool) -> String {
@@ -74,24 +86,36 @@ pub(super) fn feature(record: &Record, reformat: bool) -> String {
         && let Some(rest) = as_text(&record.value).and_then(|it| it.strip_prefix(FEATURE_START))
     {
         let shape = format!("{start}{rest}");
-        if json_record::parse(&shape, &ReadOptions::default(), true).as_ref() == Ok(record) {
+        if json_record::parse_plain(&shape, true).as_ref() == Ok(record) {
             return shape;
         }
     }
     let numbers: Vec<_> = coordinates(record).into_iter().map(|(_, number)| number).collect();
-    let geometry = match numbers.is_empty() {
-        true => "null".to_owned(),
-        false => format!(r#"{{"type":"Point","coordinates":[{}]}}"#, numbers.join(",")),
+    let shape = numbers.is_empty().then(|| shape::of_value(&record.value));
+    let (geometry, properties) = match shape {
+        Some(Some(shape)) => (shape.to_string(), reserved_properties(record, false).collect()),
+        Some(None) => ("null".to_owned(), properties(record, reformat, false)),
+        None => {
+            let point = format!(r#"{{"type":"Point","coordinates":[{}]}}"#, numbers.join(","));
+            (point, properties(record, reformat, false))
+        }
     };
-    let properties = object(properties(record, reformat, false));
+    let properties = object(properties);
     format!(r#"{start}"geometry":{geometry},"properties":{properties}}}"#)
+}
+
+fn reserved_properties(
+    record: &Record,
+    is_spread: bool,
+) -> impl Iterator<Item = (String, Cow<'_, str>)> {
+    reserved(record, is_spread).into_iter().map(|(name, text)| {
+        (name.to_owned(), if name == EXPIRES { text } else { json_string(&text).into() })
+    })
 }
 
 fn properties(record: &Record, reformat: bool, is_flat: bool) -> Spread<'_> {
     let members = spread(&record.value, reformat);
-    let reserved = reserved(record, members.is_some()).into_iter().map(|(name, text)| {
-        (name.to_owned(), if name == EXPIRES { text } else { json_string(&text).into() })
-    });
+    let reserved = reserved_properties(record, members.is_some());
     let members = members.into_iter().flatten().map(|(name, json)| {
         // The line must not look like GeoJSON.
         let is_geojson =

@@ -7,6 +7,7 @@ mod args;
 mod bar;
 mod batch;
 mod cell;
+mod csv_header;
 mod csv_reader;
 mod csv_records;
 mod csv_writer;
@@ -16,9 +17,11 @@ mod json_reader;
 mod json_record;
 mod json_writer;
 mod lane;
+mod point;
 mod record;
 mod roles;
 mod rows;
+mod shape;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -45,21 +48,32 @@ const QUOTED_CHARS_MAX: usize = 60;
 enum Format {
     /// A table with a header
     Csv,
+    /// The same with tabs
+    Tsv,
     /// A FeatureCollection
     Geojson,
     /// One JSON object per line
     Ndjson,
+    /// One GeoJSON Feature per line
+    Geojsonl,
 }
 
 impl Format {
     fn of_name(path: &Path) -> Option<Self> {
+        let path = if is_gzip_name(path) { Path::new(path.file_stem()?) } else { path };
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
-            "csv" | "tsv" => Some(Self::Csv),
+            "csv" => Some(Self::Csv),
+            "tsv" | "tab" => Some(Self::Tsv),
             "geojson" => Some(Self::Geojson),
             "ndjson" | "jsonl" => Some(Self::Ndjson),
+            "geojsonl" | "geojsons" => Some(Self::Geojsonl),
             _ => None,
         }
     }
+}
+
+fn is_gzip_name(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +86,8 @@ pub(super) enum FileError {
     /// Each of them has been reported or counted.
     #[error("the input has {}; correct it and import it again", pluralize(*.0, "bad row"))]
     BadRows(u64),
+    #[error("no row has a column {0}; the rows were read without it")]
+    UnusedFlag(String),
     #[error("cannot write {path:?}: {source}")]
     Write { path: String, source: io::Error },
     #[error("cannot use a temporary file for the rows: {0}; TMPDIR names another directory")]

@@ -5,9 +5,10 @@ use std::{borrow::Cow, time::UNIX_EPOCH};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{
+    args::ReadOptions,
     cell::{self, DecimalMark},
-    json_record::{compact, json_string},
-    quoted,
+    json_record::{Members, compact, json_string},
+    point, quoted,
     roles::Role,
 };
 use nomad_core::{
@@ -17,6 +18,7 @@ use nomad_core::{
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const GEOJSON: &str = "application/geo+json";
+const HEIGHT: &str = "the height";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Record {
@@ -31,54 +33,92 @@ pub(super) struct Record {
 /// A record, or why the row is bad.
 pub(super) type Parsed = Result<Record, String>;
 
+/// How R, pandas, spreadsheets and databases write that a number is missing.
+const MISSING: [&str; 9] = ["", "na", "n/a", "#n/a", "<na>", "nan", "null", "none", "\\n"];
+/// The members in which mongoexport wraps ids and numbers.
+const WRAPPERS: [&str; 6] =
+    ["$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal"];
+
+/// What the rows so far have shown about the input.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// The quoted names of the first members that gave a position.
+    pub point_columns: Option<String>,
+    /// The columns that flags name, and that no row has had.
+    pub unseen_columns: Vec<String>,
+}
+
 /// The content of a column in one row.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Field<'a> {
-    /// A cell that is not empty.
-    Cell(&'a str, DecimalMark),
-    /// The same in a column that `--text` names.
-    TextCell(&'a str),
-    /// Valid JSON.
-    Json(&'a str),
+pub(super) struct Field<'a> {
+    /// A cell that is not empty, or valid JSON.
+    pub raw: &'a str,
+    pub is_json: bool,
+    /// Whether a member is text, even if it looks like a number.
+    pub is_text: bool,
+    pub mark: DecimalMark,
 }
 
 impl<'a> Field<'a> {
-    fn json(self) -> Cow<'a, str> {
-        match self {
-            Self::Cell(text, mark) => cell::to_json(text, mark),
-            Self::TextCell(text) => json_string(cell::to_text(text)).into(),
-            Self::Json(json) => compact(json),
+    pub fn plain(raw: &'a str) -> Self {
+        Self { raw, is_json: false, is_text: false, mark: DecimalMark::Point }
+    }
+
+    pub fn json(raw: &'a str) -> Self {
+        Self { is_json: true, ..Self::plain(raw) }
+    }
+
+    fn member(self) -> Cow<'a, str> {
+        let Self { raw, is_json, is_text, mark } = self;
+        match (is_json, is_text) {
+            (false, false) => cell::to_json(raw, mark),
+            (false, true) => json_string(cell::to_text(raw)).into(),
+            (true, true) if !raw.starts_with('"') && raw != "null" => {
+                json_string(&compact(raw)).into()
+            }
+            (true, _) => compact(raw),
         }
     }
 
     /// The text of a cell, or of a JSON string or number.
     pub fn text(self, name: &str) -> Result<Cow<'a, str>, String> {
-        match self {
-            Self::Cell(text, _) | Self::TextCell(text) => Ok(cell::to_text(text).into()),
-            Self::Json(json) if json.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => {
-                Ok(json.into())
-            }
-            Self::Json(json) => serde_json::from_str::<String>(json).map(Cow::from).map_err(|_| {
-                format!("{name} is {}, but must be a string or a number", quoted(json))
-            }),
+        let Self { raw, is_json, .. } = self;
+        if !is_json || raw.starts_with(|c: char| c == '-' || c.is_ascii_digit()) {
+            return Ok(cell::to_text(raw).into());
         }
+        let members = raw.starts_with('{').then(|| Members::parse(raw, "").unwrap_or_default());
+        let json = match members.as_ref().map(|members| members.0.as_slice()) {
+            Some([(wrapper, json)]) if WRAPPERS.contains(&wrapper.as_str()) => json,
+            _ => raw,
+        };
+        let refuse = |_| format!("{name} is {}, but must be a string or a number", quoted(raw));
+        serde_json::from_str::<String>(json).map(Cow::from).map_err(refuse)
     }
 
-    pub fn coordinate(self, name: &str) -> Result<f64, String> {
+    pub fn is_missing(self) -> bool {
+        let is_marker = |text: &str| MISSING.iter().any(|it| text.trim().eq_ignore_ascii_case(it));
+        self.raw == "null" || self.text("").is_ok_and(|text| is_marker(&text))
+    }
+
+    /// `None` if the field says that the number is missing.
+    pub fn coordinate(self, name: &str) -> Result<Option<f64>, String> {
+        if self.is_missing() {
+            return Ok(None);
+        }
         let text = self.text(name)?;
-        let mark = if let Self::Cell(_, mark) = self { mark } else { DecimalMark::Point };
         let parse = |mark| {
             let number: f64 = cell::with_point(text.trim(), mark)?.parse().ok()?;
             number.is_finite().then_some(number)
         };
-        parse(mark).ok_or_else(|| {
-            let hint = match self {
-                Self::Cell(..) if parse(DecimalMark::Comma).is_some() => {
-                    "; if that is a decimal comma, give --decimal comma"
-                }
-                _ if parse(DecimalMark::Point).is_some() => {
+        let is_json_number = self.is_json && !self.raw.starts_with('"');
+        let mark = if is_json_number { DecimalMark::Point } else { self.mark };
+        parse(mark).map(Some).ok_or_else(|| {
+            let hint = match (parse(DecimalMark::Comma), parse(DecimalMark::Point)) {
+                (Some(_), _) => "; if that is a decimal comma, give --decimal comma",
+                (_, Some(_)) => {
                     " with a decimal comma, as in the first rows; --decimal names the mark"
                 }
+                _ if name == HEIGHT => "; with --no-height it stays in the value",
                 _ => "",
             };
             format!("{name} is {}, which is not a number{hint}", quoted(&text))
@@ -97,26 +137,72 @@ impl<'a> Field<'a> {
     }
 }
 
+/// Returns the position with these coordinates; `None` if x or y is marked as missing.
+pub(super) fn spot(
+    x: Field<'_>,
+    y: Field<'_>,
+    z: Option<Field<'_>>,
+) -> Result<Option<Spot>, String> {
+    let Some((x, y)) = x.coordinate("x")?.zip(y.coordinate("y")?) else { return Ok(None) };
+    let z = z.map(|z| z.coordinate(HEIGHT)).transpose()?.flatten();
+    Ok(Some(Spot { z, ..Spot::of(Position { x, y }) }))
+}
+
+/// A field with its column's name and role.
+pub(super) type NamedField<'a> = (&'a str, Role, Field<'a>);
+
+/// Where the position is if a row's fields have no x and y.
+pub(super) enum OtherPosition<'a> {
+    /// In the geometry of a Feature, or nowhere.
+    Given(Option<Spot>),
+    /// Perhaps in the members.
+    Members(&'a ReadOptions, &'a mut Findings),
+}
+
+/// Returns a row's position, without a height if that is in a column of its own.
+fn position(fields: &[NamedField<'_>], other: OtherPosition<'_>) -> Result<Option<Spot>, String> {
+    let field =
+        |wanted| fields.iter().find(|(_, role, _)| *role == wanted).map(|(.., field)| *field);
+    match (field(Role::X), field(Role::Y), other) {
+        (Some(x), Some(y), _) => spot(x, y, None),
+        (Some(only), None, _) | (None, Some(only), _) if !only.is_missing() => {
+            let missing = if field(Role::X).is_none() { "x" } else { "y" };
+            Err(format!("{missing} is missing; give both coordinates or neither"))
+        }
+        (.., OtherPosition::Given(spot)) => Ok(spot),
+        (.., OtherPosition::Members(options, findings)) => {
+            let members = fields.iter().filter(|(_, role, _)| *role == Role::Member);
+            let members: Vec<_> = members.map(|(name, _, field)| (*name, *field)).collect();
+            let (spot, columns) = point::find(&members, options)?.unzip();
+            findings.point_columns = findings.point_columns.take().or(columns);
+            Ok(spot)
+        }
+    }
+}
+
 impl Record {
-    /// Assembles a record from fields with their column's name and role. `point` is a Feature's.
-    /// The id is empty if no field has it.
+    /// Assembles a record. The id is empty if no field has it. With `is_height_named`, a flag has named the
+    /// column of the height, which then also applies to a position from elsewhere.
     pub fn of<'a>(
-        fields: impl Iterator<Item = (&'a str, Role, Field<'a>)> + Clone,
-        point: Option<Spot>,
+        fields: impl Iterator<Item = NamedField<'a>>,
+        (other, is_height_named): (OtherPosition<'_>, bool),
     ) -> Parsed {
-        let fields = fields.filter(|(_, role, field)| {
-            *role == Role::Member || !matches!(field, Field::Json("null"))
-        });
-        let is_positioned = fields.clone().any(|(_, role, _)| role == Role::X);
-        let (mut record, mut members) = (Self::default(), String::new());
-        let (mut x, mut y, mut z, mut detail, mut value, mut content_type) =
-            (None, None, None, None, None, None);
+        let is_set = |(_, role, field): &NamedField<'_>| {
+            *role == Role::Member || !(field.is_json && field.raw == "null")
+        };
+        let fields: Vec<_> = fields.filter(is_set).collect();
+        let mut record = Self { spot: position(&fields, other)?, ..Self::default() };
+        let has_height = is_height_named || fields.iter().any(|(_, role, _)| *role == Role::X);
+        let (mut members, mut detail, mut value, mut content_type) =
+            (String::new(), None, None, None);
         for (name, role, field) in fields {
             match role {
                 Role::Id => record.id = field.text("the id")?.into_owned(),
-                Role::X => x = Some(field.coordinate("x")?),
-                Role::Y => y = Some(field.coordinate("y")?),
-                Role::Z if is_positioned => z = Some(field.coordinate("the height")?),
+                Role::X | Role::Y | Role::Ignored => {}
+                Role::Z if has_height && let Some(spot) = &mut record.spot => {
+                    spot.z = field.coordinate(HEIGHT)?;
+                }
+                Role::Z if has_height && field.is_missing() => {}
                 Role::Value | Role::Base64 if value.is_some() => {
                     return Err("the row has both nomad:value and nomad:base64".to_owned());
                 }
@@ -132,18 +218,10 @@ impl Record {
                     members.push(if members.is_empty() { '{' } else { ',' });
                     members.push_str(&json_string(Role::member_name(name)));
                     members.push(':');
-                    members.push_str(&field.json());
+                    members.push_str(&field.member());
                 }
             }
         }
-        record.spot = match (x, y) {
-            (Some(x), Some(y)) => Some(Spot { z, ..Spot::of(Position { x, y }) }),
-            (None, None) => point,
-            _ => {
-                let missing = if x.is_none() { "x" } else { "y" };
-                return Err(format!("{missing} is missing; give both coordinates or neither"));
-            }
-        };
         if let Some(detail) = detail {
             let spot = record.spot.as_mut().ok_or("nomad:detail needs a position")?;
             spot.detail = detail.into();

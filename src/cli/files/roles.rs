@@ -6,9 +6,9 @@ use super::{args::ReadOptions, quoted};
 
 /// The usual names of an id, the most preferred first.
 const ID_NAMES: &[&str] = &["id", "_id", "uuid", "fid", "objectid"];
-const X_NAMES: &[&str] = &["x", "lon", "lng", "long", "longitude"];
-const Y_NAMES: &[&str] = &["y", "lat", "latitude"];
-const Z_NAMES: &[&str] = &["z", "alt", "altitude", "elevation"];
+pub(super) const X_NAMES: &[&str] = &["x", "lon", "lng", "long", "longitude"];
+pub(super) const Y_NAMES: &[&str] = &["y", "lat", "latitude"];
+pub(super) const Z_NAMES: &[&str] = &["z", "alt", "altitude", "elevation"];
 
 const RESERVED_PREFIX: &str = "nomad:";
 /// Precedes the name of a value's member that would otherwise have another meaning.
@@ -19,6 +19,8 @@ pub(super) const BASE64: &str = "nomad:base64";
 pub(super) const CONTENT_TYPE: &str = "nomad:contentType";
 pub(super) const EXPIRES: &str = "nomad:expires";
 pub(super) const DETAIL: &str = "nomad:detail";
+/// Repeats a position or a shape for other tools. GDAL reads a column that begins like this as the geometry.
+pub(super) const WKT: &str = "_WKT_nomad";
 pub(super) const RESERVED: [(&str, Role); 5] = [
     (VALUE, Role::Value),
     (BASE64, Role::Base64),
@@ -38,6 +40,7 @@ pub(super) enum Role {
     ContentType,
     Expires,
     Detail,
+    Ignored,
     /// A member of the JSON value.
     Member,
 }
@@ -54,11 +57,14 @@ impl Role {
 pub(super) struct Wanted {
     pub id: bool,
     pub position: bool,
+    pub height: bool,
 }
 
 impl Wanted {
     pub fn of(options: &ReadOptions) -> Self {
-        Self { id: !options.number_rows, position: !options.no_position }
+        let height = !options.no_position && !options.no_height;
+        let position = !options.no_position && options.position.is_none();
+        Self { id: !options.number_rows, position, height }
     }
 }
 
@@ -73,7 +79,7 @@ pub(super) fn assign(
         (Role::Id, "--id", &options.id, ID_NAMES, wanted.id),
         (Role::X, "--x", &options.x, X_NAMES, wanted.position),
         (Role::Y, "--y", &options.y, Y_NAMES, wanted.position),
-        (Role::Z, "--z", &options.z, Z_NAMES, wanted.position),
+        (Role::Z, "--z", &options.z, Z_NAMES, wanted.height),
     ];
     // A column that a flag names is not available under its usual meaning.
     searches.sort_by_key(|(_, _, given, ..)| given.is_none());
@@ -88,6 +94,8 @@ pub(super) fn assign(
         let mut found: Vec<_> =
             free.filter_map(|(name, slot)| Some((rank(name)?, *name, slot))).collect();
         found.sort_by_key(|(rank, ..)| *rank);
+        // Of several columns with one name, the first counts.
+        found.dedup_by_key(|(_, name, _)| *name);
         match found.as_mut_slice() {
             [(best, first, _), (next, second, _), ..] if best == next => {
                 let (first, second) = (quoted(first), quoted(second));
@@ -108,12 +116,15 @@ pub(super) fn is_named(name: &str, given: &str) -> bool {
 }
 
 /// Ignores case, and a unit as in `Lat (deg)`.
-fn usual_rank(name: &str, usual: &[&str]) -> Option<usize> {
+pub(super) fn usual_rank(name: &str, usual: &[&str]) -> Option<usize> {
     let name = name.split_once(" (").map_or(name, |(name, _)| name).trim();
     usual.iter().position(|usual| name.eq_ignore_ascii_case(usual))
 }
 
 fn reserved(name: &str) -> Result<Role, String> {
+    if name == WKT {
+        return Ok(Role::Ignored);
+    }
     if !name.starts_with(RESERVED_PREFIX) || name.starts_with(MEMBER_PREFIX) {
         return Ok(Role::Member);
     }
@@ -131,7 +142,7 @@ pub(super) fn member_column(name: &str, is_flat: bool) -> Cow<'_, str> {
     let is_ambiguous = name.is_empty()
         || name.trim() != name
         || [&["id"], X_NAMES, Y_NAMES, Z_NAMES].iter().any(is_taken);
-    match name.starts_with(RESERVED_PREFIX) || (is_flat && is_ambiguous) {
+    match name.starts_with(RESERVED_PREFIX) || name == WKT || (is_flat && is_ambiguous) {
         true => format!("{MEMBER_PREFIX}{name}").into(),
         false => name.into(),
     }

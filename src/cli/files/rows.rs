@@ -9,14 +9,18 @@ use std::{
 use super::{
     FileError, Format,
     args::ReadOptions,
+    csv_header::ID_ADVICE,
     csv_reader::CsvReader,
     json_reader::{JsonReader, is_blank},
     quoted,
-    record::{GEOJSON, Parsed, Record},
+    record::{Findings, GEOJSON, Parsed, Record},
     text::Text,
 };
-use crate::format::pluralize;
-use nomad_core::model::object::ObjectId;
+use crate::format::{one_line, pluralize};
+use nomad_core::{
+    model::object::ObjectId,
+    world::{Area, Geometry},
+};
 
 /// The number of ids that are remembered to warn of repetitions. Their hashes take 36 MiB.
 const SEEN_IDS_MAX: usize = 3_500_000;
@@ -29,10 +33,27 @@ enum Reader {
     Json(JsonReader),
 }
 
+/// A number of rows, with the line and the reason of the first.
+#[derive(Default)]
+struct Problems(u64, Option<(u64, String)>);
+
+impl Problems {
+    fn add(&mut self, line: u64, reason: String) {
+        self.0 += 1;
+        self.1.get_or_insert((line, reason));
+    }
+}
+
 pub(super) struct Rows<R> {
     text: Text<R>,
     reader: Reader,
     options: ReadOptions,
+    /// The kind of the world, if it is known.
+    geometry: Option<Geometry>,
+    findings: Findings,
+    /// The polygons that cannot be geofences, and those that may be misread as one.
+    invalid_shapes: Problems,
+    doubtful_shapes: Problems,
     count: u64,
     seen_ids: HashSet<u64>,
     repeated: u64,
@@ -45,26 +66,40 @@ pub(super) struct Rows<R> {
 }
 
 impl<R: Read> Rows<R> {
-    pub fn open(from: R, options: ReadOptions) -> Result<Self, FileError> {
+    pub fn open(
+        from: R,
+        options: ReadOptions,
+        geometry: Option<Geometry>,
+    ) -> Result<Self, FileError> {
         let mut text = Text::new(from, options.encoding);
         // A leading tab may be a separator.
         let first = text.skip(|byte| is_blank(byte) && byte != b'\t')?;
         let reader = match (options.format, first) {
-            (Some(Format::Ndjson), None) => Reader::Empty,
+            (None, Some(_)) if !options.columns.is_empty() => {
+                Reader::Csv(Box::new(CsvReader::open(&mut text, &options)?))
+            }
+            (Some(Format::Ndjson | Format::Geojsonl), None) => Reader::Empty,
             (_, None) => return Err(FileError::at(text.line(), "the input is empty")),
             (Some(Format::Geojson), _) | (Some(Format::Ndjson) | None, Some(b'[')) => {
                 Reader::Json(JsonReader::Values)
             }
-            (Some(Format::Ndjson), _) => Reader::Json(JsonReader::Lines),
+            (Some(Format::Ndjson | Format::Geojsonl), _) => Reader::Json(JsonReader::Lines),
             (None, Some(b'{')) => Reader::Json(JsonReader::detect(text.peek(1)?)),
-            (Some(Format::Csv) | None, _) => {
+            (Some(Format::Csv | Format::Tsv) | None, _) => {
                 Reader::Csv(Box::new(CsvReader::open(&mut text, &options)?))
             }
         };
+        // A header has shown its columns.
+        let named = options.named_columns().filter(|_| matches!(reader, Reader::Json(_)));
+        let findings = Findings { unseen_columns: named.cloned().collect(), ..Findings::default() };
         Ok(Self {
             text,
             reader,
             options,
+            geometry,
+            findings,
+            invalid_shapes: Problems::default(),
+            doubtful_shapes: Problems::default(),
             count: 0,
             seen_ids: HashSet::new(),
             repeated: 0,
@@ -77,12 +112,16 @@ impl<R: Read> Rows<R> {
 
     /// Returns the next row with its first line.
     pub fn next(&mut self) -> Result<Option<(u64, Parsed)>, FileError> {
+        let context = (&self.options, &mut self.findings);
         let row = match &mut self.reader {
             Reader::Empty => None,
-            Reader::Csv(reader) => reader.next(&mut self.text)?,
-            Reader::Json(reader) => reader.next(&mut self.text, &self.options)?,
+            Reader::Csv(reader) => reader.next(&mut self.text, context)?,
+            Reader::Json(reader) => reader.next(&mut self.text, context)?,
         };
-        let Some((line, parsed)) = row else { return Ok(None) };
+        let Some((line, parsed)) = row else {
+            let unseen = self.findings.unseen_columns.first().filter(|_| self.count > 0);
+            return unseen.map_or(Ok(None), |name| Err(FileError::UnusedFlag(quoted(name))));
+        };
         self.count += 1;
         Ok(Some((line, parsed.and_then(|record| self.identify(line, record)))))
     }
@@ -92,9 +131,7 @@ impl<R: Read> Rows<R> {
         if self.options.number_rows {
             record.id = self.count.to_string();
         } else if record.id.is_empty() {
-            return Err(
-                "the row has no id; --id names its column, or give --number-rows".to_owned()
-            );
+            return Err(format!("the row has no id; {ID_ADVICE}"));
         }
         record.id.insert_str(0, self.options.id_prefix.as_deref().unwrap_or_default());
         ObjectId::parse(&record.id).map_err(|error| error.to_string())?;
@@ -107,13 +144,26 @@ impl<R: Read> Rows<R> {
             self.repeated += 1;
             self.first_repeated.get_or_insert_with(|| (line, quoted(&record.id)));
         }
-        match (&record.spot, record.content_type.as_deref()) {
-            (None, Some(GEOJSON)) => self.shapes += 1,
+        match (&mut record.spot, record.content_type.as_deref()) {
+            (None, Some(GEOJSON)) => self.check_shape(line, &record.value),
             (None, _) => self.unpositioned += 1,
-            (Some(_), _) => {}
+            (Some(spot), _) => spot.at = self.geometry.unwrap_or_default().clamp_rounding(spot.at),
         }
         self.total_line = is_total.then_some(line);
         Ok(record)
+    }
+
+    fn check_shape(&mut self, line: u64, value: &[u8]) {
+        self.shapes += 1;
+        match Area::from_geojson(self.geometry.unwrap_or_default(), value) {
+            Ok(area) => {
+                area.warning().into_iter().for_each(|it| self.doubtful_shapes.add(line, it))
+            }
+            Err(error) if value.windows(8).any(|part| part == br#"Polygon""#) => {
+                self.invalid_shapes.add(line, one_line(&error.to_string()));
+            }
+            Err(_) => {}
+        }
     }
 
     /// What was assumed about the rows so far, or may be unintended.
@@ -121,6 +171,12 @@ impl<R: Read> Rows<R> {
         let mut warnings = Vec::from_iter(self.text.warning());
         if let Reader::Csv(reader) = &self.reader {
             warnings.extend(reader.warnings());
+        } else if self.options.separator.is_some()
+            || self.options.quoting.is_some()
+            || self.options.header.is_some()
+            || !self.options.columns.is_empty()
+        {
+            warnings.push("the input is JSON, so the flags for CSV have no effect".to_owned());
         }
         if let Some((line, id)) = &self.first_repeated {
             let rows = pluralize(self.repeated, "row");
@@ -128,7 +184,22 @@ impl<R: Read> Rows<R> {
                 "{rows} with the id of an earlier one, first {id} on line {line}; the last row wins"
             ));
         }
-        if self.shapes > 0 {
+        if let Some(columns) =
+            self.findings.point_columns.as_ref().filter(|_| self.options.position.is_none())
+        {
+            warnings.push(format!("positions were read from {columns}; --no-position reads none"));
+        }
+        if let Problems(count, Some((line, reason))) = &self.invalid_shapes {
+            let shapes = pluralize(*count, "shape");
+            warnings.push(format!(
+                "{shapes} cannot be used as a geofence, first on line {line}: {reason}"
+            ));
+        }
+        if let Problems(count, Some((line, reason))) = &self.doubtful_shapes {
+            let shapes = pluralize(*count, "shape");
+            warnings.push(format!("{shapes} with a long side, first on line {line}: {reason}; --long-sides adds that member"));
+        }
+        if self.shapes > 0 && !self.options.no_position {
             let features = pluralize(self.shapes, "feature");
             warnings.push(format!(
                 "{features} with a geometry other than Point: it is in the value, and gives no position"

@@ -1,15 +1,26 @@
 //! Files as people save them, and the round trip through each format.
 
+mod tools;
+
 use std::io::{self, Read};
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::{
-    Format, args::ReadOptions, cell::DecimalMark, record::Record, rows::Rows, writer::Writer,
+    Format,
+    args::{ReadOptions, WriteOptions},
+    cell::DecimalMark,
+    record::Record,
+    rows::Rows,
+    writer::Writer,
 };
-use nomad_core::{model::position::Spot, world::Position};
+use nomad_core::{
+    model::position::Spot,
+    world::{Geometry, Position},
+};
 
-const FORMATS: [Format; 3] = [Format::Csv, Format::Geojson, Format::Ndjson];
+const FORMATS: [Format; 5] =
+    [Format::Csv, Format::Geojson, Format::Ndjson, Format::Tsv, Format::Geojsonl];
 const CLEAN: &str =
     "id,lon,lat,name,price\na,1.5,2,\"Café, Zoë\",12.5\nb,3,4.25,\"two\nlines\",7\n";
 const CLEAN_ROWS: [&str; 2] =
@@ -27,7 +38,7 @@ impl Read for Chunks<'_> {
 
 /// Returns each row or error as text, and the warnings.
 fn outcome(from: impl Read, options: &ReadOptions) -> (Vec<String>, String) {
-    let mut rows = match Rows::open(from, options.clone()) {
+    let mut rows = match Rows::open(from, options.clone(), Some(Geometry::Earth)) {
         Ok(rows) => rows,
         Err(error) => return (vec![format!("stop {error}")], String::new()),
     };
@@ -67,14 +78,15 @@ fn check(input: impl AsRef<[u8]>, expected: &[&str]) -> String {
 
 fn export(records: &[Record], format: Format, reformat: bool) -> String {
     let mut bytes = Vec::new();
-    let mut writer = Writer::new(format, reformat, &mut bytes).unwrap();
+    let mut writer =
+        Writer::new(format, WriteOptions { reformat, wkt: reformat }, &mut bytes).unwrap();
     records.iter().for_each(|record| writer.add(record).unwrap());
     assert_eq!(writer.finish().unwrap(), records.len() as u64);
     String::from_utf8(bytes).unwrap()
 }
 
 fn import(text: &str) -> Vec<Record> {
-    let mut rows = Rows::open(text.as_bytes(), ReadOptions::default()).expect(text);
+    let mut rows = Rows::open(text.as_bytes(), ReadOptions::default(), None).expect(text);
     std::iter::from_fn(|| rows.next().expect(text)).map(|(_, row)| row.expect(text)).collect()
 }
 
@@ -156,11 +168,11 @@ fn ambiguous_decimal_commas_are_not_guessed() {
 
 #[test]
 fn bad_rows_have_their_line_with_any_line_end() {
-    let input = "\nid,x,y\n\n\"a\",1,\"2\n\"\nb,NaN,1\n,1,1\nc,1\nd,1,2,3\ne,1,\nf,\"1,1\ng,\"1\",1\nh,,\ni,\"1,2\n";
+    let input = "\nid,x,y\n\n\"a\",1,\"2\n\"\nb,inf,1\n,1,1\nc,1\nd,1,2,3\ne,1,\nf,\"1,1\ng,\"1\",1\nh,,\ni,\"1,2\n";
     for end in ["\n", "\r\n", "\r"] {
         let expected = [
             "a 1,2",
-            "bad line 6: x is \"NaN\"",
+            "bad line 6: x is \"inf\"",
             "bad line 7: the row has no id",
             "bad line 8: the row has 2 cells",
             "bad line 9: the row has 4 cells",
@@ -179,7 +191,6 @@ fn header_faults_stop_before_any_row() {
     check("city,state\nBoise,ID\nReno,NV", &["stop line 1: neither \"city,state\" nor"]);
     check("id,x,lon,y\na,1,2,3", &["stop line 1: \"x\" and \"lon\" have the same meaning"]);
     check("id,lat\na,1", &["stop line 1: the header has only one of the coordinates"]);
-    check("id,v,v\na,1,2", &["stop line 1: two columns are named \"v\""]);
     check("id,nomad:ttl\na,1", &["stop line 1: \"nomad:ttl\" is none of"]);
 }
 
@@ -238,9 +249,13 @@ fn other_geometries_are_stored_whole_and_exported_as_features() {
 
 #[test]
 fn csv_export_gives_members_their_columns() {
-    let records = import("id,x,y,a,b,c\n1,,,=1,,true\n2,,,-1,'2,\n3,1,2,,x,y\n");
-    let expected = "\"id\",\"x\",\"y\",\"a\",\"b\",\"c\"\n1,\"\",\"\",\"'=1\",\"\",\"true\"\n\
-                    2,\"\",\"\",-1,\"'2\",\"\"\n3,1,2,\"\",\"x\",\"y\"\n";
+    let records = import("id,x,y,a,b,c\n1,,,=1,,true\n2,,,-1,'2,\n3,1,2,007,x,y\n");
+    let expected = r#""id","x","y","a","b","c"
+"1",,,"'=1",,"true"
+"2",,,-1,"2",
+"3",1,2,"007","x","y"
+"#;
+    assert_eq!(export(&records, Format::Tsv, false), expected.replace(',', "\t"));
     assert_eq!(export(&records, Format::Csv, false), expected);
     let spaced = [Record { value: br#"{"b": 1, "id": 2}"#.into(), ..records[0].clone() }];
     assert!(export(&spaced, Format::Csv, false).contains("\"nomad:value\""));
@@ -249,10 +264,47 @@ fn csv_export_gives_members_their_columns() {
     }
 }
 
-const PIECES: [&str; 36] = [
-    "a", "id", "x", "Lat", "z", "uuid", "type", "Feature", "geometry", "nomad:", "value", "'",
-    "\"", ",", ";", "\t", "\n", "\r", " ", "=", "-", "+", "@", "0", "1", "1.5", "e", "true",
-    "null", "[", "]", "{}", "\\", "é", "\u{feff}", "\0",
+const PIECES: [&str; 40] = [
+    "_lat",
+    "_lon",
+    "POINT(1 2)",
+    "NaN",
+    "a",
+    "id",
+    "x",
+    "Lat",
+    "z",
+    "uuid",
+    "type",
+    "Feature",
+    "geometry",
+    "nomad:",
+    "value",
+    "'",
+    "\"",
+    ",",
+    ";",
+    "\t",
+    "\n",
+    "\r",
+    " ",
+    "=",
+    "-",
+    "+",
+    "@",
+    "0",
+    "1",
+    "1.5",
+    "e",
+    "true",
+    "null",
+    "[",
+    "]",
+    "{}",
+    "\\",
+    "é",
+    "\u{feff}",
+    "\0",
 ];
 
 fn random_text(random: &mut SmallRng) -> String {
@@ -337,7 +389,8 @@ fn damaged_input_reads_alike_in_any_chunks_and_gives_printable_messages() {
     for seed in 0..300 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let records = [random_record(random), random_record(random)];
-        let mut bytes = export(&records, FORMATS[seed as usize % 3], false).into_bytes();
+        let mut bytes =
+            export(&records, FORMATS[seed as usize % FORMATS.len()], false).into_bytes();
         for _ in 0..3 {
             let at = random.random_range(0..bytes.len());
             bytes[at] = *b"\"\n\r,{}[]\\\x1b\xe9\0".choose(random).unwrap();

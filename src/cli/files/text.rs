@@ -15,8 +15,9 @@ const SIGNATURE_BYTES: usize = 4;
 const FOREIGN_RUN_BYTES: usize = 4;
 
 /// Files that are taken for text by accident, and what to do with them.
-const SIGNATURES: [(&[u8], &str); 4] = [
-    (b"\x1f\x8b", "the input is compressed with gzip; pipe it through zcat"),
+const SIGNATURES: [(&[u8], &str); 5] = [
+    (b"\x28\xb5\x2f\xfd", "the input is compressed with Zstandard; pipe it through zstdcat"),
+    (b"\xfd7zX", "the input is compressed with xz; pipe it through xzcat"),
     (b"PK\x03\x04", "the input is a workbook or a zip archive; save the sheet as CSV"),
     (b"\xd0\xcf\x11\xe0", "the input is an Excel workbook; save the sheet as CSV"),
     (b"\xff\xfe\0\0", "the input is encoded as UTF-32; save it as UTF-8"),

@@ -2,7 +2,9 @@
 
 use std::io::{BufWriter, Write};
 
-use super::{FileError, Format, csv_writer::CsvWriter, json_writer, record::Record};
+use super::{
+    FileError, Format, args::WriteOptions, csv_writer::CsvWriter, json_writer, record::Record,
+};
 use crate::error::CliError;
 
 const COLLECTION_START: &str = r#"{"type":"FeatureCollection","features":["#;
@@ -17,9 +19,13 @@ pub(super) struct Writer<W: Write> {
 }
 
 impl<W: Write> Writer<W> {
-    pub fn new(format: Format, reformat: bool, into: W) -> Result<Self, FileError> {
-        let table = (format == Format::Csv).then(|| CsvWriter::new(reformat)).transpose()?;
-        Ok(Self { into: BufWriter::new(into), table, format, reformat, count: 0 })
+    pub fn new(format: Format, options: WriteOptions, into: W) -> Result<Self, FileError> {
+        let table = match format {
+            Format::Csv => Some(CsvWriter::new(b',', options)?),
+            Format::Tsv => Some(CsvWriter::new(b'\t', options)?),
+            Format::Geojson | Format::Ndjson | Format::Geojsonl => None,
+        };
+        Ok(Self { into: BufWriter::new(into), table, format, reformat: options.reformat, count: 0 })
     }
 
     pub fn add(&mut self, record: &Record) -> Result<(), CliError> {
@@ -28,6 +34,9 @@ impl<W: Write> Writer<W> {
             None if self.format == Format::Geojson => {
                 let before = if self.count == 0 { COLLECTION_START } else { "," };
                 write!(self.into, "{before}\n{}", json_writer::feature(record, self.reformat))?;
+            }
+            None if self.format == Format::Geojsonl => {
+                writeln!(self.into, "{}", json_writer::feature(record, self.reformat))?;
             }
             None => writeln!(self.into, "{}", json_writer::line(record, self.reformat))?,
         }

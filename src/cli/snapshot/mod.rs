@@ -25,17 +25,29 @@ use super::{
     output::{self, FileMark},
     progress::Progress,
     status::{self, StatusPage},
+    world::WorldJson,
 };
 use nomad_client::transport::Retry;
-use nomad_core::model::object::Version;
+use nomad_core::{
+    access::{Access, Grant},
+    model::object::Version,
+};
 
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;
+/// The first byte of gzip data, which starts no text.
+pub(super) const GZIP_MAGIC: u8 = 0x1f;
 /// Number of objects that are read concurrently.
 pub(super) const READS_MAX: usize = 16;
 /// The time for which a request to a temporarily unavailable node is repeated, and the delay.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub(super) const RETRY: Retry = Retry {
+    delay: RETRY_DELAY,
+    within: RETRY_TIMEOUT,
+    attempts_max: usize::MAX,
+    without_response: false,
+};
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 
@@ -49,6 +61,12 @@ enum SnapshotLine {
         /// The group that `--group` named, or else that of the node.
         group: Option<String>,
         at: u64,
+        /// Release 28ebe2e5 neither writes nor reads this and the next.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        world: Option<WorldJson>,
+        /// The subject whose grants may have hidden objects or positions.
+        #[serde(default, rename = "limitedTo", skip_serializing_if = "Option::is_none")]
+        limited_to: Option<String>,
     },
     Object(SavedObject),
     /// The trailer.
@@ -112,7 +130,10 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     };
     // Nothing is written if a group is missing from the start.
     let mut page = list(None).await?;
-    write(&SnapshotLine::Snapshot { format: FORMAT, group: only.map(Into::into).or(group), at })?;
+    let (world, limited_to) = (WorldJson::fetch(client).await?, limited_subject(client).await?);
+    limited_to.iter().for_each(|subject| warn_of_limit(subject));
+    let group = only.map(Into::into).or(group);
+    write(&SnapshotLine::Snapshot { format: FORMAT, group, at, world: Some(world), limited_to })?;
     let (mut objects, mut progress) = (0, Progress::new("saved", None));
     loop {
         let ObjectsPage { items, next, .. } = page;
@@ -131,6 +152,30 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
         }
         page = list(next).await?;
     }
+}
+
+/// Returns the client's subject if it may not see every object and position.
+pub(super) async fn limited_subject(client: &ApiClient) -> Result<Option<String>, CliError> {
+    #[derive(Deserialize)]
+    struct Identity {
+        subject: Option<String>,
+        grants: Vec<String>,
+    }
+    let request = || CliRequest::get("/nomad/v1/whoami", "get the grants");
+    let Identity { subject, grants } = match send_with_retry(client, request).await {
+        // A node without this path has no security.
+        Err(error) if error.is_not_found() => return Ok(None),
+        response => response?.json()?,
+    };
+    let grants: Vec<Grant> = grants.iter().filter_map(|grant| grant.parse().ok()).collect();
+    Ok(subject.filter(|it| !Access::new(it, &grants).is_ok_and(|access| access.sees_everything())))
+}
+
+pub(super) fn warn_of_limit(subject: &str) {
+    print_status(&format!(
+        "warning: this has only what the subject {subject:?} may see; all objects need the grant \
+         read:* without within"
+    ));
 }
 
 fn write(line: &SnapshotLine) -> Result<(), CliError> {
@@ -207,9 +252,7 @@ pub(super) async fn send_with_retry(
     client: &ApiClient,
     make_request: impl FnOnce() -> CliRequest,
 ) -> Result<CliResponse, CliError> {
-    let (delay, within) = (RETRY_DELAY, RETRY_TIMEOUT);
-    let retry = Retry { delay, within, attempts_max: usize::MAX, without_response: false };
-    client.send_with_retry(make_request(), retry, |error| error).await
+    client.send_with_retry(make_request(), RETRY, |error| error).await
 }
 
 #[cfg(test)]

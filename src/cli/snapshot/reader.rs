@@ -4,16 +4,19 @@ use std::io::{self, BufRead, BufReader, Read as _};
 
 use flate2::bufread::MultiGzDecoder;
 
-use super::{FORMAT, SavedObject, SnapshotLine};
-use crate::error::CliError;
+use super::{FORMAT, GZIP_MAGIC, SavedObject, SnapshotLine};
+use crate::{error::CliError, world::WorldJson};
 use nomad_core::model::byte_order_mark;
 
 /// Maximum line length: the largest object in base64, plus its metadata.
 const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
-/// The first byte of gzip data, which starts no JSON text.
-const GZIP_MAGIC: u8 = 0x1f;
 
 pub(super) enum SnapshotItem {
+    /// The header of one snapshot.
+    Start {
+        world: Option<WorldJson>,
+        limited_to: Option<String>,
+    },
     Object(SavedObject),
     /// The end of one snapshot.
     End,
@@ -42,28 +45,27 @@ impl<'a> SnapshotReader<'a> {
 
     /// Returns the next item; `None` at the end of the input.
     pub fn next(&mut self) -> Result<Option<SnapshotItem>, CliError> {
-        let reason = loop {
-            match (self.read()?, self.objects) {
-                (None, None) if self.has_snapshot => return Ok(None),
-                (None, _) => break "it is truncated: the last line is missing".to_owned(),
-                (Some(SnapshotLine::Snapshot { format: FORMAT, .. }), None) => {
-                    (self.objects, self.has_snapshot) = (Some(0), true);
-                }
-                (Some(SnapshotLine::Snapshot { format, .. }), None) => {
-                    break format!("its format is {format}, this version reads {FORMAT}");
-                }
-                (Some(_), None) => break "the header line is missing".to_owned(),
-                (Some(SnapshotLine::Object(object)), Some(count)) => {
-                    self.objects = Some(count + 1);
-                    return Ok(Some(SnapshotItem::Object(object)));
-                }
-                (Some(SnapshotLine::End { objects }), Some(count)) if objects == count => {
-                    self.objects = None;
-                    return Ok(Some(SnapshotItem::End));
-                }
-                (Some(_), Some(count)) => {
-                    break format!("after {count} objects there should be more");
-                }
+        let reason = match (self.read()?, self.objects) {
+            (None, None) if self.has_snapshot => return Ok(None),
+            (None, _) => "it is truncated: the last line is missing".to_owned(),
+            (Some(SnapshotLine::Snapshot { format: FORMAT, world, limited_to, .. }), None) => {
+                (self.objects, self.has_snapshot) = (Some(0), true);
+                return Ok(Some(SnapshotItem::Start { world, limited_to }));
+            }
+            (Some(SnapshotLine::Snapshot { format, .. }), None) => {
+                format!("its format is {format}, this version reads {FORMAT}")
+            }
+            (Some(_), None) => "the header line is missing".to_owned(),
+            (Some(SnapshotLine::Object(object)), Some(count)) => {
+                self.objects = Some(count + 1);
+                return Ok(Some(SnapshotItem::Object(object)));
+            }
+            (Some(SnapshotLine::End { objects }), Some(count)) if objects == count => {
+                self.objects = None;
+                return Ok(Some(SnapshotItem::End));
+            }
+            (Some(_), Some(count)) => {
+                format!("after {count} objects there should be more")
             }
         };
         Err(self.refuse(reason))

@@ -11,15 +11,17 @@ use tokio::sync::mpsc;
 use super::{
     EXPIRES, SavedObject,
     reader::{SnapshotItem, SnapshotReader},
-    send_with_retry,
+    send_with_retry, warn_of_limit,
 };
 use crate::{
+    args::RestoreArgs,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     format::print_status,
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     progress::Progress,
     status::{self, StatusPage},
+    world::WorldJson,
 };
 
 /// Number of objects that are restored concurrently. Each waits for disks and for other groups.
@@ -60,11 +62,10 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Restores the objects on standard input. Existing objects are left unchanged, so of several
-/// snapshots that have an id, the first wins. After a failure, the writes in flight are completed and
-/// counted.
-pub(crate) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
-    let mut input = read_input()?;
+/// Restores the objects on standard input. Each snapshot is finished before the next begins. After a
+/// failure, the writes in flight are completed and counted.
+pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Vec<u8>, CliError> {
+    let (mut input, prefix) = (read_input()?, args.prefix.as_deref().unwrap_or_default());
     let (mut counts, mut progress) = (Counts::default(), Progress::new("restored", None));
     let (mut writes, mut size_bytes) = (FuturesUnordered::new(), 0);
     let (mut is_draining, mut result) = (false, None);
@@ -74,10 +75,16 @@ pub(crate) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
         tokio::select! {
             item = input.recv(), if result.is_none() && !is_draining && has_capacity => {
                 match item.unwrap_or_else(|| Err(reader_stopped())) {
+                    Ok(Some(SnapshotItem::Start { world, limited_to })) => {
+                        limited_to.iter().for_each(|subject| warn_of_limit(subject));
+                        let world = world.filter(|_| !args.ignore_world);
+                        result = check_world(client, world).await.err().map(Err);
+                    }
+                    Ok(Some(SnapshotItem::Object(object))) if !object.id.starts_with(prefix) => {}
                     Ok(Some(SnapshotItem::Object(object))) => {
                         let object_bytes = object.value.len();
                         size_bytes += object_bytes;
-                        let write = restore_object(client, object);
+                        let write = restore_object(client, object, args.overwrite);
                         writes.push(async move { (object_bytes, write.await) });
                     }
                     Ok(Some(SnapshotItem::End)) => is_draining = true,
@@ -100,6 +107,18 @@ pub(crate) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
         return Err(error);
     }
     Ok(format!("{counts}\n").into_bytes())
+}
+
+/// Checks that every position of a snapshot's world is valid here, and means the same.
+async fn check_world(client: &ApiClient, saved: Option<WorldJson>) -> Result<(), CliError> {
+    let Some(saved) = saved else { return Ok(()) };
+    let own = WorldJson::fetch(client).await?;
+    let (from, into) = (saved.to_world(), own.to_world());
+    let fits = from.bounds().corners().into_iter().all(|corner| into.bounds().contains(corner));
+    if from.geometry == into.geometry && fits {
+        return Ok(());
+    }
+    Err(CliError::OtherWorld { saved: saved.to_string(), own: own.to_string() })
 }
 
 /// Parses standard input on a thread of its own, which an open pipe may block until the exit.
@@ -126,6 +145,7 @@ fn reader_stopped() -> CliError {
 async fn restore_object(
     client: &ApiClient,
     object: SavedObject,
+    overwrites: bool,
 ) -> Result<RestoreOutcome, CliError> {
     let unreadable = |what: &str| CliError::InvalidRequest {
         what: "an object of the snapshot",
@@ -143,12 +163,16 @@ async fn restore_object(
         .map(|(name, text)| HeaderValue::from_str(text).map(|text| (name, text)))
         .collect();
     let position_headers = position_headers.map_err(|error| unreadable(&error.to_string()))?;
-    let request = || {
-        let path = format!("/nomad/v1/objects/{}", encode(&object.id));
-        let mut request = CliRequest::new(Method::PUT, path, format!("restore {:?}", object.id))
-            .body(value.clone())
+    let safe = |method, suffix: &str| {
+        let path = format!("/nomad/v1/objects/{}{suffix}", encode(&object.id));
+        CliRequest::new(method, path, format!("restore {:?}", object.id))
             .header(MODE, HeaderValue::from_static("safe"))
-            .header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+    };
+    let request = || {
+        let mut request = safe(Method::PUT, "").body(value.clone());
+        if !overwrites {
+            request = request.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        }
         if let Some(kind) = &kind {
             request = request.header(header::CONTENT_TYPE, kind.clone());
         }
@@ -163,6 +187,13 @@ async fn restore_object(
         request
     };
     match send_with_retry(client, request).await {
+        // A write without a position leaves the present one.
+        Ok(_) if overwrites && object.position.is_none() => {
+            match send_with_retry(client, || safe(Method::DELETE, "/position")).await {
+                Err(error) if !error.is_not_found() => Err(error),
+                _ => Ok(RestoreOutcome::Restored),
+            }
+        }
         Ok(_) => Ok(RestoreOutcome::Restored),
         Err(CliError::Refused { refused, .. })
             if refused.status == StatusCode::PRECONDITION_FAILED =>

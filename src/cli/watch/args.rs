@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 
 use crate::{
-    area_file::{post_geojson, read_polygon},
+    area_file::{LongSides, post_geojson, read_polygon},
     args::{ConnectionArgs, Output, duration},
     client::CliRequest,
     error::CliError,
@@ -43,6 +43,9 @@ pub(crate) struct WatchArgs {
     /// The objects in the polygons of a GeoJSON file
     #[arg(long, value_name = "FILE", group = "selector", help_heading = SELECTION)]
     geojson: Option<PathBuf>,
+    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees [default: across]
+    #[arg(long, value_enum, requires = "geojson", help_heading = SELECTION)]
+    long_sides: Option<LongSides>,
     /// The objects in the GeoJSON shape that is this object's value, whenever that changes
     #[arg(long, value_name = "ID", group = "selector", value_parser = NonEmptyStringValueParser::new(), help_heading = SELECTION)]
     geofence: Option<String>,
@@ -67,7 +70,7 @@ pub(crate) struct WatchArgs {
     versions: bool,
     /// Leave out the objects that match at the start
     #[arg(long, help_heading = EVENTS)]
-    no_snapshot: bool,
+    pub no_snapshot: bool,
     /// Only these kinds of object events: put, move, delete, expire, enter, exit, inside
     #[arg(long, value_name = "KIND,..", help_heading = EVENTS)]
     kinds: Option<String>,
@@ -113,7 +116,7 @@ impl WatchArgs {
                 let corners = numbers.collect::<Vec<_>>().join(",");
                 CliRequest::get(format!("{PATH}?polygon={corners}"), "watch")
             }
-            (None, Some(file)) => post_geojson(PATH, "watch", file)?,
+            (None, Some(file)) => post_geojson(PATH, "watch", file, self.long_sides)?,
             (None, None) => CliRequest::get(PATH, "watch"),
         };
         let number = |number: Option<f64>| number.map(|number| number.to_string());
@@ -129,7 +132,6 @@ impl WatchArgs {
             ("maxZ", number(self.max_z)),
             ("value", self.value.then(|| "true".to_owned())),
             ("versions", self.versions.then(|| "true".to_owned())),
-            ("snapshot", self.no_snapshot.then(|| "false".to_owned())),
             ("kinds", self.kinds.clone()),
             ("maxHz", number(self.max_hz)),
             ("rings", self.rings.clone()),

@@ -1,12 +1,12 @@
 //! An event as the node sends it, and its text form.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Deserialize;
 
 use crate::{
-    format::{one_line, pluralize},
-    nearby::FoundPoint,
+    format::one_line,
+    nearby::{FoundPoint, distance_text, value_text},
 };
+use nomad_core::world::Geometry;
 
 /// The kind stays text, so that the kinds of a newer node are shown too.
 #[derive(Debug, Default, Deserialize)]
@@ -33,12 +33,12 @@ struct EventObject {
 
 impl Event {
     /// Formats the event as one line, without control characters.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn line(&self, geometry: Geometry) -> String {
         let parts = [
             Some(format!("{:<6}", self.kind)),
             self.id.clone(),
             self.object.position.as_ref().map(ToString::to_string),
-            self.distance.map(|distance| format!("{distance} away")),
+            self.distance.map(|distance| distance_text(distance, geometry)),
             self.cause.clone(),
             self.object.value.as_deref().map(value_text),
             self.value_omitted.then(|| "(a large value; nomad get prints it)".to_owned()),
@@ -48,23 +48,15 @@ impl Event {
     }
 }
 
-/// Quotes and escapes a value that is text, and gives the size of any other.
-fn value_text(base64: &str) -> String {
-    let bytes = STANDARD.decode(base64).unwrap_or_default();
-    match str::from_utf8(&bytes) {
-        Ok(text) => format!("{text:?}"),
-        Err(_) => format!("({})", pluralize(bytes.len() as u64, "byte")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
     use serde_json::{Value, json};
 
     use super::*;
 
     fn line(event: Value) -> String {
-        serde_json::from_value::<Event>(event).unwrap().line()
+        serde_json::from_value::<Event>(event).unwrap().line(Geometry::Plane)
     }
 
     #[test]

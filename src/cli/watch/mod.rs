@@ -16,6 +16,7 @@ use super::{
     error::CliError,
     find_client,
     format::{one_line, print_status},
+    nearby::geometry_of,
     output, runtime,
     signals::Signals,
 };
@@ -87,8 +88,13 @@ impl Watch<'_> {
     async fn stream(&mut self) -> Result<(), CliError> {
         // The node is looked up each time, because a restart may change its port.
         let client = find_client(&self.args.connection)?;
-        let request = self.request.clone().query([("token", self.transcript.token.clone())]);
+        let token = self.transcript.token.clone();
+        // Without a token, a reconnection is a gap, which needs its snapshot.
+        let omits_snapshot = self.args.no_snapshot && (token.is_some() || !self.has_started);
+        let snapshot = omits_snapshot.then(|| false.to_string());
+        let request = self.request.clone().query([("token", token), ("snapshot", snapshot)]);
         let mut stream = client.open_event_stream(request).await?;
+        self.transcript.geometry = geometry_of(stream.headers());
         if self.has_started {
             self.transcript.reconnect().map_err(|error| client.unexpected(error))?;
         }

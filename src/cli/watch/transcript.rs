@@ -3,7 +3,11 @@
 //! Invariant: a reader that applies the lines needs no knowledge of the reconnections.
 
 use super::{args::WatchArgs, event::Event};
-use crate::args::Output;
+use crate::{
+    args::Output,
+    format::{one_line, print_status},
+};
+use nomad_core::world::Geometry;
 
 const GAP: &str = r#"{"kind":"gap"}"#;
 const RECOVERED: &str = r#"{"kind":"recovered"}"#;
@@ -15,6 +19,7 @@ pub(super) struct Transcript {
     /// The number of object events until the end, with `--count`.
     remaining: Option<u64>,
     until_snapshot: bool,
+    pub geometry: Geometry,
     /// The last bookmark that is still valid.
     pub token: Option<String>,
     /// The lines that have not been written yet.
@@ -61,6 +66,10 @@ impl Transcript {
             "bookmark" => {
                 self.token.clone_from(&event.token);
                 self.is_established = true;
+                event
+                    .message
+                    .iter()
+                    .for_each(|it| print_status(&format!("warning: {}", one_line(it))));
                 // The first bookmark follows the snapshot.
                 self.is_complete = self.until_snapshot;
             }
@@ -78,7 +87,7 @@ impl Transcript {
         match self.output {
             Output::Json => self.lines.extend([json, "\n"]),
             Output::Text if event.kind == "bookmark" => {}
-            Output::Text => self.lines.extend([event.line().as_str(), "\n"]),
+            Output::Text => self.lines.extend([event.line(self.geometry).as_str(), "\n"]),
         }
         Ok(())
     }

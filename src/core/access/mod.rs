@@ -17,13 +17,17 @@ pub use self::{
     id_set::{IdRange, IdSet},
 };
 use crate::{
-    model::object::ObjectId,
+    model::{object::ObjectId, truncate::truncate},
     watch::{Selector, WatchSpec},
 };
 
 pub const SUBJECT_BYTES_MAX: usize = 256;
 /// Maximum number of a subject's grants, including those of its roles.
 pub const GRANTS_MAX: usize = 64;
+
+/// Maximum number of unknown roles that are named, and of the characters of each.
+const UNKNOWN_ROLES_MAX: usize = 8;
+const ROLE_CHARS_MAX: usize = 64;
 
 /// A request that its caller's grants do not allow.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -50,6 +54,7 @@ pub struct Access {
     has_metrics: bool,
     bound: Option<ViewBound>,
     rate: Option<Rate>,
+    unknown_roles: Vec<String>,
 }
 
 /// Validates a subject or a node's name.
@@ -77,6 +82,7 @@ impl Access {
             has_metrics: false,
             bound: None,
             rate: None,
+            unknown_roles: Vec::new(),
         };
         for (count, grant) in grants.into_iter().enumerate() {
             if count == GRANTS_MAX {
@@ -93,11 +99,27 @@ impl Access {
         Ok(access)
     }
 
+    /// Records the subject's roles that the node does not know, which each denial then names.
+    #[must_use]
+    pub fn with_unknown_roles(self, names: &[&str]) -> Self {
+        let names = names.iter().take(UNKNOWN_ROLES_MAX);
+        let unknown_roles = names.map(|name| truncate(name, ROLE_CHARS_MAX).to_string()).collect();
+        Self { unknown_roles, ..self }
+    }
+
+    pub fn unknown_roles(&self) -> &[String] {
+        &self.unknown_roles
+    }
+
     fn add(&mut self, grant: &Grant) -> Result<(), GrantError> {
         let invalid = |reason: &str| GrantError::new("grant", &grant.to_string(), reason);
         let resolve = |pattern: &Pattern| {
             pattern.resolve(&self.subject).ok_or_else(|| {
-                invalid("has a separator after {sub} that the subject contains too; use another")
+                invalid(&format!(
+                    "has a separator after {{sub}} that the subject {:?} contains too; use another \
+                     separator, or another claim as security.tokens.subjectClaim",
+                    self.subject
+                ))
             })
         };
         match grant {
@@ -251,7 +273,10 @@ impl Access {
         self.deny(format!("sees only what is within {radius} of {centre}{advice}"))
     }
 
-    fn deny(&self, reason: String) -> Denied {
+    fn deny(&self, mut reason: String) -> Denied {
+        if !self.unknown_roles.is_empty() {
+            reason += &format!("; its roles {:?} are not in security.roles", self.unknown_roles);
+        }
         Denied { subject: Arc::clone(&self.subject), reason }
     }
 }

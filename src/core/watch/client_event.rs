@@ -113,6 +113,8 @@ pub enum WatchEvent {
     Degraded { missing: Vec<String> },
     /// The watch is complete again.
     Recovered,
+    /// The area may be another than was meant. A bookmark follows at once.
+    Warning(String),
     /// The watch has ended.
     Failed(WatchError),
 }

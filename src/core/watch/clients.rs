@@ -65,6 +65,8 @@ pub(super) struct Watch {
     pub needs_bookmark: bool,
     pub bookmarked_at: MonotonicUs,
     pub has_events: bool,
+    /// The warning about the area at the last bookmark.
+    pub warning: Option<String>,
     pub resumption: Option<Resumption>,
 }
 
@@ -150,7 +152,7 @@ impl Watcher {
         let not_before = resume.as_ref().map(|_| self.out.last_ticket.issue()).unwrap_or_default();
         let mut watch = Watch {
             connection,
-            view: ClientView::new(number, spec, not_before),
+            view: ClientView::new(number, spec, not_before, self.options.tick_us),
             is_verifying: resume.is_some(),
             phase: Phase::Synchronising,
             centre_scope: None,
@@ -167,6 +169,7 @@ impl Watcher {
             needs_bookmark: false,
             bookmarked_at: now,
             has_events: false,
+            warning: None,
             resumption: resume.map(Resumption::new),
         };
         if !is_mobile {
@@ -271,6 +274,8 @@ impl Watcher {
         watch.deferred.clear();
         (watch.phase, watch.has_gap, watch.resumption) = (Phase::Synchronising, true, None);
         watch.token = watch.blank_token();
+        // The client drops the objects that the next snapshot lacks.
+        watch.view.spec.with_snapshot = true;
         self.stats.gaps += 1;
     }
 

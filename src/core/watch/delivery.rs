@@ -11,7 +11,7 @@ use super::{
     objects::{FollowedObject, Slot, Waiter},
     view::{Batch, Comparison, Reporting},
 };
-use crate::{home::GroupName, state_machine::Now};
+use crate::{home::GroupName, state_machine::Now, world::Area};
 
 /// The name in a `degraded` event while the node cannot tell which groups there are.
 const NETWORK: &str = "network";
@@ -154,6 +154,12 @@ impl Watcher {
         }
         watch.has_events |= batch.events.len() > len;
         if watch.phase == Phase::Following && std::mem::take(&mut watch.needs_bookmark) {
+            let warning = watch.view.area.as_ref().and_then(Area::warning);
+            if std::mem::replace(&mut watch.warning, warning) != watch.warning {
+                batch
+                    .events
+                    .extend(watch.warning.clone().map(|it| (number, WatchEvent::Warning(it))));
+            }
             batch.events.push((number, WatchEvent::Bookmark(self.bookmark(watch))));
             (watch.bookmarked_at, watch.has_events) = (now.monotonic, false);
         }

@@ -51,7 +51,7 @@ pub(super) struct FollowedObject {
     pub verified: Ticket,
     /// The scopes that contain it, sorted.
     pub scopes: Vec<ScopeId>,
-    /// The number of watches that have it.
+    /// The number of watches that have it, plus those for which it waits out a dwell time.
     pub watches: usize,
     pub read: ReadState,
     /// The scopes that count it as unreadable.

@@ -78,7 +78,8 @@ pub struct WatchSpec {
     pub heights: (Option<f64>, Option<f64>),
     /// Whether events include values.
     pub with_values: bool,
-    /// Whether the objects that match at the start are reported. On by default.
+    /// Whether the objects that match at the start are reported. On by default. After a gap they
+    /// always are.
     pub with_snapshot: bool,
     /// The bookmark of an earlier watch with the same selector and filters, to continue from.
     pub resume: Option<ResumeToken>,
@@ -156,6 +157,12 @@ impl WatchSpec {
             text += &format!(" {:?} {:?}", access.ids(Verb::Read), access.bound());
         }
         xxh3_64(text.as_bytes())
+    }
+
+    /// Returns a token from which this watch continues with a gap.
+    #[doc(hidden)]
+    pub fn gap_token(&self) -> ResumeToken {
+        ResumeToken { fingerprint: self.fingerprint(false), point: None }
     }
 
     pub(super) fn may_read(&self, id: &ObjectId) -> bool {

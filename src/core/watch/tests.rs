@@ -1,6 +1,8 @@
 //! The watcher on one node with its own feed, and a store that responds at once. Faults are left to
 //! the simulation.
 
+mod options;
+
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
@@ -293,9 +295,51 @@ fn around_follows_its_centre_and_leaves_it_out() {
     h.put("me", 10.0);
     assert_eq!(h.wait(200), ["enter near 12"]);
     h.move_to("me", 78.0);
-    assert_eq!(h.wait(200), ["exit near Area", "enter far 80"]);
+    assert_eq!(h.wait(300), ["enter far 80", "exit near Area"]);
     h.delete("me");
-    assert_eq!(h.wait(200), ["exit far Area"]);
+    assert_eq!(h.wait(300), ["exit far Area"]);
+}
+
+#[test]
+fn objects_that_move_together_neither_exit_nor_enter() {
+    let moves = [[("me", 32.0), ("near", 34.0)], [("near", 56.0), ("me", 54.0)]];
+    let mut h = Harness::new();
+    h.put("me", 10.0);
+    h.put("near", 12.0);
+    h.put("ahead", 59.5);
+    h.start(WatchSpec::new(Selector::Around { id: "me".parse().unwrap(), radius: 5.0 }));
+    for [(first, first_x), (second, second_x)] in moves {
+        h.move_to(first, first_x);
+        assert_eq!(h.wait(120), NONE);
+        h.move_to(second, second_x);
+        assert_eq!(h.wait(1_000), [format!("move near {}", first_x.max(second_x))]);
+    }
+    h.move_to("me", 55.0);
+    assert_eq!(h.wait(20), NONE);
+    h.move_to("ahead", 60.5);
+    assert_eq!(h.wait(1_000), NONE);
+}
+
+#[test]
+fn each_short_visit_is_silent() {
+    let mut h = Harness::new();
+    h.start(WatchSpec { dwell: Duration::from_secs(3), ..WatchSpec::new(circle(10.0, 5.0)) });
+    for id in ["a", "a", "b"] {
+        h.put(id, 10.0);
+        assert_eq!(h.wait(300), NONE);
+        h.move_to(id, 80.0);
+        assert_eq!(h.wait(4_000), NONE);
+    }
+    assert_eq!((h.watcher.stats().objects, h.watcher.memberships), (0, 0));
+}
+
+#[test]
+fn gap_has_a_snapshot_although_the_watch_began_without() {
+    let spec = WatchSpec { with_snapshot: false, ..WatchSpec::new(circle(10.0, 5.0)) };
+    let mut h = Harness::new();
+    h.put("a", 10.0);
+    let events = h.start(WatchSpec { resume: Some(spec.gap_token()), ..spec });
+    assert_eq!(events, ["Gap", "enter a 10", "SnapshotEnd"]);
 }
 
 #[test]
@@ -506,7 +550,7 @@ fn bound_hides_the_positions_outside_it() {
     assert!(matches!(widened, Err(WatchError::Denied(_))), "{widened:?}");
     assert_eq!(h.wait(200), ["SnapshotEnd"]);
     h.move_to("far", 12.0);
-    assert_eq!(h.wait(100), ["enter far 12"]);
+    assert_eq!(h.wait(150), ["enter far 12"]);
 }
 
 #[test]

@@ -27,6 +27,11 @@ const OBJECT_BYTES: usize = 160;
 /// Charged for an object that is not reported, to limit the work in one tick.
 const SILENT_BYTES: usize = 4;
 
+/// The ticks for which a watch around an object delays an `enter` and an `exit`. Objects that move
+/// together are reported one by one, and the first report alone would separate them.
+const AROUND_ENTER_TICKS: u64 = 1;
+const AROUND_EXIT_TICKS: u64 = 4;
+
 /// The events for one connection in one tick.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
@@ -74,8 +79,10 @@ pub(super) struct ClientView {
     /// The scopes that contain its objects, sorted.
     pub scopes: Vec<ScopeId>,
     sent: FxHashMap<Slot, Sent>,
-    /// The objects that wait out the dwell time, and since when.
+    /// The objects that wait out the dwell time, and since when. Like an entry of `sent`, each counts in
+    /// [`FollowedObject::watches`], so that its slot is not reused.
     crossing: FxHashMap<Slot, MonotonicUs>,
+    tick_us: u64,
     /// An object is first shown only after a read that started later than this, so that a client
     /// which comes from another node gets nothing older than it has.
     pub not_before: Ticket,
@@ -84,7 +91,7 @@ pub(super) struct ClientView {
 }
 
 impl ClientView {
-    pub fn new(number: u32, spec: WatchSpec, not_before: Ticket) -> Self {
+    pub fn new(number: u32, spec: WatchSpec, not_before: Ticket, tick_us: u64) -> Self {
         let (scopes, sent, crossing) = Default::default();
         Self {
             number,
@@ -94,6 +101,7 @@ impl ClientView {
             scopes,
             sent,
             crossing,
+            tick_us,
             not_before,
             confirmed: None,
         }
@@ -113,11 +121,11 @@ impl ClientView {
         self.members().chain(self.crossing.keys().copied())
     }
 
-    /// Forgets all objects, and returns those that the client had.
+    /// Forgets all objects, and returns each as often as it counts in [`FollowedObject::watches`].
     pub fn clear(&mut self) -> Vec<Slot> {
-        self.crossing.clear();
-        self.confirmed = None;
-        self.sent.drain().map(|(slot, _)| slot).collect()
+        let slots = self.tracked().collect();
+        (self.sent, self.crossing, self.confirmed) = Default::default();
+        slots
     }
 
     /// Has an object's state sent, whatever the client is assumed to have.
@@ -188,7 +196,8 @@ impl ClientView {
         }
         let is_crossing = matches != sent.is_some();
         let may_dwell = is_crossing && reporting == Reporting::Changes && object.shown.is_some();
-        if self.is_dwelling(now, slot, may_dwell) {
+        let dwell_us = if may_dwell { self.dwell_us(matches) } else { 0 };
+        if self.is_dwelling(now, (slot, &mut object.watches), dwell_us) {
             return Comparison::Deferred;
         }
         match (shown, known) {
@@ -221,16 +230,33 @@ impl ClientView {
         Comparison::Done
     }
 
-    /// Returns whether an object that is crossing the border has not stayed long enough.
-    fn is_dwelling(&mut self, now: MonotonicUs, slot: Slot, is_crossing: bool) -> bool {
-        let dwell_us = self.spec.dwell.as_micros() as u64;
-        if dwell_us == 0 {
-            return false;
+    /// Returns how long an object must stay on the other side of the border.
+    fn dwell_us(&self, is_entering: bool) -> u64 {
+        let ticks = match self.spec.selector {
+            Selector::Around { .. } if is_entering => AROUND_ENTER_TICKS,
+            Selector::Around { .. } => AROUND_EXIT_TICKS,
+            _ => 0,
+        };
+        (self.spec.dwell.as_micros() as u64).max(ticks * self.tick_us)
+    }
+
+    /// Returns whether an object has been on the other side for less than `dwell_us`.
+    fn is_dwelling(
+        &mut self,
+        now: MonotonicUs,
+        (slot, watches): (Slot, &mut usize),
+        dwell_us: u64,
+    ) -> bool {
+        if dwell_us > 0 {
+            let since = self.crossing.entry(slot).or_insert_with(|| {
+                *watches += 1;
+                now
+            });
+            if now.since(*since) < dwell_us {
+                return true;
+            }
         }
-        if is_crossing && now.since(*self.crossing.entry(slot).or_insert(now)) < dwell_us {
-            return true;
-        }
-        self.crossing.remove(&slot);
+        *watches -= usize::from(self.crossing.remove(&slot).is_some());
         false
     }
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    Bounds, Circle, Geometry, Position, PositionError, Shape, World, geojson,
+    Bounds, Circle, Geometry, Position, PositionError, Shape, World,
+    geojson::{self, LongSides},
     polygons::{self, Polygons, Rings, VERTICES_MAX},
     simple_polygon::{CORNERS_MAX, distinct_corners, encloses, polygons_intersect},
 };
@@ -150,13 +151,16 @@ impl Area {
         Self::with_geometry(Geometry::Plane, shape)
     }
 
-    /// Validates a shape. On Earth, boxes and polygons may cross the antimeridian.
+    /// Validates a shape. On Earth, boxes and polygons may cross the antimeridian, and the longitudes
+    /// of a box wrap around.
     ///
     /// # Errors
     /// As for [`new`](Self::new).
     pub fn with_geometry(geometry: Geometry, shape: Shape) -> Result<Self, AreaError> {
         let (shape, bounds) = match shape {
-            Shape::Box(given @ Bounds { min, mut max }) => {
+            Shape::Box(given) => {
+                let given = if geometry == Geometry::Earth { wrapped(given) } else { given };
+                let Bounds { min, mut max } = given;
                 check(geometry, [min, max])?;
                 if geometry == Geometry::Earth && min.x > max.x {
                     max.x = (max.x + 360.0).next_up();
@@ -178,7 +182,8 @@ impl Area {
                 if let Some(continuous) = polygons::continuous_corners(&corners) {
                     distinct_corners(&continuous)?;
                 }
-                let area = Self::from_polygons(geometry, vec![vec![corners.clone()]])?;
+                let doubtful_side = polygons::crossing_side(&corners);
+                let area = Self::indexed(geometry, [vec![corners.clone()]].into(), doubtful_side)?;
                 return Ok(Self { shape: Shape::Polygon(corners), ..area });
             }
             Shape::Polygon(corners) => {
@@ -201,27 +206,54 @@ impl Area {
         geometry: Geometry,
         polygons: impl Into<Arc<[Vec<Vec<Position>>]>>,
     ) -> Result<Self, AreaError> {
-        let rings = polygons.into();
+        Self::indexed(geometry, polygons.into(), None)
+    }
+
+    fn indexed(
+        geometry: Geometry,
+        rings: Arc<[Rings]>,
+        doubtful_side: Option<(f64, f64)>,
+    ) -> Result<Self, AreaError> {
         check(geometry, rings.iter().flatten().flatten().copied())?;
-        let (polygons, bounds) = Polygons::new(geometry, rings)?;
+        let (mut polygons, bounds) = Polygons::new(geometry, rings)?;
+        polygons.doubtful_side = doubtful_side;
         Ok(Self { geometry, shape: Shape::Box(bounds), bounds, polygons: Some(Arc::new(polygons)) })
     }
 
     /// Returns the union of the polygons in a GeoJSON geometry, Feature or FeatureCollection.
     ///
+    /// On Earth, a side of more than 180 degrees crosses the antimeridian, unless the text has the member
+    /// `"longSides":"direct"`.
+    ///
     /// # Errors
     /// Fails if the text is not that, and as [`from_polygons`](Self::from_polygons) does.
     pub fn from_geojson(geometry: Geometry, text: &[u8]) -> Result<Self, AreaError> {
         let mut polygons = geojson::read_polygons(text).map_err(AreaError::GeoJson)?;
-        if geometry == Geometry::Earth {
-            // Published data has coordinates such as 180.00000000000006.
-            let snap =
-                |at: f64, max: f64| if at.abs() < max + 1e-9 { at.clamp(-max, max) } else { at };
-            for at in polygons.iter_mut().flatten().flatten() {
-                *at = Position { x: snap(at.x, 180.0), y: snap(at.y, 90.0) };
+        let mut doubtful_side = None;
+        for (rings, sides) in polygons.iter_mut().filter(|_| geometry == Geometry::Earth) {
+            for ring in rings {
+                ring.iter_mut().for_each(|at| *at = geometry.clamp_rounding(*at));
+                match sides {
+                    Some(LongSides::Direct) => *ring = polygons::with_short_sides(ring),
+                    Some(LongSides::Across) => {}
+                    None => doubtful_side = doubtful_side.or_else(|| polygons::crossing_side(ring)),
+                }
             }
         }
-        Self::from_polygons(geometry, polygons)
+        Self::indexed(
+            geometry,
+            polygons.into_iter().map(|(rings, _)| rings).collect(),
+            doubtful_side,
+        )
+    }
+
+    /// Returns why the area may be another than its author has meant.
+    pub fn warning(&self) -> Option<String> {
+        let (from, to) = self.polygons.as_ref()?.doubtful_side?;
+        Some(format!(
+            "the side from longitude {from} to {to} was taken to cross the antimeridian; to choose, \
+             give GeoJSON with the member \"longSides\": \"across\", or \"direct\" as in RFC 7946"
+        ))
     }
 
     /// Returns the whole Earth.
@@ -324,6 +356,17 @@ impl Area {
             }
         }
     }
+}
+
+/// Brings the longitudes of a box into range. A web map counts on past the antimeridian.
+fn wrapped(Bounds { min, max }: Bounds) -> Bounds {
+    let wrap = |x: f64| if x.abs() <= 180.0 { x } else { (x + 180.0).rem_euclid(360.0) - 180.0 };
+    let (west, east) = match max.x - min.x {
+        _ if !(min.x.abs() <= COORDINATE_MAX && max.x.abs() <= COORDINATE_MAX) => (min.x, max.x),
+        360.0.. => (-180.0, 180.0),
+        _ => (wrap(min.x), wrap(max.x)),
+    };
+    Bounds { min: Position { x: west, ..min }, max: Position { x: east, ..max } }
 }
 
 fn check(geometry: Geometry, points: impl IntoIterator<Item = Position>) -> Result<(), AreaError> {

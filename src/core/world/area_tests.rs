@@ -82,3 +82,20 @@ fn deserialized_area_is_validated() {
     let bytes = postcard::to_allocvec(&wrong).unwrap();
     assert!(postcard::from_bytes::<Area>(&bytes).is_err());
 }
+
+#[test]
+fn longitudes_of_a_box_wrap_around_the_earth() {
+    let area = |west, east| {
+        let (min, max) = (Position { x: west, y: -20.0 }, Position { x: east, y: 0.0 });
+        Area::with_geometry(Geometry::Earth, Shape::Box(Bounds { min, max }))
+    };
+    for ((west, east), (wrapped_west, wrapped_east)) in [
+        ((170.0, 190.0), (170.0, -170.0)),
+        ((-190.0, -170.0), (170.0, -170.0)),
+        ((370.0, 380.0), (10.0, 20.0)),
+        ((-400.0, 100.0), (-180.0, 180.0)),
+    ] {
+        assert_eq!(area(west, east).unwrap(), area(wrapped_west, wrapped_east).unwrap());
+    }
+    assert!(area(0.0, f64::INFINITY).is_err() && area(f64::NAN, 0.0).is_err());
+}

@@ -13,6 +13,8 @@ use super::{Bounds, Circle, Position};
 pub const EARTH_RADIUS_M: f64 = 6_371_008.8;
 /// The relative margin by which bounds on Earth allow for rounding.
 const ROUNDING: f64 = 1e-12;
+/// About 11 m, and a few steps of a 32-bit float at 180.
+const EXCESS_DEGREES_MAX: f64 = 1e-4;
 /// Above this height, a rectangle's narrowest parallel says little about its distance.
 const TALL_DEGREES: f64 = 1.0;
 
@@ -67,6 +69,18 @@ impl Geometry {
     ) -> bool {
         let origin = Origin::new(self, to);
         origin.distance_squared(site) < (1.0 - margin).powi(2) * origin.distance_squared(than)
+    }
+
+    /// Moves a position to the edge of the Earth's map if it lies outside only by a rounding error.
+    /// Published data has coordinates such as 180.0000004.
+    pub fn clamp_rounding(self, at: Position) -> Position {
+        let clamp = |number: f64, max: f64| match self == Self::Earth
+            && number.abs() < max + EXCESS_DEGREES_MAX
+        {
+            true => number.clamp(-max, max),
+            false => number,
+        };
+        Position { x: clamp(at.x, 180.0), y: clamp(at.y, 90.0) }
     }
 
     /// Returns a circle's bounding box. Across the antimeridian, its x runs past -180 or 180.

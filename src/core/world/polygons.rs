@@ -35,6 +35,8 @@ pub(super) struct Polygons {
     index: IntervalTreeMultiPolygon<f64>,
     /// On Earth, the latitudes of the poles that are inside.
     pub poles: Vec<f64>,
+    /// The longitudes of a side that crosses the antimeridian although its author may not have meant that.
+    pub doubtful_side: Option<(f64, f64)>,
 }
 
 impl PartialEq for Polygons {
@@ -81,7 +83,8 @@ impl Polygons {
             index.intersects(&coord(*at_pole.unwrap_or(&Position { x: 0.0, y: *pole })))
         };
         let poles = [-90.0, 90.0].into_iter().filter(is_inside).collect();
-        Ok((Self { rings, vertices, digest: digest.digest(), index, poles }, bounds))
+        let digest = digest.digest();
+        Ok((Self { rings, vertices, digest, index, poles, doubtful_side: None }, bounds))
     }
 
     /// The border counts as inside.
@@ -184,6 +187,25 @@ fn continuous(ring: &[Position]) -> (Vec<TurnedVertex>, i32) {
         vertex
     });
     (vertices.collect(), turns)
+}
+
+/// Returns the longitudes of a ring's first side that crosses the antimeridian.
+pub(super) fn crossing_side(ring: &[Position]) -> Option<(f64, f64)> {
+    let (vertices, turns) = continuous(ring);
+    let ends = vertices.iter().copied().skip(1).chain(vertices.first().map(|(at, _)| (*at, turns)));
+    let mut sides = vertices.iter().zip(ends);
+    sides.find(|(start, end)| start.1 != end.1).map(|(start, end)| (start.0.x, end.0.x))
+}
+
+/// Halves each side of more than 180 degrees, so that none crosses the antimeridian.
+pub(super) fn with_short_sides(ring: &[Position]) -> Vec<Position> {
+    let ring = open(ring);
+    let sides = ring.iter().zip(ring.iter().cycle().skip(1));
+    let vertices = sides.flat_map(|(start, end)| {
+        let middle = Position { x: start.x.midpoint(end.x), y: start.y.midpoint(end.y) };
+        [Some(*start), ((end.x - start.x).abs() > 180.0).then_some(middle)]
+    });
+    vertices.flatten().collect()
 }
 
 /// Returns the corners of a ring on Earth as a polygon on a plane; `None` if it goes around a pole.

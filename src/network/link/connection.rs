@@ -72,7 +72,8 @@ pub(super) async fn open(
     let (sender, mut driver) = http2::Builder::new(tasks.clone())
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        // h2 allows unread small frames half of this, and the one stream's window must fill first.
+        .initial_connection_window_size(32 * WINDOW_BYTES)
         .keep_alive_interval(options.keep_alive_interval)
         .keep_alive_timeout(options.keep_alive_timeout)
         .keep_alive_while_idle(true)

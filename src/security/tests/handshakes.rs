@@ -139,8 +139,22 @@ async fn public_certificate_is_shown_to_clients_and_reloaded() {
     let security = setup.open();
     let call = |key, name| connect(client(key, None), name, security.client_server_config());
     assert!(call(&first, "game.example").await.is_ok() && call(&key, NODE_DNS_NAME).await.is_ok());
+    for own in ["127.0.0.1", "localhost"] {
+        assert!(call(&key, own).await.is_ok(), "{own}");
+    }
     assert!(security.stats().certificate_expires_at < security.certificate().expires_at);
     install(&mut setup, &second);
     reload(&security);
     assert!(call(&second, "game.example").await.is_ok());
+}
+
+#[tokio::test]
+async fn public_certificate_with_an_address_is_shown_to_connections_by_address() {
+    let (key, issuer) = (new_key(), new_key());
+    let mut setup = Setup::with_key(&key);
+    let issued = issuer.issue_node("web", &["192.0.2.1".into()], DAY).unwrap();
+    setup.config.security.clients.certificate = Some(setup.write("crt", &issued.certificate_pem));
+    setup.config.security.clients.key = Some(setup.write("key", &issued.key_pem));
+    let server = setup.open().client_server_config();
+    assert_eq!(connect(client(&issuer, None), "192.0.2.1", server).await, Ok(false));
 }

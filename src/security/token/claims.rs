@@ -4,7 +4,10 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::Algorithm;
 use serde_json::{Map, Value};
 
-use super::{TIME_MAX, TOKEN_BYTES_MAX, TokenError, keys::VerificationKey};
+use super::{
+    TIME_MAX, TOKEN_BYTES_MAX, TokenError,
+    keys::{VerificationKey, parse_algorithm},
+};
 use nomad_core::model::{time::UnixMs, truncate::truncate};
 
 /// How far an issuer's clock may be ahead.
@@ -125,7 +128,7 @@ impl TokenContents {
             ));
         }
         let name = self.header.get("alg").and_then(Value::as_str).unwrap_or_default();
-        let algorithm = name.parse().ok().filter(|it| !matches!(it, HS256 | HS384 | HS512));
+        let algorithm = parse_algorithm(name).filter(|it| !matches!(it, HS256 | HS384 | HS512));
         algorithm.ok_or_else(|| TokenError::Algorithm(shown(name)))
     }
 
@@ -138,12 +141,13 @@ impl TokenContents {
         TokenError::UnknownIssuer(shown(self.issuer().unwrap_or_default()))
     }
 
-    pub(super) fn required_subject(&self) -> Result<&str, TokenError> {
-        self.subject().ok_or_else(|| claim_error("sub", "a string"))
+    pub(super) fn text(&self, name: &str) -> Result<&str, TokenError> {
+        self.claim(name).and_then(Value::as_str).ok_or_else(|| claim_error(name, "a string"))
     }
 
     pub(super) fn check_audience(&self, audience: &str) -> Result<(), TokenError> {
-        match self.claims.get("aud") {
+        // Cognito's access tokens have no `aud`.
+        match self.claims.get("aud").or_else(|| self.claims.get("client_id")) {
             Some(Value::String(only)) if only == audience => Ok(()),
             Some(Value::Array(all)) if all.iter().any(|one| one == audience) => Ok(()),
             _ => Err(TokenError::Audience(audience.to_owned())),
@@ -169,14 +173,17 @@ impl TokenContents {
         claim_error(name, "a number of seconds since 1970")
     }
 
-    /// Returns the items of a claim that is a list of strings, or one string with spaces. `name` is
-    /// the name of a claim, or else a path with dots.
-    pub(super) fn words(&self, name: &str) -> Result<Vec<&str>, TokenError> {
-        let nested = || {
+    /// Returns the claim of this name, or else at this path with dots.
+    fn claim(&self, name: &str) -> Option<&Value> {
+        self.claims.get(name).or_else(|| {
             let (first, rest) = name.split_once('.')?;
             rest.split('.').try_fold(self.claims.get(first)?, |value, key| value.get(key))
-        };
-        let words = match self.claims.get(name).or_else(nested) {
+        })
+    }
+
+    /// Returns the items of a claim that is a list of strings, or one string with spaces.
+    pub(super) fn words(&self, name: &str) -> Result<Vec<&str>, TokenError> {
+        let words = match self.claim(name) {
             None | Some(Value::Null) => Some(Vec::new()),
             Some(Value::String(text)) => Some(text.split_whitespace().collect()),
             Some(Value::Array(items)) => items.iter().map(Value::as_str).collect(),

@@ -16,7 +16,7 @@ pub enum TokenError {
     #[error("the token is no JSON Web Token: {0}; `nomad token create` makes one")]
     Malformed(&'static str),
     #[error(
-        "the token's algorithm is {0:?}, but must be ES256, ES384, EdDSA, or one of RS256 to PS512"
+        "the token's algorithm is {0:?}, but must be ES256, ES384, EdDSA, Ed25519, or one of RS256 to PS512"
     )]
     Algorithm(String),
     #[error(
@@ -41,8 +41,8 @@ pub enum TokenError {
     Expired { kind: &'static str, at: UnixMs },
     #[error("the {kind} is not valid before {}; check the issuer's clock", rfc3339(*.at))]
     NotYetValid { kind: &'static str, at: UnixMs },
-    #[error("the {kind} of {subject:?} has been revoked; get a new one")]
-    Revoked { kind: &'static str, subject: String },
+    #[error("the {kind} of {subject:?} has been revoked; get a new one{hint}")]
+    Revoked { kind: &'static str, subject: String, hint: &'static str },
     #[error("{0}")]
     Certificate(String),
     #[error("{0}")]

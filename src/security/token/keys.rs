@@ -31,6 +31,11 @@ pub(super) fn fingerprint(bytes: &[u8]) -> Fingerprint {
     hash
 }
 
+/// Parses `alg`. RFC 9864 gives EdDSA the name of its curve.
+pub(super) fn parse_algorithm(name: &str) -> Option<Algorithm> {
+    if name == "Ed25519" { Some(EdDSA) } else { name.parse().ok() }
+}
+
 /// A public key with the algorithms that it may verify.
 #[derive(Clone)]
 pub(super) struct VerificationKey {
@@ -165,7 +170,7 @@ impl VerificationKey {
             _ => None,
         }?;
         if let Some(name) = text("alg") {
-            let named: Algorithm = name.parse().ok()?;
+            let named = parse_algorithm(name)?;
             key.algorithms.retain(|algorithm| *algorithm == named);
         }
         key.kid = text("kid").map(str::to_owned);

@@ -35,13 +35,15 @@ use nomad_core::{
 };
 use nomad_ports::{Clock as _, SystemClock};
 
-/// Maximum size of a token.
-pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+/// Maximum size of a token. One of Entra ID with its 200 groups has about 13 KiB, and fits into the default
+/// `limits.headerBytes` with a browser's other headers.
+pub const TOKEN_BYTES_MAX: usize = 15 << 10;
 
 /// The issuer and the audience of the tokens that the network key signs.
 const ISSUER: &str = "nomad";
 
-/// The claim with the role names in those tokens.
+/// The claims with the subject and the role names in those tokens.
+const SUBJECT_CLAIM: &str = "sub";
 const ROLE_CLAIM: &str = "roles";
 
 /// The last millisecond of the year 9999.

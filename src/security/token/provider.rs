@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -21,10 +22,18 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum keys in a file. A token without a key id is tried with each.
 const FILE_KEYS_MAX: usize = 32;
 
+/// How the claims of one issuer are read.
+pub(super) struct ClaimRules {
+    pub audience: String,
+    pub subject_claim: String,
+    pub role_claim: String,
+    /// How long before the issue of a token its `iat` lies.
+    pub backdate: Duration,
+}
+
 pub(super) struct Provider {
     pub issuer: String,
-    pub audience: String,
-    pub role_claim: String,
+    pub rules: ClaimRules,
     /// The keys of all files.
     pub keys: ArcSwap<Vec<VerificationKey>>,
     /// The number of times that a file has become unusable.
@@ -66,9 +75,15 @@ impl Provider {
             }
         };
         let files = tokens.keys.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-        let (keys, role_claim) = (ArcSwap::new(all_keys(&files)), tokens.role_claim.clone());
+        let keys = ArcSwap::new(all_keys(&files));
+        let rules = ClaimRules {
+            audience,
+            subject_claim: tokens.subject_claim.clone(),
+            role_claim: tokens.role_claim.clone(),
+            backdate: tokens.backdate,
+        };
         let (failures, files) = (AtomicU64::new(0), Mutex::new(files));
-        Ok(Some(Self { issuer, audience, role_claim, keys, failures, files }))
+        Ok(Some(Self { issuer, rules, keys, failures, files }))
     }
 
     /// Reads the files again. If one has become unusable, its previous keys stay in use.

@@ -14,7 +14,7 @@ use x509_parser::{
 
 use super::*;
 use crate::NodeSecurity;
-use nomad_config::Config;
+use nomad_config::{Config, TokensConfig};
 use nomad_core::{
     access::Verb,
     model::{node_id::NodeId, object::ObjectId},
@@ -56,9 +56,14 @@ fn config(key: &NetworkKey, provider_files: &[&Path]) -> Config {
 
 impl Fixture {
     fn new(provider_files: &[&Path]) -> Self {
+        Self::with(provider_files, |_| {})
+    }
+
+    fn with(provider_files: &[&Path], configure: impl FnOnce(&mut TokensConfig)) -> Self {
         let (key, revocations) =
             (NetworkKey::generate("test").unwrap(), RevocationSender::default());
-        let config = config(&key, provider_files);
+        let mut config = config(&key, provider_files);
+        configure(&mut config.security.tokens);
         let security =
             NodeSecurity::open(&config, NodeId::from_key([7; 32]), revocations.subscribe());
         let security = security.unwrap().unwrap();
@@ -113,6 +118,8 @@ fn token_has_its_grants_and_those_of_known_roles() {
     let credential = fixture.accept(&token).unwrap();
     assert_eq!(credential.grants(), ["write:note:{sub}", "read:item:*", "move:player:{sub}"]);
     assert!(may(&credential, Verb::Move, "player:1") && !may(&credential, Verb::Move, "player:10"));
+    let denied = credential.access().check_admin().unwrap_err().to_string();
+    assert!(denied.ends_with(r#"its roles ["unknown"] are not in security.roles"#), "{denied}");
     assert!(Arc::ptr_eq(&fixture.verifier.cached(&token).unwrap().unwrap(), &credential));
     assert_eq!(format!("{credential:?}"), r#"token of "1""#);
 
@@ -131,7 +138,7 @@ fn invalid_specification_makes_no_token() {
         (spec("", &[]), "subject"),
         (spec("1", &["reed:a"]), "reed:a"),
         (spec("1", &["read:player:{sub}*"]), "separator"),
-        (spec("1", &[&*long; 10]), "at most 8192"),
+        (spec("1", &[&*long; 20]), "at most 15360"),
     ] {
         let error = create(&key, &spec).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
@@ -224,7 +231,7 @@ fn token_without_the_right_signature_is_refused() {
             format!("{}.{}.", encode(&json!({})), URL_SAFE_NO_PAD.encode("[".repeat(5_000))),
             "claims",
         ),
-        ("x".repeat(TOKEN_BYTES_MAX + 1), "8193 bytes"),
+        ("x".repeat(TOKEN_BYTES_MAX + 1), "15361 bytes"),
         (foreign.sign(|_| {}), "signature is wrong"),
         (create(&foreign.key, &spec("1", &["admin"])).unwrap(), "no trusted key"),
     ] {
@@ -392,4 +399,87 @@ fn unusable_key_file_is_named_with_the_reason() {
             error()
         );
     }
+}
+
+/// Returns a provider's key, and a node that trusts it.
+fn provider(configure: impl FnOnce(&mut TokensConfig)) -> (ProviderKey, Fixture) {
+    let dir = TempDir::new().unwrap();
+    let (file, mut key) =
+        (dir.path().join("set"), ProviderKey::generate(dir.path(), Algorithm::EdDSA));
+    key.web_key["alg"] = json!("Ed25519");
+    fs::write(&file, json!({"keys": [key.web_key]}).to_string()).unwrap();
+    (key, Fixture::with(&[&file], configure))
+}
+
+/// Signs valid claims after `change`.
+fn signed(key: &ProviderKey, change: impl FnOnce(&mut Value)) -> String {
+    let mut claims = claims(PROVIDER, "game");
+    change(&mut claims);
+    key.sign_as(key.algorithm, claims)
+}
+
+#[test]
+fn algorithm_may_be_named_after_its_curve() {
+    let (key, fixture) = provider(|_| {});
+    let parts = [json!({"alg": "Ed25519"}), claims(PROVIDER, "game")];
+    let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key.private, key.algorithm);
+    assert!(fixture.accept(&format!("{message}.{}", signature.unwrap())).is_ok());
+}
+
+#[test]
+fn client_id_counts_only_without_an_audience() {
+    let (key, fixture) = provider(|_| {});
+    for (audience, client, is_valid) in
+        [(None, "game", true), (None, "shop", false), (Some("shop"), "game", false)]
+    {
+        let token = signed(&key, |claims| {
+            claims["client_id"] = json!(client);
+            match audience {
+                Some(audience) => claims["aud"] = json!(audience),
+                None => drop(claims.as_object_mut().unwrap().remove("aud")),
+            }
+        });
+        assert_eq!(fixture.accept(&token).is_ok(), is_valid, "{audience:?} {client}");
+    }
+}
+
+#[test]
+fn token_may_list_two_hundred_groups() {
+    let (key, fixture) = provider(|tokens| tokens.role_claim = "groups".into());
+    let groups: Vec<_> = (0..200).map(|group| format!("{group:036}")).collect();
+    let token = signed(&key, |claims| {
+        (claims["groups"], claims["others"]) = (json!(groups), json!("x".repeat(2_000)));
+    });
+    assert!(token.len() > 13_000);
+    assert_eq!(fixture.accept(&token).unwrap().access().unknown_roles(), &groups[..8]);
+}
+
+#[test]
+fn backdated_token_is_revoked_only_if_it_was_issued_before() {
+    let issued = |key, ago_secs: u64| {
+        signed(key, |claims| claims["iat"] = json!(now().0 / 1000 - ago_secs - 300))
+    };
+    let revoked_at = UnixMs(now().0 - 60_000);
+    let (key, fixture) = provider(|_| {});
+    fixture.revoke("1", revoked_at);
+    assert!(fixture.refusal(&issued(&key, 0)).contains("security.tokens.backdate"));
+    let (other, fixture) = provider(|tokens| tokens.backdate = Duration::from_secs(300));
+    fixture.revoke("1", revoked_at);
+    assert!(fixture.accept(&issued(&other, 0)).is_ok());
+    assert!(fixture.refusal(&issued(&other, 120)).contains("revoked"));
+}
+
+#[test]
+fn subject_with_a_separator_needs_another_claim() {
+    let federated = |claims: &mut Value| {
+        (claims["sub"], claims["user"]) = (json!("f:7:ada"), json!({"name": "ada"}));
+        claims["grants"] = json!("write:bag:{sub}:*");
+    };
+    let (key, fixture) = provider(|_| {});
+    let refusal = fixture.refusal(&signed(&key, federated));
+    assert!(refusal.contains("f:7:ada") && refusal.contains("subjectClaim"), "{refusal}");
+    let (key, fixture) = provider(|tokens| tokens.subject_claim = "user.name".into());
+    assert!(may(&fixture.accept(&signed(&key, federated)).unwrap(), Verb::Write, "bag:ada:1"));
+    assert_eq!(fixture.accept(&fixture.sign(|_| {})).unwrap().access().subject(), "1");
 }

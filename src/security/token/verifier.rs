@@ -9,6 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use quick_cache::{Weighter, sync::Cache};
@@ -16,10 +17,10 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::{
-    ISSUER, ROLE_CLAIM, TokenError,
+    ISSUER, ROLE_CLAIM, SUBJECT_CLAIM, TokenError,
     claims::{Token, TokenContents, Validity, check_size},
     keys::{Fingerprint, VerificationKey, fingerprint},
-    provider::Provider,
+    provider::{ClaimRules, Provider},
 };
 use crate::NodeSecurity;
 use nomad_config::SecurityConfig;
@@ -34,6 +35,8 @@ const CACHE_BYTES: u64 = 32 << 20;
 
 /// Approximate size of a credential without its grants and certificates.
 const CREDENTIAL_BYTES: usize = 512;
+
+const BACKDATE_HINT: &str = ", and if that is refused too, set security.tokens.backdate";
 
 /// A token or a client certificate whose signature is valid.
 pub struct Credential {
@@ -99,8 +102,9 @@ impl Weighter<CacheKey, Arc<Credential>> for BySize {
             Signer::Chain { chain, .. } => chain.iter().map(|der| der.len()).sum(),
             _ => 0,
         };
-        (CREDENTIAL_BYTES + chain_bytes + credential.grants.iter().map(grant_bytes).sum::<usize>())
-            as u64
+        let role_bytes: usize = credential.access.unknown_roles().iter().map(String::len).sum();
+        let grant_bytes: usize = credential.grants.iter().map(grant_bytes).sum();
+        (CREDENTIAL_BYTES + chain_bytes + role_bytes + grant_bytes) as u64
     }
 }
 
@@ -110,6 +114,8 @@ pub struct TokenVerifier {
     changes: watch::Receiver<u64>,
     revocations: RevocationList,
     provider: Option<Provider>,
+    /// For the tokens that the network key signs.
+    own_rules: ClaimRules,
     roles: Roles,
     cache: Cache<CacheKey, Arc<Credential>, BySize>,
 }
@@ -132,7 +138,14 @@ impl TokenVerifier {
     ) -> Result<Self, TokenError> {
         let (provider, roles) = (Provider::load(config)?, Roles::parse(&config.roles)?);
         let cache = Cache::with_weighter(CACHE_BYTES as usize >> 10, CACHE_BYTES, BySize);
-        Ok(Self { changes: security.changes(), security, revocations, provider, roles, cache })
+        let own_rules = ClaimRules {
+            audience: ISSUER.to_owned(),
+            subject_claim: SUBJECT_CLAIM.to_owned(),
+            role_claim: ROLE_CLAIM.to_owned(),
+            backdate: Duration::ZERO,
+        };
+        let changes = security.changes();
+        Ok(Self { changes, security, revocations, provider, own_rules, roles, cache })
     }
 
     /// Reads the provider's key files again. Blocks.
@@ -158,15 +171,15 @@ impl TokenVerifier {
     /// [`check`](Self::check) the credential.
     pub fn verify(&self, token: &str) -> Result<Arc<Credential>, TokenError> {
         let parsed = Token::parse(token)?;
-        let (signer, audience, role_claim) = self.find_signer(&parsed)?;
-        parsed.contents.check_audience(audience)?;
-        let credential = self.read_claims(&parsed.contents, role_claim, signer)?;
+        let (signer, rules) = self.find_signer(&parsed)?;
+        parsed.contents.check_audience(&rules.audience)?;
+        let credential = self.read_claims(&parsed.contents, rules, signer)?;
         self.cache.insert(CacheKey::Token(fingerprint(token.as_bytes())), Arc::clone(&credential));
         Ok(credential)
     }
 
-    /// Returns the signer of a token, with its audience and its role claim.
-    fn find_signer(&self, token: &Token<'_>) -> Result<(Signer, &str, &str), TokenError> {
+    /// Returns the signer of a token, and how to read its claims.
+    fn find_signer(&self, token: &Token<'_>) -> Result<(Signer, &ClaimRules), TokenError> {
         token.contents.algorithm()?;
         let issuer = token.contents.issuer()?;
         let own = if issuer == ISSUER {
@@ -175,11 +188,11 @@ impl TokenVerifier {
             Err(token.contents.unknown_issuer())
         };
         match self.provider.as_ref().filter(|provider| own.is_err() && provider.issuer == issuer) {
-            None => Ok((own?, ISSUER, ROLE_CLAIM)),
+            None => Ok((own?, &self.own_rules)),
             Some(provider) => {
                 let signer =
                     Signer::Provider(token.verify(provider.keys.load().iter())?.fingerprint);
-                Ok((signer, &provider.audience, &provider.role_claim))
+                Ok((signer, &provider.rules))
             }
         }
     }
@@ -196,15 +209,22 @@ impl TokenVerifier {
     fn read_claims(
         &self,
         contents: &TokenContents,
-        role_claim: &str,
+        rules: &ClaimRules,
         signer: Signer,
     ) -> Result<Arc<Credential>, TokenError> {
         let own = contents.words("grants")?.into_iter().map(str::parse);
         let mut grants = own.collect::<Result<Vec<Grant>, _>>()?;
-        for role in contents.words(role_claim)? {
-            grants.extend_from_slice(self.roles.get(role).unwrap_or_default());
+        let mut unknown_roles = Vec::new();
+        for name in contents.words(&rules.role_claim)? {
+            match self.roles.get(name) {
+                Some(role) => grants.extend_from_slice(role),
+                None => unknown_roles.push(name),
+            }
         }
-        credential(contents.required_subject()?, grants, contents.validity()?, signer)
+        let mut validity = contents.validity()?;
+        validity.issued_at.0 += rules.backdate.as_millis() as u64;
+        let subject = contents.text(&rules.subject_claim)?;
+        credential(subject, (grants, &unknown_roles), validity, signer)
     }
 
     /// Returns the credential of a client certificate whose key the client has proved to hold. The
@@ -219,18 +239,19 @@ impl TokenVerifier {
         }
         let generation = AtomicU64::new(*self.changes.borrow());
         let peer = self.security.verify_client(chain).map_err(certificate_error)?;
-        let mut grants = Vec::new();
+        let (mut grants, mut unknown_roles) = (Vec::new(), Vec::new());
         for unit in &peer.units {
             // An authority may use the field for other purposes too.
-            match self.roles.get(unit) {
-                Some(role) => grants.extend_from_slice(role),
-                None => grants.extend(unit.parse::<Grant>().ok()),
+            match (self.roles.get(unit), unit.parse::<Grant>()) {
+                (Some(role), _) => grants.extend_from_slice(role),
+                (None, Ok(grant)) => grants.push(grant),
+                (None, Err(_)) => unknown_roles.push(unit.as_str()),
             }
         }
         let (issued_at, expires_at) = (peer.issued_at, peer.expires_at);
         let validity = Validity { issued_at, not_before: UnixMs(0), expires_at };
         let signer = Signer::Chain { chain: Arc::clone(chain), generation };
-        let credential = credential(&peer.name, grants, validity, signer)?;
+        let credential = credential(&peer.name, (grants, &unknown_roles), validity, signer)?;
         self.cache.insert(key, Arc::clone(&credential));
         Ok(credential)
     }
@@ -240,7 +261,11 @@ impl TokenVerifier {
         let (kind, subject) = (credential.kind(), credential.access.subject());
         credential.validity.check(kind, now)?;
         if self.revocations.borrow().is_revoked_subject(subject, credential.validity.issued_at) {
-            return Err(TokenError::Revoked { kind, subject: subject.to_owned() });
+            let hint = match credential.signer {
+                Signer::Provider(_) => BACKDATE_HINT,
+                _ => "",
+            };
+            return Err(TokenError::Revoked { kind, subject: subject.to_owned(), hint });
         }
         let is_trusted = match &credential.signer {
             Signer::Authority(point) => {
@@ -264,7 +289,7 @@ impl TokenVerifier {
 
 fn credential(
     subject: &str,
-    all: Vec<Grant>,
+    (all, unknown_roles): (Vec<Grant>, &[&str]),
     validity: Validity,
     signer: Signer,
 ) -> Result<Arc<Credential>, TokenError> {
@@ -275,7 +300,7 @@ fn credential(
             grants.push(grant);
         }
     }
-    let access = Arc::new(Access::new(subject, &grants)?);
+    let access = Arc::new(Access::new(subject, &grants)?.with_unknown_roles(unknown_roles));
     let grants = grants.iter().map(Grant::to_string).collect();
     Ok(Arc::new(Credential { access, grants, validity, signer }))
 }

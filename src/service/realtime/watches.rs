@@ -13,7 +13,7 @@ use crate::{Frontend, NodeService, ServiceError};
 use nomad_actors::watcher::{ClientSink, EventBatch, WatcherMsg};
 use nomad_core::{
     access::Access,
-    watch::{ConnectionId, Selector, WatchCommand, WatchError, WatchSpec},
+    watch::{ConnectionId, ResumeToken, Selector, WatchCommand, WatchError, WatchSpec},
 };
 use nomad_runtime::{Address, RequestContext};
 
@@ -68,10 +68,16 @@ impl WatchControl {
         Self { access: Some(access).filter(|access| !access.sees_everything()), ..self }
     }
 
-    /// Starts a watch under a number that is not in use on this stream.
-    pub async fn start(&self, watch: u32, mut spec: WatchSpec) -> Result<(), ServiceError> {
+    /// Starts a watch under a number that is not in use on this stream. Returns a token from which it
+    /// continues with a gap.
+    pub async fn start(
+        &self,
+        watch: u32,
+        mut spec: WatchSpec,
+    ) -> Result<ResumeToken, ServiceError> {
         spec.access.clone_from(&self.access);
-        self.command(watch, WatchCommand::Start(Box::new(spec))).await
+        let token = spec.gap_token();
+        self.command(watch, WatchCommand::Start(Box::new(spec))).await.map(|()| token)
     }
 
     /// Replaces a watch's area.

@@ -108,6 +108,7 @@ class Identity(TypedDict):
     expiresAt: NotRequired[str | None]
     grants: list[str]
     subject: NotRequired[str | None]
+    unknownRoles: NotRequired[list[str]]
 
 
 class Incremented(TypedDict):
@@ -147,6 +148,12 @@ class LedgerStatus(TypedDict):
     underReplicated: NotRequired[int | None]
     underReplicatedIds: list[str]
     underReplicatedSince: NotRequired[int | None]
+
+
+class Link(TypedDict):
+    href: str
+    rel: str
+    type: str
 
 
 class LogLevel(TypedDict):
@@ -607,6 +614,7 @@ class FeatureCollection(TypedDict):
     directoryAgeMs: int
     features: list[Feature]
     groups: list[AskedGroup]
+    links: NotRequired[list[Link]]
     next: NotRequired[str | None]
     type: str
     warnings: NotRequired[list[str]]

@@ -79,7 +79,7 @@ impl Transport {
         self.exchange(&request, limit, |response| async {
             let kind = response.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
             match kind.is_some_and(|kind| kind.starts_with(EVENT_STREAM.as_bytes())) {
-                true => Ok(Chunks(response.into_body())),
+                true => Ok(Chunks(response)),
                 false => Err(Failure::Unexpected(format!("its type is not {EVENT_STREAM}"))),
             }
         })
@@ -118,12 +118,16 @@ async fn read(body: Incoming) -> Result<Bytes, Failure> {
 
 /// The body of a response that is still arriving.
 #[derive(Debug)]
-pub struct Chunks(Incoming);
+pub struct Chunks(http::Response<Incoming>);
 
 impl Chunks {
+    pub fn headers(&self) -> &http::HeaderMap {
+        self.0.headers()
+    }
+
     /// Returns the next bytes, or `None` at the end.
     pub async fn next(&mut self, limit: Duration) -> Result<Option<Bytes>, Failure> {
-        let frame = timeout(limit, self.0.frame()).await;
+        let frame = timeout(limit, self.0.body_mut().frame()).await;
         let frame = frame.map_err(|_| Failure::Timeout { waited: limit, is_sent: true })?;
         Ok(frame.transpose().map_err(Failure::broken)?.and_then(|frame| frame.into_data().ok()))
     }

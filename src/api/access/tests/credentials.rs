@@ -36,7 +36,7 @@ async fn token_counts_only_in_authorization_header() {
         (
             Sender::bearer(&format!("{token}{}", "x".repeat(TOKEN_BYTES_MAX))),
             WHOAMI,
-            "at most 8192",
+            "at most 15360",
         ),
         (Sender::bearer(&format!("{token}x")), WHOAMI, "signature is wrong"),
     ] {

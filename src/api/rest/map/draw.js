@@ -2,7 +2,7 @@
 
 import { isEarth } from "./geometry.js";
 import { graticule, scaleBar } from "./graticule.js";
-import { squareBox } from "./objects.js";
+import { prefixOf, squareBox } from "./objects.js";
 import { clamp, distance } from "./view.js";
 
 const NODE_RADIUS_PX = 8;
@@ -25,6 +25,7 @@ const TURN = 2 * Math.PI;
  * @property {import("./topology.js").Topology} topology
  * @property {import("./objects.js").ObjectLayer} objects
  * @property {import("./selection.js").SelectedObject | null} selected
+ * @property {boolean} coloursPrefixes
  *
  * @typedef {{at: Point, node: MapNode}} DrawnNode
  * @typedef {{at: Point, id: string}} DrawnObject
@@ -65,7 +66,7 @@ export class Painter {
     pen.save();
     if (isEarth(view.world)) pen.clip(this.#rectangle(view.visible()));
     this.#drawCells(topology.world);
-    if (objects.fallback && objects.density) this.#drawDensity(objects.density);
+    if (objects.fallback && objects.density && !objects.prefix) this.#drawDensity(objects.density);
     pen.restore();
     if (isEarth(view.world)) this.#drawGraticule();
     const isMoving = this.#drawObjects(now);
@@ -78,7 +79,12 @@ export class Painter {
 
   /** @param {string | undefined} group */
   #colour(group, alpha = 1) {
-    return `oklch(${this.#theme.tone} ${this.#scene.topology.hueOf(group)} / ${alpha})`;
+    return this.#shade(this.#scene.topology.hueOf(group), alpha);
+  }
+
+  /** @param {number} hue */
+  #shade(hue, alpha = 1) {
+    return `oklch(${this.#theme.tone} ${hue} / ${alpha})`;
   }
 
   /** @param {Point} pixel */
@@ -180,7 +186,7 @@ export class Painter {
   /** @param {number} now */
   #drawObjects(now) {
     const { view, topology, objects, selected } = this.#scene, radius = clamp(2.6 + Math.log2(view.zoom / view.fitZoom), 2.6, 5.5);
-    /** @type {Map<string | undefined, {dots: Path2D, tails: Path2D}>} Two paths per colour are faster than two per object. */
+    /** @type {Map<number, {dots: Path2D, tails: Path2D}>} Two paths per colour are faster than two per object. */
     const layers = new Map();
     let isMoving = false;
     this.objects = [];
@@ -189,16 +195,17 @@ export class Painter {
       isMoving ||= marker.isMoving(now);
       if (!this.#isOnScreen(at)) continue;
       this.objects.push({ id, at });
-      const group = topology.cellAt(marker.to)?.group, layer = layers.get(group) ?? { dots: new Path2D(), tails: new Path2D() };
-      layers.set(group, layer);
+      const hue = this.#scene.coloursPrefixes ? topology.hueOfPrefix(prefixOf(id)) : topology.hueOf(topology.cellAt(marker.to)?.group);
+      const layer = layers.get(hue) ?? { dots: new Path2D(), tails: new Path2D() };
+      layers.set(hue, layer);
       disc(at, radius, layer.dots);
       const [from, to] = [view.project(marker.from), view.project(marker.to)];
       const stretch = Math.min(TAIL_MS / marker.glideMs, TAIL_MAX_PX / distance(from, to));
       if (marker.isMoving(now)) addLine(layer.tails, at, { x: at.x + (from.x - to.x) * stretch, y: at.y + (from.y - to.y) * stretch });
     }
-    for (const [group, { dots, tails }] of layers) {
-      this.#stroke(tails, this.#colour(group, 0.3), radius);
-      this.#fill(dots, this.#colour(group));
+    for (const [hue, { dots, tails }] of layers) {
+      this.#stroke(tails, this.#shade(hue, 0.3), radius);
+      this.#fill(dots, this.#shade(hue));
     }
     if (this.objects.length <= LABELS_MAX) {
       for (const { id, at } of this.objects) if (id !== selected?.id) this.#label(id, at, -radius - 5, this.#theme.soft);
@@ -240,8 +247,10 @@ export class Painter {
     for (const { group, site, members, capacity } of world.cells) {
       const at = this.#scene.view.toScreen(site);
       if (this.nodes.every((drawn) => distance(drawn.at, at) > NODE_RADIUS_PX)) this.#stroke(cross(at, 5, 0), this.#theme.text, 1);
-      if (world.cells.length <= LABELS_MAX || this.#scene.view.zoom > 2) this.#label(`${group} ${members}/${capacity}`, at, 44, this.#colour(group), 600);
-      if (this.#isUnreachable(world, group)) this.#label("does not respond", at, 60, this.#theme.alert, 600);
+      // The count of a group that does not respond is out of date.
+      const isUnreachable = this.#isUnreachable(world, group), label = isUnreachable ? group : `${group} ${members}/${capacity}`;
+      if (world.cells.length <= LABELS_MAX || this.#scene.view.zoom > 2) this.#label(label, at, 44, this.#colour(group), 600);
+      if (isUnreachable) this.#label("does not respond", at, 60, this.#theme.alert, 600);
     }
   }
 }

@@ -6,8 +6,8 @@
 import { Connection, Refusal, reasonOf } from "./connection.js";
 import { Painter } from "./draw.js";
 import { formatPoint, isEarth, wrapX } from "./geometry.js";
-import { ObjectLayer, totalOf } from "./objects.js";
-import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showSuggestions, showText } from "./panel.js";
+import { ObjectLayer, prefixOf, totalOf } from "./objects.js";
+import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showPrefixes, showSuggestions, showText } from "./panel.js";
 import { SelectedObject } from "./selection.js";
 import { boundOf, describeIdentity, isToken, loadToken, switchToken } from "./token.js";
 import { Topology } from "./topology.js";
@@ -53,7 +53,7 @@ connection.alternatives = demoOrigins;
 connection.token = loadToken();
 const objects = new ObjectLayer(connection, view, refresh);
 /** @type {import("./draw.js").Scene} */
-const scene = { view, topology, objects, selected: null };
+const scene = { view, topology, objects, selected: null, coloursPrefixes: false };
 const painter = new Painter(pen, scene);
 
 /** The id of the node or the name of the group whose details are shown. */
@@ -147,6 +147,7 @@ function showPanel() {
   const count = objects.fallback ? counted(totalOf(objects.density), "object") : `${counted(objects.markers.size, "object")} in view`;
   showText("summary", `${count}, ${counted(nodes.length, "node")}, ${counted(world.cells.length, "group")}, via ${via}`);
   showGroups(topology);
+  showPrefixes(scene.coloursPrefixes ? [...objects.markers.keys()].map(prefixOf) : [], topology);
   const node = nodes.find(({ nodeId }) => nodeId === inspected), cell = world.cells.find(({ group }) => group === inspected);
   showDetails(selected ? objectDetails(selected, topology, view.world) : node ? nodeDetails(node, view.world) : cell ? cellDetails(cell, world) : {});
   showHover();
@@ -289,6 +290,15 @@ byId("find", HTMLFormElement).addEventListener("submit", (event) => {
   inspect({ id: search.value });
   following = "pending";
 });
+byId("filter", HTMLFormElement).addEventListener("submit", (event) => {
+  event.preventDefault();
+  objects.filter(byId("prefix", HTMLInputElement).value);
+  void objects.poll().then(refresh);
+});
+onClickOf("colour", () => {
+  scene.coloursPrefixes = byId("colour", HTMLInputElement).checked;
+  refresh();
+});
 byId("token-form", HTMLFormElement).addEventListener("submit", (event) => {
   event.preventDefault();
   const token = byId("token", HTMLInputElement).value.trim();
@@ -301,7 +311,7 @@ addEventListener("hashchange", () => loadToken() !== connection.token && locatio
 document.addEventListener("keydown", (event) => {
   if (needsToken) return;
   if (event.key === "Escape") inspect({});
-  if (event.key !== "/" || event.target === search) return;
+  if (event.key !== "/" || event.target instanceof HTMLInputElement) return;
   event.preventDefault();
   search.select();
   search.focus();

@@ -7,6 +7,9 @@ const MARKERS_MAX = 5000;
 /** Below the maximum, so that the display does not alternate. */
 const ESTIMATE_MAX = 4000;
 const SAMPLE_MAX = 1000;
+/** A spread sample has the objects that are nearest to the points of a grid. */
+const GRID_SIDE = 5;
+const NEAREST_MAX = 120;
 const RATE_HZ = 10;
 const RETRY_MS = 10_000;
 const GLIDE_MAX_MS = 1000;
@@ -55,6 +58,9 @@ export function squareBox(index, side, world) {
 /** @type {(box: Box) => number} */
 const areaOf = ({ minX, minY, maxX, maxY }) => Math.max(maxX - minX, 0) * Math.max(maxY - minY, 0);
 
+/** Returns an id up to its first separator. @type {(id: string) => string} */
+export const prefixOf = (id) => /^.*?[:/_.-]/s.exec(id)?.[0] ?? "";
+
 /** @type {(density: Density | null) => number} */
 export const totalOf = (density) => density?.groups.reduce((sum, group) => sum + group.objects, 0) ?? 0;
 
@@ -83,6 +89,8 @@ export class ObjectLayer {
   isLive = false;
   /** @type {Around | null} The circle outside which the viewer may not look. It replaces the view's box. */
   bound = null;
+  /** Only ids that begin with this are shown. */
+  prefix = "";
   /** @type {number | null} */
   #watch = null;
   /** @type {number | null} The watch on the centre of the bound, which a watch around it leaves out. */
@@ -92,7 +100,7 @@ export class ObjectLayer {
   #unconfirmed = null;
   /** @type {{until: number, area: number} | null} Until then, only a much smaller box is worth a try. */
   #refusal = null;
-  /** @type {Sample | null} On an Earth with many objects, those that were in view at the last poll. */
+  /** @type {Sample | null} With many objects, some or all of those that were in view at the last poll. */
   #sample = null;
   #isPaused = false;
   #connection;
@@ -109,10 +117,14 @@ export class ObjectLayer {
   /** Refreshes the density, unless a watch makes it unnecessary. */
   async poll() {
     if (this.#watch !== null && this.density) return;
-    const density = await this.#readDensity();
-    // On Earth a whole city is one square of the density, so only a query tells how many objects are in view.
-    const needsSample = isEarth(this.#view.world) && totalOf(density) > ESTIMATE_MAX;
-    this.#sample = needsSample ? await this.#readSample(this.#view.box(), density) : null;
+    const { prefix } = this, density = await this.#readDensity(), box = this.#view.box();
+    // The density knows no prefixes, and on Earth a whole city is one of its squares.
+    const needsSample = (isEarth(this.#view.world) || prefix !== "") && totalOf(density) > ESTIMATE_MAX;
+    const sample = needsSample ? await this.#readSample(box, density) : null;
+    // A page has the lowest ids, which may all be of one kind or in one place.
+    if (sample?.next) sample.items = await this.#readSpread(box, density);
+    if (prefix !== this.prefix) return;
+    this.#sample = sample;
     this.density = density;
     this.sync();
   }
@@ -137,7 +149,31 @@ export class ObjectLayer {
   /** @param {Box} box @param {Density} density @returns {Promise<Sample | null>} */
   #readSample({ minX, minY, maxX, maxY }, { pageSize }) {
     const query = `bbox=${[minX, minY, maxX, maxY].join()}&limit=${Math.min(pageSize, SAMPLE_MAX)}&partial=allow`;
-    return this.#connection.request(`/nomad/v1/within?${query}`).catch(() => null);
+    return this.#query(`within?${query}`);
+  }
+
+  /** Returns objects from all over a box. @param {Box} box @param {Density} density */
+  async #readSpread({ minX, minY, maxX, maxY }, { pageSize }) {
+    const { world } = this.#view, width = maxX - minX + (maxX < minX ? world.width : 0);
+    const pages = await Promise.all(Array.from({ length: GRID_SIDE ** 2 }, (_, index) => {
+      const x = wrapX(world, minX + (index % GRID_SIDE + 0.5) / GRID_SIDE * width);
+      const y = minY + (Math.floor(index / GRID_SIDE) + 0.5) / GRID_SIDE * (maxY - minY);
+      return this.#query(`nearby?x=${x}&y=${y}&limit=${Math.min(pageSize, NEAREST_MAX)}&partial=allow`);
+    }));
+    return pages.flatMap((page) => page?.items ?? []);
+  }
+
+  /** @param {string} target @returns {Promise<Sample | null>} */
+  #query(target) {
+    return this.#connection.request(`/nomad/v1/${target}&prefix=${encodeURIComponent(this.prefix)}`).catch(() => null);
+  }
+
+  /** Shows only the objects whose ids begin with `prefix`, from the next poll. @param {string} prefix */
+  filter(prefix) {
+    this.#stop();
+    this.markers.clear();
+    this.prefix = prefix;
+    this.density = this.#sample = this.#refusal = null;
   }
 
   /** Ends the watch, and starts a new one if possible. @param {boolean} isPaused */
@@ -154,17 +190,17 @@ export class ObjectLayer {
     if (!density || this.#isPaused) {
       // Nothing can start yet.
     } else if (this.#sample?.next) {
-      this.#fallBack("These are only some of the objects: zoom in.");
+      this.#fallBack("These are only some of the objects: zoom in, or filter by prefix.");
       for (const { id, position } of this.#sample.items) this.markers.set(id, new Marker(position, 0));
     } else if (isRefused) {
       // The next try is not due yet.
-    } else if (!isEarth(this.#view.world) && estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
+    } else if (!isEarth(this.#view.world) && !this.prefix && estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
       this.#fallBack("Too many objects to follow: zoom in.");
     } else if (!connection.isOpen) {
       if (connection.failures >= FAILURES_MAX) this.#fallBack("The WebSocket does not connect.");
     } else if (this.#watch === null) {
       this.#unconfirmed = new Set(this.markers.keys());
-      this.#watch = connection.start({ area: bound ? { around: bound } : { box }, maxHz: RATE_HZ }, (event) => this.#apply(event));
+      this.#watch = connection.start({ area: bound ? { around: bound } : { box }, filter: { prefix: this.prefix }, maxHz: RATE_HZ }, (event) => this.#apply(event));
       if (bound) this.#centreWatch = connection.start({ ids: [bound.objectId], maxHz: RATE_HZ }, (event) => this.#applyCentre(event));
     } else if (!bound && JSON.stringify(box) !== this.#watchedBox) {
       connection.update(this.#watch, box);

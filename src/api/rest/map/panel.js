@@ -5,6 +5,7 @@ import { formatPoint } from "./geometry.js";
 const EVENTS_MAX = 50;
 const VALUE_LENGTH_MAX = 2000;
 const HEX_BYTES_MAX = 256;
+const PREFIXES_SHOWN_MAX = 8;
 
 /** Returns the page's element with this id. @template {HTMLElement} T @param {string} id @param {new () => T} type @returns {T} */
 export function byId(id, type) {
@@ -56,12 +57,30 @@ export function showSuggestions(ids) {
   render("ids", ...ids.map((id) => new Option("", id)));
 }
 
+/** @param {number} hue */
+function swatchOf(hue) {
+  const swatch = element("i", "swatch");
+  swatch.style.setProperty("--hue", String(hue));
+  return swatch;
+}
+
+/** Lists the most frequent prefixes with their colours. @param {string[]} prefixes @param {import("./topology.js").Topology} topology */
+export function showPrefixes(prefixes, topology) {
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const prefix of prefixes) counts.set(prefix, (counts.get(prefix) ?? 0) + 1);
+  const frequent = [...counts].sort(([, a], [, b]) => b - a).slice(0, PREFIXES_SHOWN_MAX).sort(([a], [b]) => a.localeCompare(b));
+  render("prefixes", ...frequent.map(([prefix, count]) => (
+    element("h3", "", swatchOf(topology.hueOfPrefix(prefix)), element("span", "", prefix || "(none)"), element("span", "soft", counted(count, "dot")))
+  )));
+}
+
 /** @param {import("./topology.js").Topology} topology */
 export function showGroups(topology) {
   const nodes = topology.nodes();
-  render("groups", ...(topology.world?.groups ?? []).flatMap(({ name, state, unreachableSince }) => {
-    const swatch = element("i", "swatch");
-    swatch.style.setProperty("--hue", String(topology.hueOf(name)));
+  // A node lists its own group first, and both that node and its group can change.
+  const groups = [...topology.world?.groups ?? []].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  render("groups", ...groups.flatMap(({ name, state, unreachableSince }) => {
     const note = unreachableSince === null ? element("span", "soft", state) : element("span", "alert", "does not respond");
     const buttons = nodes.filter(({ group }) => group === name).map((node) => {
       const button = element("button", `node ${node.state}`, `${node.role === "super-peer" ? "◆" : "●"} ${node.name}`), action = actionOf(node);
@@ -69,7 +88,7 @@ export function showGroups(topology) {
       button.title = `${node.role}, ${node.state}${action ? `: click to ${action} it` : ""}`;
       return button;
     });
-    return [element("h3", "", swatch, element("span", "", name), note), ...buttons];
+    return [element("h3", "", swatchOf(topology.hueOf(name)), element("span", "", name), note), ...buttons];
   }));
 }
 
@@ -113,5 +132,5 @@ export function nodeDetails({ name, nodeId, group, role, state, position, cell, 
 export function cellDetails({ group, members, capacity, site, neighbours }, { groups, world }) {
   const status = groups.find(({ name }) => name === group), since = status?.unreachableSince;
   const state = status && `${status.state}, ${counted(status.slots, "slot")}${since ? `, no response since ${new Date(since).toLocaleString()}` : ""}`;
-  return { group, members: `${members} of ${capacity}`, site: formatPoint(world, site), neighbours: neighbours.join(", ") || "none", state };
+  return { group, members: `${members} of ${capacity}${since ? " when it last responded" : ""}`, site: formatPoint(world, site), neighbours: neighbours.join(", ") || "none", state };
 }

@@ -6,6 +6,11 @@ const HUES = [255, 65, 160, 305, 5, 110, 205, 335];
 const GOLDEN_ANGLE = 137.508;
 /** A migrating node may briefly be in no group. After this many responses without it, it has left. */
 const ABSENCES_MAX = 8;
+/** Further prefixes share one hue. */
+const PREFIXES_MAX = 64;
+
+/** @type {(colour: number) => number} */
+const hueAt = (colour) => HUES[colour] ?? Math.round(colour * GOLDEN_ANGLE) % 360;
 
 /** @type {(id: string) => string} */
 const shortId = (id) => id.length > 14 ? `…${id.slice(-8)}` : id;
@@ -34,6 +39,8 @@ export class Topology {
   demoNodes = [];
   /** @type {Map<string, number>} */
   #colours = new Map();
+  /** @type {Map<string, number>} */
+  #prefixes = new Map();
   /** @type {Map<string, {member: Member, group: string, absences: number}>} By node id. */
   #members = new Map();
   /** @type {Map<string, string>} The last known super-peer of each group. */
@@ -116,8 +123,13 @@ export class Topology {
 
   /** @param {string | undefined} group */
   hueOf(group) {
-    const colour = this.#colours.get(group ?? "") ?? 0;
-    return HUES[colour] ?? Math.round(colour * GOLDEN_ANGLE) % 360;
+    return hueAt(this.#colours.get(group ?? "") ?? 0);
+  }
+
+  /** A prefix keeps the hue that it got when it was first shown. @param {string} prefix */
+  hueOfPrefix(prefix) {
+    if (!this.#prefixes.has(prefix) && this.#prefixes.size < PREFIXES_MAX) this.#prefixes.set(prefix, this.#prefixes.size);
+    return hueAt(this.#prefixes.get(prefix) ?? PREFIXES_MAX);
   }
 
   /** Returns the eligible cell with the nearest site; by default, the one that contains the point. @param {Point} point */

@@ -23,7 +23,7 @@ async fn geojson_result_has_the_members_of_the_page() {
     let page = client.get(query).await.json();
     let response = client.get(&format!("{query}&format=geojson")).await;
     assert_eq!(response.header("content-type"), "application/geo+json");
-    let item = &page["items"][0];
+    let (item, next) = (&page["items"][0], page["next"].as_str().unwrap());
     let expected = json!({
         "type": "FeatureCollection",
         "features": [{
@@ -35,7 +35,11 @@ async fn geojson_result_has_the_members_of_the_page() {
                 "version": item["version"], "positionVersion": item["positionVersion"],
             },
         }],
-        "next": page["next"].as_str().unwrap(),
+        "next": next,
+        "links": [{
+            "rel": "next", "type": "application/geo+json",
+            "href": format!("{query}&format=geojson&cursor={next}"),
+        }],
         "complete": true,
         "groups": page["groups"],
         "directoryAgeMs": 0,

@@ -97,6 +97,9 @@ struct Corner {
     x: f64,
     #[serde(alias = "lat")]
     y: f64,
+    /// Ignored.
+    #[serde(rename = "z")]
+    _height: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -245,7 +248,7 @@ impl Area {
             }
             Self::Circle { x, y, radius } => Shape::Circle(proto::Circle { x, y, radius }),
             Self::Polygon { corners } => {
-                let corners = corners.into_iter().map(|Corner { x, y }| proto::Corner { x, y });
+                let corners = corners.into_iter().map(|Corner { x, y, .. }| proto::Corner { x, y });
                 Shape::Polygon(proto::Polygon { corners: corners.collect() })
             }
             Self::Around { object_id, radius } => {

@@ -3,7 +3,7 @@
 mod json_request;
 mod json_response;
 mod query;
-mod sse;
+pub(super) mod sse;
 mod websocket;
 
 use bytes::Buf;

@@ -295,12 +295,13 @@ async fn subject_has_limited_streams_watches_and_moves() {
     }
     assert_eq!(refusal(secure.try_websocket(&token, "").await).0, 429);
     secure.websocket(&secure.token("1", "read:* rate:unlimited", HOUR), "").await;
-    for watch in 0..=WATCHES_MAX {
-        sockets[0].send(json!({"start": {"watch": watch, "ids": ["item:1"]}})).await;
-        let event =
-            sockets[0].expect(if watch < WATCHES_MAX { "snapshotEnd" } else { "error" }).await;
-        assert_eq!(event["code"] == "RESOURCE_EXHAUSTED", watch == WATCHES_MAX);
+    for watch in 0..WATCHES_MAX {
+        let socket = &mut sockets[usize::from(watch == 0)];
+        socket.send(json!({"start": {"watch": watch, "ids": ["item:1"]}})).await;
     }
+    until(|| secure.fixture.stats().watches == WATCHES_MAX as u64).await;
+    sockets[2].send(json!({"start": {"ids": ["item:1"]}})).await;
+    assert_eq!(sockets[2].expect("error").await["code"], "RESOURCE_EXHAUSTED");
     sockets.clear();
     until(|| secure.fixture.stats().connections == 0).await;
     secure.websocket(&token, "").await;

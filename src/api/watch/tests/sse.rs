@@ -139,3 +139,38 @@ async fn invalid_url_is_refused_with_field_and_value() {
     until(|| fixture.stats().connections == 0).await;
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn reconnection_during_a_snapshot_gets_a_gap_and_all_objects() {
+    let fixture = Fixture::start().await;
+    fixture.put("p1", "1,1", "").await;
+    fixture.put("p2", "1,1", "").await;
+    let mut first = fixture.sse("prefix=p", &[]).await;
+    first.expect("put").await;
+    let mut id = first.last_id.unwrap();
+    for query in ["prefix=p", "prefix=p&snapshot=false"] {
+        let mut resumed = fixture.sse(query, &[("last-event-id", &id)]).await;
+        resumed.expect("gap").await;
+        id = resumed.last_id.clone().expect("a gap has an id");
+        let mut seen = resumed.until_bookmark().await;
+        seen.sort();
+        assert_eq!(seen, ["put p1", "put p2", "snapshotEnd"]);
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn event_source_gets_a_temporary_refusal_as_an_event() {
+    let browser = [("accept", "text/event-stream"), ("cache-control", "no-cache")];
+    let fixture = Fixture::start().await;
+    assert_eq!(fixture.refusal("bbox=1", &browser).await.0, 400);
+    fixture.node.backend.admission.close("the node is stopping");
+    assert_eq!(fixture.refusal("prefix=", &browser[..1]).await.0, 503);
+    let mut events = fixture.sse("prefix=", &browser).await;
+    let expected = json!({
+        "kind": "error", "code": "UNAVAILABLE", "message": "the node is stopping", "ended": true
+    });
+    assert_eq!((events.next().await, events.next().await), (Some(expected), None));
+    assert!(events.retry.is_some() && events.last_id.is_none());
+    fixture.stop().await;
+}

@@ -25,7 +25,7 @@ const POINTER_BYTES_MAX: usize = 1_024;
 /// The number of characters of a value that a refusal shows.
 const SHOWN_MAX: usize = 40;
 
-/// An addition to a signed 64-bit integer. A missing object or member counts as 0.
+/// An addition to a signed 64-bit integer. A missing object or member, or an empty value, counts as 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Increment {
@@ -222,7 +222,8 @@ impl Edit {
         &self,
         current: Option<&Object>,
     ) -> Result<(Content, Option<i64>), EditRefusal> {
-        let old = current.map(|object| &object.value[..]);
+        // An upsert creates an empty value, which an edit treats as absent.
+        let old = current.map(|object| &object.value[..]).filter(|value| !value.is_empty());
         let check_size = |value: &[u8], max_bytes| match value.len() as u64 {
             len_bytes if len_bytes > max_bytes => {
                 Err(EditRefusal::TooLarge { len_bytes, max_bytes })
@@ -246,14 +247,14 @@ impl Edit {
         };
         let edited = edited.map(Bytes::from);
         edited.iter().try_for_each(|it| check_size(it, self.max_bytes.min(EDIT_BYTES_MAX)))?;
+        let is_first_value = old.is_none() && edited.is_some();
         let content = Content {
             value: edited.or_else(|| Some(current?.value.clone())).unwrap_or_default(),
             creation_time: None,
             expires_at: self.expiry.unwrap_or_else(|| current?.expires_at),
-            content_type: match current {
-                Some(object) => object.content_type.clone(),
-                None => Some(Arc::from("application/json")),
-            },
+            content_type: current
+                .and_then(|object| object.content_type.clone())
+                .or_else(|| is_first_value.then(|| Arc::from("application/json"))),
             spot: None,
         };
         Ok((content, number))

@@ -45,6 +45,21 @@ fn patch(value: &str, patch: &str) -> Result<String, String> {
 }
 
 #[test]
+fn empty_value_is_edited_like_an_absent_one() {
+    assert_eq!(patch("", r#"{"hp":9}"#).unwrap(), r#"{"hp":9}"#);
+    assert_eq!(increment(Some(""), None, 5).unwrap(), "5");
+    assert_eq!(increment(Some(""), Some("/gold"), 5).unwrap(), r#"{"gold":5}"#);
+    let upserted = Object { content_type: None, ..object("") };
+    for (edit, kind) in [
+        (ValueEdit::Increment(Increment::by(1)), Some("application/json")),
+        (ValueEdit::Keep, None),
+    ] {
+        let (content, _) = Edit::new(edit, None, Condition::Any).evaluate(Some(&upserted)).unwrap();
+        assert_eq!(content.content_type.as_deref(), kind);
+    }
+}
+
+#[test]
 fn increment_adds_to_a_value_or_a_member() {
     for (value, pointer, expected) in [
         (None, None, "5"),
@@ -66,7 +81,7 @@ fn increment_adds_to_a_value_or_a_member() {
 #[test]
 fn increment_names_the_reason_of_a_refusal() {
     for (value, pointer, reason) in [
-        ("", None, r#"the value is "", not a decimal integer"#),
+        (" ", None, r#"the value is "", not a decimal integer"#),
         ("1.5", None, "not a decimal integer"),
         (r#"{"gold":1}"#, None, "name a member with a pointer"),
         (r#"{"gold":"1"}"#, Some("/gold"), r#"at "/gold", not a decimal integer"#),

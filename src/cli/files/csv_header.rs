@@ -1,0 +1,215 @@
+//! What the first lines of a CSV table say: its separator, its header and its decimal mark.
+
+use std::{cmp::Reverse, collections::HashSet};
+
+use csv::StringRecord;
+use encoding_rs::UTF_8;
+
+use super::{
+    args::{Quoting, ReadOptions},
+    cell::{self, DecimalMark},
+    csv_records::{Dialect, Records},
+    quoted,
+    roles::{self, Role, Wanted},
+    text::Text,
+};
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// The number of rows among which the header is sought.
+const HEADER_ROWS_MAX: usize = 30;
+
+pub(super) struct Column {
+    pub name: String,
+    pub role: Role,
+    /// Whether `--text` names it.
+    pub is_text: bool,
+}
+
+/// The first rows as one separator divides them.
+pub(super) struct Sample {
+    pub dialect: Dialect,
+    /// The line of the row that looks most like a header; 0 if `--columns` stands in for one.
+    pub line: u64,
+    /// The lower, the more it does: the first row with coordinates, or else the widest.
+    rank: (Reverse<usize>, u64),
+    /// The names of the columns.
+    names: Vec<String>,
+    /// The rows below the header.
+    rows: Vec<StringRecord>,
+}
+
+impl Sample {
+    /// Returns the most likely reading of a text that begins on `first_line`.
+    pub fn best(text: &[u8], first_line: u64, options: &ReadOptions) -> Option<Self> {
+        let separators = options.separator.map_or(SEPARATORS.to_vec(), |given| vec![given]);
+        let has_quotes = options.quoting != Some(Quoting::None);
+        let read =
+            |separator| Self::of(text, first_line, Dialect { separator, has_quotes }, options);
+        separators.into_iter().filter_map(read).min_by_key(|sample| sample.rank)
+    }
+
+    fn of(text: &[u8], first_line: u64, dialect: Dialect, options: &ReadOptions) -> Option<Self> {
+        let (mut text, mut records) = (Text::new(text, Some(UTF_8)), Records::new(dialect));
+        let mut rows = Vec::new();
+        // The sample may end inside a row.
+        while let Ok(Some((line, fault))) = records.next(&mut text) {
+            rows.extend(fault.is_none().then(|| (first_line + line - 1, records.cells.clone())));
+        }
+        let given = &options.columns;
+        let rank = match options.header {
+            Some(line) => (Reverse(rows.iter().find(|row| row.0 == line)?.1.len()), line),
+            None if given.is_empty() => header_rank(&rows, options)?,
+            // The rows may have more cells than were named. All have as many, if the separator is right.
+            None => match rows.iter().map(|(_, cells)| cells.len()).min() {
+                Some(width) if width == given.len() => (Reverse(usize::MAX), 0),
+                width => (Reverse(width.unwrap_or(0)), 0),
+            },
+        };
+        let header = rows.iter().find(|(line, _)| *line == rank.1).filter(|_| given.is_empty());
+        let mut names: Vec<_> = match header {
+            Some((_, cells)) => cells.iter().map(column_name).collect(),
+            None => given.iter().map(|name| name.trim().to_owned()).collect(),
+        };
+        let rows: Vec<_> = rows.into_iter().filter(|row| row.0 > rank.1).map(|row| row.1).collect();
+        // R's `write.table` numbers the rows in a column that its header lacks.
+        let is_numbered = |(number, row): (usize, &StringRecord)| {
+            row.len() == names.len() + 1 && row.get(0) == Some(&number.to_string())
+        };
+        if !given.is_empty() {
+            names.resize(rows.first().map_or(0, StringRecord::len).max(names.len()), String::new());
+        } else if rows.len() > 1
+            && (1..).zip(&rows).all(is_numbered)
+            && !has_empty_last_column(&rows)
+        {
+            names.insert(0, String::new());
+        }
+        Some(Self { dialect, line: rank.1, rank, names, rows })
+    }
+
+    /// The number of columns up to the last one that has a name.
+    pub fn width(&self) -> usize {
+        self.names.iter().rev().skip_while(|name| name.is_empty()).count()
+    }
+
+    /// Returns the columns, and adds to `warnings`.
+    pub fn columns(
+        &self,
+        options: &ReadOptions,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Column>, String> {
+        let names: Vec<_> = self.names.iter().map(String::as_str).collect();
+        let is_absent = |given: &&String| !names.iter().any(|name| roles::is_named(name, given));
+        if let Some(given) = options.named_columns().chain(&options.id).find(is_absent) {
+            return Err(format!("the header has no column {}", quoted(given)));
+        }
+        let roles = roles::assign(&names, options, Wanted::of(options))?;
+        if roles.contains(&Role::X) != roles.contains(&Role::Y) {
+            let reason = "the header has only one of the coordinates; name them with --x and --y, or \
+                          give --no-position";
+            return Err(reason.to_owned());
+        }
+        if !options.number_rows && !roles.contains(&Role::Id) {
+            return Err(format!("no column is named id; {ID_ADVICE}"));
+        }
+        let is_guessed = options.header.is_none() && options.columns.is_empty();
+        if is_guessed
+            && roles.iter().all(|role| *role == Role::Member)
+            && self.header_looks_like_data()
+        {
+            return Err(format!(
+                "the first row looks like data; name the columns with --columns, or give --header {}",
+                self.line
+            ));
+        }
+        let (mut taken, mut seen): (HashSet<_>, _) =
+            (self.names.iter().cloned().collect(), HashSet::new());
+        let column = |(index, (name, role)): (usize, (&str, Role))| {
+            let is_text = options.text.iter().any(|given| roles::is_named(name, given));
+            let mut unique =
+                if name.is_empty() { format!("column {}", index + 1) } else { name.to_owned() };
+            if !name.is_empty() && !seen.insert(name.to_owned()) {
+                let mut numbered = (index + 1..).map(|number| format!("{name} {number}"));
+                unique = numbered.find(|it| taken.insert(it.clone())).unwrap_or_default();
+                warnings.push(format!(
+                    "another column is named {}; it becomes {}",
+                    quoted(name),
+                    quoted(&unique)
+                ));
+            }
+            Column { name: unique, role, is_text }
+        };
+        Ok(names.iter().copied().zip(roles).enumerate().map(column).collect())
+    }
+
+    /// A name can be a year, but is hardly another number, or a value of its own column.
+    fn header_looks_like_data(&self) -> bool {
+        let is_data = |(index, name): (usize, &String)| {
+            let is_number = name.replace(',', ".").parse::<f64>().is_ok_and(f64::is_finite);
+            let is_year = name.parse().is_ok_and(|year: u16| (1500..=2200).contains(&year));
+            let recurs =
+                !name.is_empty() && self.rows.iter().any(|row| row.get(index) == Some(name));
+            (is_number && !is_year) || recurs
+        };
+        self.names.iter().enumerate().any(is_data)
+    }
+
+    /// The coordinates decide; if they have no fractions, the other columns do.
+    pub fn decimal_mark(&self, columns: &[Column]) -> DecimalMark {
+        let has = |roles: &[Role], mark: DecimalMark, is_certain: bool| {
+            let sign = if mark == DecimalMark::Comma { ',' } else { '.' };
+            let cells = self.rows.iter().flat_map(|row| columns.iter().zip(row));
+            let mut cells =
+                cells.filter(|(column, _)| roles.contains(&column.role) && !column.is_text);
+            cells.any(|(_, cell)| {
+                // In 1,234 the comma may separate thousands.
+                let is_fraction = |(whole, part): (&str, &str)| {
+                    is_certain || part.len() != 3 || whole == "0" || whole.len() > 4
+                };
+                cell.split_once(sign).is_some_and(is_fraction) && cell::number(cell, mark).is_some()
+            })
+        };
+        let (coordinates, may_be_comma) = ([Role::X, Role::Y], self.dialect.separator != b',');
+        let is_comma = !has(&coordinates, DecimalMark::Point, true)
+            && (has(&coordinates, DecimalMark::Comma, may_be_comma)
+                || (may_be_comma
+                    && has(&[Role::Member, Role::Z], DecimalMark::Comma, false)
+                    && !has(&[Role::Member, Role::Z], DecimalMark::Point, false)));
+        if is_comma { DecimalMark::Comma } else { DecimalMark::Point }
+    }
+}
+
+pub(super) const ID_ADVICE: &str =
+    "name the column with --id, or give --number-rows and --id-prefix";
+
+fn has_empty_last_column(rows: &[StringRecord]) -> bool {
+    rows.iter().all(|row| row.iter().next_back() == Some(""))
+}
+
+/// Returns the rank and the line of the row that looks most like a header.
+fn header_rank(
+    rows: &[(u64, StringRecord)],
+    options: &ReadOptions,
+) -> Option<(Reverse<usize>, u64)> {
+    let mut widest = 0;
+    let rank = |(line, cells): &(u64, StringRecord)| {
+        let names: Vec<_> = cells.iter().map(cell::to_text).collect();
+        // The first column of a table may lack a name.
+        let width = names.iter().skip(1).filter(|name| !name.is_empty()).count();
+        let is_below_table = widest > 0 && width <= widest;
+        widest = widest.max(width);
+        let score = match roles::assign(&names, options, Wanted::of(options)) {
+            Ok(roles) if !options.number_rows && !roles.contains(&Role::Id) => return None,
+            Ok(roles) if roles.contains(&Role::X) && roles.contains(&Role::Y) => usize::MAX,
+            // In a row of data, `ID` stands for Idaho or Indonesia.
+            _ if is_below_table => return None,
+            _ => width,
+        };
+        Some((Reverse(score), *line))
+    };
+    rows.iter().take(HEADER_ROWS_MAX).filter_map(rank).min()
+}
+
+fn column_name(cell: &str) -> String {
+    let name = cell::to_text(cell);
+    if name.starts_with(roles::MEMBER_PREFIX) { name } else { name.trim() }.to_owned()
+}
