@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from drivers import COMMANDS, Driver
-from nodes import Group, Node, run_nomad
+from nodes import Group, run_nomad, single_node
 from proxy import Proxy
 
 
@@ -22,16 +22,6 @@ def group(shared_group):
     """A group of three on a plane of 10 by 10. All its nodes are running."""
     shared_group.restore()
     return shared_group
-
-
-def single_node(directory, settings):
-    node = Node(directory, settings)
-    try:
-        node.start()
-        node.wait_until_ready()
-        yield node
-    finally:
-        node.kill()
 
 
 @pytest.fixture

@@ -44,6 +44,8 @@ def arguments(request: Json) -> Json:
         elif name == "area":
             [(shape, parameters)] = value.items()
             value = AREAS[shape](parameters)
+        elif name == "detail":
+            value = value.encode()
         elif name == "operations":
             value = [OPERATIONS[it["op"]](**arguments(it)) for it in value]
         converted["merge_patch" if name == "patch" else name] = value
@@ -70,6 +72,7 @@ class Driver:
         self.is_sync = is_sync
         self.client: Any = None
         self.streams: dict[str, Any] = {}
+        self.changes: list[tuple[str, str]] = []
 
     async def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         if self.is_sync:
@@ -121,15 +124,28 @@ class Driver:
                 if op in streams:
                     await self.call(streams.pop(op).close)
                 selector = given.pop("area", None) or given.pop("ids", None)
+                if op == "view":
+                    self.changes = changes = []
+                    given["on_change"] = lambda event: changes.append((event.kind, event.id))
                 streams[op] = await self.call(getattr(client, op), selector, **given)
+            case "views":
+                views = [self.call(client.view, **given) for _ in range(given.pop("count"))]
+                streams[op] = await asyncio.gather(*views)
+            case "changes":
+                return [*self.changes]
+            case "bookmark":
+                return streams["watch"].bookmark
+            case "setArea":
+                streams["view"].set_area(given["area"])
             case "next":
                 return await self.call(next if self.is_sync else anext, streams["watch"])
             case "entries":
                 view = streams["view"]
                 return {"isCurrent": view.is_current, "entries": list(view.values())}
             case "send" | "flush":
+                upsert = given.pop("upsert", False)
                 if "positions" not in streams:
-                    streams["positions"] = await self.call(client.positions)
+                    streams["positions"] = await self.call(client.positions, upsert=upsert)
                 return await self.call(getattr(streams["positions"], op), **given)
             case _:
                 return await self.call(getattr(client, op), **given)

@@ -87,6 +87,16 @@ class Node:
         eventually(lambda: self.get("/readyz") is not None, True)
 
 
+def single_node(directory, settings):
+    node = Node(directory, settings)
+    try:
+        node.start()
+        node.wait_until_ready()
+        yield node
+    finally:
+        node.kill()
+
+
 class Group:
     """Three nodes that keep their addresses and data when they are restarted."""
 

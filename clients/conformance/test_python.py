@@ -1,7 +1,9 @@
 """What only the Python clients have."""
 
 import asyncio
+import gc
 import logging
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -52,6 +54,18 @@ def test_bad_arguments_are_invalid_and_change_nothing(store):
         lambda: store.transaction([nomad.Put(id, "x", ttl=-1)]),
         lambda: store.count(nomad.Around(id, 1)),
         lambda: store.watch([]),
+        lambda: store.put(id, "x", mustnotexist=True),
+        lambda: store.put(id, "x", must_exist="no"),
+        lambda: store.put(id),
+        lambda: store.increment(id, None),
+        lambda: store.increment(id, {"by": 50}),
+        lambda: store.touch(id, None),
+        lambda: store.update(id, "x"),
+        lambda: store.get(id, timeout="5"),
+        lambda: store.transaction([nomad.Increment(id, None)]),
+        lambda: store.move(id, (1, 1), detail="north"),
+        lambda: store.watch(id, kinds="put"),
+        lambda: store.view(nomad.Circle((1, 1), 1), rings=[5]),
     ]:
         with pytest.raises(nomad.Invalid):
             call()
@@ -158,3 +172,82 @@ def test_calls_share_a_token_that_is_never_logged(secure, secrets, caplog):
     with caplog.at_level(logging.DEBUG):
         asyncio.run(main())
     assert len(calls) == 1 and caplog.text and token not in caplog.text
+
+
+def test_client_moves_to_a_new_event_loop_once_its_last_is_closed(group):
+    store = nomad.AsyncClient(group.address)
+
+    async def use():
+        await asyncio.gather(*(store.increment("python:loops") for _ in range(10)))
+        return await store.view("python:loops")
+
+    first = asyncio.run(use())
+    with asyncio.Runner() as runner, ThreadPoolExecutor(1) as pool:
+        assert list(runner.run(use())) == ["python:loops"]
+        with pytest.raises(nomad.Invalid, match="another event loop"):
+            pool.submit(asyncio.run, store.get("a")).result()
+    with pytest.raises(nomad.Invalid, match="closed"):
+        len(first)
+    assert asyncio.run(store.get("python:loops")).text == "20"
+    asyncio.run(store.close())
+
+
+def test_abandoned_streams_and_clients_are_released(proxy):
+    threads = set(threading.enumerate())
+    store = nomad.Client(proxy.address, discover=False)
+    [thread] = set(threading.enumerate()) - threads
+    streams = [store.watch("python:a"), store.view("python:a"), store.positions()]
+    assert len(proxy.open_sockets) == 2
+    streams.clear()
+    eventually(lambda: (gc.collect(), len(proxy.open_sockets))[1], 0)
+    del store
+    eventually(lambda: (gc.collect(), thread.is_alive())[1], False)
+
+
+def test_threads_send_moves_without_waiting_for_the_client_thread(store):
+    stream, is_held, may_go_on = store.positions(upsert=True), threading.Event(), threading.Event()
+
+    def hold(event):
+        if event.kind == "put":
+            is_held.set()
+            may_go_on.wait()
+
+    def send(number):
+        for step in range(1, 501):
+            stream.send(f"python:thread:{number}", (step / 100, number))
+
+    with store.view("python:hold", on_change=hold), ThreadPoolExecutor(5) as pool:
+        pool.submit(store.put, "python:hold", "")
+        is_held.wait()
+        try:
+            list(pool.map(send, range(4), timeout=30))
+        finally:
+            may_go_on.set()
+        store.delete("python:hold")
+    assert stream.flush() == []
+    view = store.view(prefix="python:thread:")
+    eventually(lambda: [entry.position.x for entry in view.values()], [5] * 4)
+
+
+def test_callback_that_waits_for_the_client_fails_and_the_view_goes_on(store, caplog):
+    view = store.view("python:callback", on_change=lambda _: store.get("a"))
+    store.put("python:callback", "x")
+    eventually(lambda: list(view), ["python:callback"])
+    assert "on_change cannot wait" in caplog.text
+
+
+def test_forked_process_is_refused_and_leaves_the_streams_alone(store):
+    view, stream = store.view("python:fork"), store.positions()
+    if (child := os.fork()) == 0:
+        refused = 0
+        try:
+            for call in [lambda: store.get("a"), view.keys, lambda: stream.send("a", (1, 1))]:
+                with pytest.raises(nomad.Invalid, match="fork"):
+                    call()
+                refused += 1
+            store.close()
+        finally:
+            os._exit(refused)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 3
+    store.put("python:fork", "x")
+    eventually(lambda: list(view), ["python:fork"])

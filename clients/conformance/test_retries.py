@@ -174,3 +174,17 @@ def test_dead_address_is_unavailable_or_passed_over(driver, group):
     assert driver.fails("view", prefix="a")["kind"] == "Unavailable"
     driver.connect(dead, group.address, mode="fast", discover=False)
     assert driver.put(id=driver.id("a"), value="x")
+
+
+def test_deadline_reports_the_last_refusal_and_not_the_attempt_that_it_cut_short(driver, proxy):
+    driver.connect(proxy.address, discover=False, timeoutMs=1500)
+    limits = []
+
+    def withhold(exchange):
+        limits.append(int(exchange.headers["nomad-timeout"]))
+        withhold_response(exchange)
+
+    proxy.script.extend([problem(503), withhold])
+    error = driver.fails("get", id=driver.id("a"))
+    assert (error["kind"], "injected" in error["message"]) == ("Unavailable", True)
+    assert 0 < limits[0] < 1500

@@ -57,3 +57,26 @@ def test_view_gets_a_new_token_when_its_own_is_revoked(driver, secure, issue, se
     driver.next_event("snapshotEnd")
     driver.put(id=id, value="after")
     eventually(lambda: driver.shown("value"), {"a": "after"})
+
+
+def test_token_allows_more_watches_than_it_allows_sockets(driver, secure, issue):
+    driver.connect(secure.address, **issue(driver.prefix.rstrip(":")))
+    driver.views(count=100, prefix=driver.prefix)
+    driver.put(id=driver.id("a"), value="x")
+    driver.view(prefix=driver.prefix, values=True)
+    assert driver.shown("value") == {"a": "x"}
+
+
+def test_view_outlasts_failures_of_the_token_callback(driver, secure, issue, secrets, tmp_path):
+    id, subject = driver.id("a"), driver.prefix.rstrip(":")
+    driver.connect(secure.address, **issue(subject))
+    driver.view(ids=[id], values=True)
+    (tmp_path / subject).unlink()
+    admin = ["--url", f"https://{secure.address}", "--network-key", secrets / "network.key"]
+    run_nomad("token", "revoke", subject, *admin)
+    eventually(lambda: driver.entries()["isCurrent"], False)
+    assert "callback" in driver.fails("get", id=id)["message"]
+    run_nomad("put", id, "after", *admin)
+    issue("successor")
+    (tmp_path / "successor").replace(tmp_path / subject)
+    eventually(lambda: driver.shown("value"), {"a": "after"})

@@ -78,3 +78,66 @@ def test_streams_catch_up_after_a_lost_connection(driver, proxy):
     while (event := client.next())["kind"] != "snapshotEnd":
         changed.add(event.get("id"))
     assert changed >= {client.id("changes"), client.id("comes")}
+
+
+def test_all_watches_share_one_socket_which_closes_with_them(driver, proxy):
+    driver.connect(proxy.address, discover=False)
+    driver.views(count=40, prefix=driver.id("other"))
+    driver.view(prefix=driver.id("a"))
+    assert driver.fails("watch", area={"circle": [1, 1, -1]})["kind"] == "Invalid"
+    driver.put(id=driver.id("a"), value="", position=[1, 1])
+    eventually(lambda: driver.shown("position"), {"a": [1, 1]})
+    assert len(upgraded(proxy)) == 1 and ["disconnected", ""] not in driver.changes()
+    driver.connect(proxy.address, discover=False)
+    eventually(lambda: upgraded(proxy), [])
+
+
+def upgraded(proxy):
+    return [it for it in [*proxy.open_sockets] if it.path.endswith("/watch")]
+
+
+def test_watch_resumes_from_the_bookmark_of_another(client):
+    first, second = client.id("a"), client.id("b")
+    client.put(id=first, value="")
+
+    def resume_after_a_delete():
+        client.watch(prefix=client.prefix)
+        client.next_event("snapshotEnd")
+        # A watch takes in its bookmarks while it looks for the next event.
+        while not (bookmark := client.bookmark()):
+            client.put(id=first, value="")
+            client.next_event("put")
+        client.put(id=second, value="")
+        client.delete(id=second)
+        client.watch(prefix=client.prefix, resume=bookmark)
+        return client.next_event("delete", "gap").get("id")
+
+    # A first bookmark that was made during a write leads to a gap.
+    eventually(resume_after_a_delete, second)
+
+    client.watch(prefix=client.prefix, resume="no-bookmark", snapshot=False)
+    assert [client.next()["kind"] for _ in range(3)] == ["gap", "put", "snapshotEnd"]
+
+
+def test_view_follows_a_new_area_and_reports_each_change(client):
+    for name, x in [("a", 1), ("b", 8)]:
+        client.put(id=client.id(name), value="", position=[x, 1])
+    client.view(area={"circle": [1, 1, 1]}, prefix=client.prefix, rings=[[1, 20]])
+    client.setArea(area={"circle": [8, 1, 1]})
+    eventually(lambda: client.shown("position"), {"b": [8, 1]})
+    expected = [["enter", client.id("a")], ["enter", client.id("b")], ["exit", client.id("a")]]
+    eventually(lambda: sorted(it for it in client.changes() if it[1]), expected)
+    client.setArea(area={"circle": [8, 1, -1]})
+    eventually(lambda: client.request("entries").get("error", {}).get("kind"), "Invalid")
+
+
+def test_stream_creates_objects_with_heights_and_details(client):
+    low, high, area = client.id("low"), client.id("high"), {"box": [0, 0, 10, 10]}
+    client.view(area=area, prefix=client.prefix, minZ=5)
+    client.send(id=high, position=[1, 1, 9], detail="north", upsert=True)
+    assert client.flush() == []
+    eventually(lambda: client.shown("detail"), {"high": "north"})
+    client.move(id=low, position=[1, 1, 1], detail="south", upsert=True)
+    assert client.get(id=low)["detail"] == "south"
+    assert [it["id"] for it in client.within(area=area, prefix=client.prefix, maxZ=5)] == [low]
+    assert client.increment(id=low, by=2) == 2

@@ -73,9 +73,11 @@ function outcomeUnknown(last, requestId = last.requestId) {
   return new OutcomeUnknown(`the write may have taken effect; read the object to find out (${message})`, { code, status, requestId });
 }
 var reasonOf = (error) => error instanceof Error ? error.message : String(error);
+var warn = (message) => console.warn(`nomad: ${message}`);
 
 // src/values.ts
 var ID_BYTES_MAX = 1024;
+var DETAIL_BYTES_MAX = 64;
 var CHUNK_BYTES = 8192;
 var encoder = new TextEncoder();
 var decoder = new TextDecoder();
@@ -85,6 +87,8 @@ function toJson(value) {
   try {
     const text = JSON.stringify(value, (name, member) => {
       if (typeof member === "number" && !Number.isFinite(member)) throw new Error(`${name || "the value"} is ${member}`);
+      const type = typeof member === "object" && member !== null && Object.prototype.toString.call(member).slice("[object ".length, -1);
+      if (type && type !== "Object" && type !== "Array") throw new Error(`${name || "the value"} is a ${type}; give bytes, text, or plain objects and arrays`);
       return member;
     });
     if (text === void 0) throw new Error(`its type is ${typeof value}`);
@@ -110,6 +114,12 @@ function fromBase64(text) {
   for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
   return bytes;
 }
+function encodeDetail(detail) {
+  if (detail === void 0) return void 0;
+  if (detail instanceof Uint8Array && detail.length <= DETAIL_BYTES_MAX) return toBase64(detail);
+  throw new Invalid(`detail must be a Uint8Array of at most ${DETAIL_BYTES_MAX} bytes`);
+}
+var decodeDetail = (text) => text ? { detail: fromBase64(text) } : {};
 var quoted = (value) => typeof value === "string" ? JSON.stringify(value.slice(0, 80)) : String(value);
 function checkHeader(name, text) {
   if (typeof text === "string" && /^[ -~]+$/.test(text)) return text;
@@ -162,7 +172,13 @@ function flat(position) {
   const { x, y } = toPoint(position);
   return { x, y };
 }
+function checkArea(area) {
+  const { box = [0, 0, 0, 0], polygon = [] } = Object(area);
+  if (typeof area === "object" && area !== null && Array.isArray(box) && box.length === 4 && Array.isArray(polygon)) return;
+  throw new Invalid("the area must be an object such as {box: [minX, minY, maxX, maxY]}, {circle, radius} or {polygon: [...]}");
+}
 function queryArea(area) {
+  checkArea(area);
   if ("box" in area) return { bbox: [...area.box] };
   if ("circle" in area) return { circle: { ...flat(area.circle), radius: area.radius } };
   if ("polygon" in area) return { polygon: area.polygon.map(flat).map(({ x, y }) => [x, y]) };
@@ -171,6 +187,7 @@ function queryArea(area) {
   throw new Invalid(`the area has {${Object.keys(area).join(", ")}}, but needs box, circle, polygon, geoJson or fence`);
 }
 function watchArea(area) {
+  checkArea(area);
   if ("around" in area) return { around: { objectId: checkId(area.around), radius: area.radius } };
   if ("polygon" in area) return { polygon: { corners: area.polygon.map(flat) } };
   if (!("box" in area)) return queryArea(area);
@@ -202,12 +219,13 @@ function objectOfResponse(id, response) {
     version: versionOf(response),
     contentType: response.header("content-type"),
     expiresAt: Number(response.header("nomad-expires")) || void 0,
-    position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z)
+    position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z),
+    ...decodeDetail(response.header("nomad-position-detail"))
   });
 }
-function objectOfJson({ id, value, version, contentType, ttl, position }) {
+function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail }) {
   const point = position ? decodePoint(position) : void 0;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail) });
 }
 function hitOf({ id, version, position, distance, value }, hasValues) {
   const bytes = hasValues ? fromBase64(value ?? "") : void 0;
@@ -316,6 +334,79 @@ function decodeResults(operations, { results }, wasUncertain, requestId) {
   });
 }
 
+// src/options.ts
+var TYPES = {
+  mustExist: "boolean",
+  mustNotExist: "boolean",
+  upsert: "boolean",
+  values: "boolean",
+  snapshot: "boolean",
+  discover: "boolean",
+  pipeline: "boolean",
+  prefix: "string",
+  pointer: "string",
+  resume: "string",
+  onChange: "function",
+  radius: "number",
+  minZ: "number",
+  maxZ: "number",
+  maxHz: "number",
+  margin: "number",
+  dwellMs: "number"
+};
+var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
+var FILTER = ["prefix", "minZ", "maxZ"];
+var QUERY = [...FILTER, "limit", "values", "pageSize"];
+var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
+var OPTIONS = {
+  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
+  get: [],
+  check: [],
+  update: [],
+  batch: [],
+  transaction: [],
+  flush: [],
+  world: [],
+  whoami: [],
+  put: [...CONDITION, "contentType", "ttl", "position"],
+  delete: CONDITION,
+  increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
+  patch: [...CONDITION, "ttl"],
+  touch: CONDITION,
+  move: ["ttl", "upsert", "detail"],
+  list: ["prefix", "pageSize"],
+  nearby: [...QUERY, "radius"],
+  within: QUERY,
+  count: FILTER,
+  watch: [...VIEW, "snapshot", "kinds", "resume"],
+  view: [...VIEW, "onChange"],
+  positions: ["upsert"],
+  send: ["detail"]
+};
+var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
+function check(call, options, names) {
+  const known = [...new Set(names)];
+  if (Object.prototype.toString.call(options) !== "[object Object]") {
+    throw new Invalid(`the options of ${call} are ${Array.isArray(options) ? "an array" : `a ${typeof options}`}; give an object such as {${known.join(", ")}}`);
+  }
+  for (const [name, value] of Object.entries(options)) {
+    if (value === void 0) continue;
+    if (!known.includes(name)) throw new Invalid(`${call} has no option ${JSON.stringify(name)}; it has ${known.join(", ")}`);
+    const type = TYPES[name];
+    if (type && value !== null && (typeof value !== type || Number.isNaN(value))) throw new Invalid(`${name} of ${call} must be a ${type}`);
+  }
+}
+function checkOptions(call, options) {
+  check(call, options, [...OPTIONS[call], "mode", "timeoutMs"]);
+}
+function checkOperations(operations) {
+  if (!Array.isArray(operations)) throw new Invalid("the operations must be an array of objects such as {op, id}");
+  for (const operation of operations) {
+    const op = operation?.op ?? "", options = Object.hasOwn(OPTIONS, op) ? OPTIONS[op] : [];
+    check(op ? `the operation ${op}` : "an operation", operation, ["op", "id", ...CONDITION, ...options, ...ARGUMENTS[op] ?? []]);
+  }
+}
+
 // src/scope.ts
 var BACKOFF_BASE_MS = 10;
 var BACKOFF_MAX_MS = 1e3;
@@ -372,6 +463,7 @@ var Deadline = class {
 var PAUSE_CHARS = 256 * 1024;
 var UNREAD_CHARS_MAX = 16 * 1024 * 1024;
 var CLOSE_TOO_LARGE = 1009;
+var WARNINGS_MAX = 3;
 var Link = class {
   origin;
   token;
@@ -421,7 +513,7 @@ var Link = class {
     this.#unreadChars -= text.length;
     if (this.#unreadChars < PAUSE_CHARS && !this.isClosed) this.#socket.setPaused?.(false);
     try {
-      return JSON.parse(text) ?? {};
+      return { ...JSON.parse(text), chars: text.length };
     } catch {
       throw this.close("a message is not nomad's; check the address");
     }
@@ -485,8 +577,8 @@ var Dialer = class {
     this.#lastError = error;
     this.#failures++;
   }
-  /** Returns an open link, or undefined if the stream is closed. */
-  async connect() {
+  /** Returns a connection once it is open, or undefined if the stream is closed. */
+  async connect(open) {
     const transport = this.#transport;
     for (; ; ) {
       if (this.#failures > 0) await this.scope.sleep(Math.min(backoffMs(this.#failures), this.startMs));
@@ -496,9 +588,12 @@ var Dialer = class {
       await transport.discover(deadline);
       const token = await transport.token(deadline, this.scope);
       if (this.scope.isClosed) return void 0;
-      if (token instanceof Unavailable && !this.#startDeadline) continue;
-      if (typeof token !== "string") throw token;
-      const attempt = new Deadline(Math.min(transport.attemptTimeoutMs, this.startMs)), link = new Link(transport, this.scope, token);
+      if (typeof token !== "string") {
+        if (this.#startDeadline) throw token;
+        if (this.#failures++ < WARNINGS_MAX) warn(`a stream waits for a token: ${token.message}`);
+        continue;
+      }
+      const attempt = new Deadline(Math.min(transport.attemptTimeoutMs, this.startMs)), link = open(token);
       if (await link.opened(attempt.remainingMs)) return link;
       const probe = await transport.attempt(link.origin, token, { method: "GET", path: "/nomad/v1/whoami", decode: () => {
       } }, attempt);
@@ -514,6 +609,7 @@ var REFUSED_MAX = 100;
 var PositionStream = class _PositionStream {
   #transport;
   #dialer;
+  #upsert;
   #link;
   /** The newest unsent position of each id. */
   #waiting = /* @__PURE__ */ new Map();
@@ -522,15 +618,16 @@ var PositionStream = class _PositionStream {
   /** Runs while there are unacknowledged moves. */
   #sender;
   #failure;
-  constructor(transport, dialer) {
+  constructor(transport, dialer, upsert) {
     this.#transport = transport;
+    this.#upsert = upsert;
     this.#dialer = dialer;
   }
   static async open(transport, options) {
     const deadline = transport.deadline(options);
-    const stream = new _PositionStream(transport, new Dialer(transport, transport.scope.child(), deadline));
+    const stream = new _PositionStream(transport, new Dialer(transport, transport.scope.child(), deadline), options.upsert);
     try {
-      stream.#link = await stream.#dialer.connect();
+      stream.#link = await stream.#connect();
       transport.checkOpen();
     } catch (error) {
       stream.close();
@@ -540,17 +637,19 @@ var PositionStream = class _PositionStream {
     stream.#dialer.onProgress();
     return stream;
   }
-  /** Moves an object soon. A newer position replaces one that is not sent yet. */
-  send(id, position) {
+  /** Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes. */
+  send(id, position, options = {}) {
+    checkOptions("send", options);
     if (this.#dialer.scope.isClosed) throw this.#failure ?? new Invalid("the position stream is closed; open a new one");
     if (this.#waiting.size >= WAITING_MAX && !this.#waiting.has(id)) {
       throw new Unavailable(`the moves of ${WAITING_MAX} objects are waiting; await flush() before you send more`);
     }
-    this.#waiting.set(checkId(id), toPoint(position));
+    this.#waiting.set(checkId(id), { position: toPoint(position), detail: encodeDetail(options.detail) });
     this.#sender ??= this.#sendAll();
   }
   /** Waits until all moves are acknowledged. Returns those that were refused since the last flush, at most 100. */
   async flush(options = {}) {
+    checkOptions("flush", options);
     const { remainingMs } = this.#transport.deadline(options);
     const isSent = !this.#sender || await this.#transport.scope.wait(this.#sender.then(() => true), remainingMs);
     if (this.#failure) throw this.#failure;
@@ -563,11 +662,14 @@ var PositionStream = class _PositionStream {
   close() {
     this.#dialer.scope.close();
   }
+  #connect() {
+    return this.#dialer.connect((token) => new Link(this.#transport, this.#dialer.scope, token));
+  }
   async #sendAll() {
     await Promise.resolve();
     try {
       for (let stalls = 0; this.#waiting.size > 0; ) {
-        const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#dialer.connect();
+        const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#connect();
         if (!link) break;
         const moves = /* @__PURE__ */ new Map();
         for (const [id, position] of this.#waiting) {
@@ -603,7 +705,7 @@ var PositionStream = class _PositionStream {
   }
   async #exchange(link, moves) {
     const seq = ++this.#seq, deadline = new Deadline(this.#transport.attemptTimeoutMs);
-    link.send(JSON.stringify({ positions: { seq, moves: Array.from(moves, ([id, position]) => ({ id, position })) } }));
+    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves: Array.from(moves, ([id, move]) => ({ id, ...move })) } }));
     for (; ; ) {
       const { acks = [], events = [] } = await link.receive(deadline.remainingMs);
       const ack = acks.find((it) => it.seq === seq), error = events.find(({ kind }) => kind === "error");
@@ -712,7 +814,8 @@ function responseOf(result, requestId) {
     "retry-after": "1",
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
-    "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0
+    "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0,
+    "nomad-position-detail": object?.positionDetail ?? void 0
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }
@@ -830,7 +933,7 @@ var Pipeline = class {
 var DISCOVERY_INTERVAL_MS = 6e4;
 var DISCOVERY_RETRY_MS = 1e3;
 var LAST_KEYS_MAX = 1024;
-var BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend"];
+var BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend", "Nomad-Timeout"];
 var parseJson = ({ body }) => JSON.parse(toText(body));
 function newRequestId() {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
@@ -848,6 +951,8 @@ var Transport = class {
   credential;
   platform;
   attemptTimeoutMs;
+  /** The WebSocket that new watches join. */
+  hub;
   #timeoutMs;
   #resendWindowMs;
   /** When the next discovery is due. */
@@ -899,7 +1004,7 @@ var Transport = class {
     const previousKey = this.#lastKeys.get(call.id), startedAt = performance.now();
     const windowMs = { untilDeadline: Infinity, withinWindow: this.#resendWindowMs, never: 0 }[call.resend ?? "never"];
     let window;
-    let mayRenew = true;
+    let mayRenew = true, lastRefusal;
     for (let attempts = 1; ; attempts++) {
       const token = await this.token(deadline), origin = this.nodes.current, windowFromNow = new Deadline(windowMs);
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
@@ -911,6 +1016,7 @@ var Transport = class {
         return outcome.value;
       }
       const { end, error, retryAfterMs = 0 } = outcome;
+      if (error.code !== void 0 && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
       if (end !== "decided" && error.status !== 429) this.nodes.leave(origin);
       const isRenewed = error instanceof Unauthenticated && this.credential.invalidate(token) && mayRenew;
@@ -920,7 +1026,8 @@ var Transport = class {
       const waitMs = isRenewed ? 0 : retryAfterMs + backoffMs(attempts), hasTime = !isFinal && waitMs < remainingMs();
       if (hasTime) await this.scope.sleep(waitMs);
       if (hasTime && remainingMs() > 0) continue;
-      throw window ? outcomeUnknown(error, requestId) : error;
+      const cause = error.code === void 0 && deadline.remainingMs < 1 ? lastRefusal ?? error : error;
+      throw window ? outcomeUnknown(cause, requestId) : cause;
     }
   }
   /** Returns the token, or why there is none. */
@@ -936,7 +1043,7 @@ var Transport = class {
     const fail = (end, reason) => ({ end, error: new Unavailable(`${origin}: ${reason}`, { requestId: call.headers?.["Nomad-Request-Id"] }) });
     const timeoutMs = Math.min(this.attemptTimeoutMs, deadline.remainingMs);
     if (this.scope.isClosed || timeoutMs <= 0) return fail("notExecuted", "the call has ended before its next attempt");
-    const request = { method, url: origin + path, headers, body };
+    const request = { method, url: origin + path, headers: { ...headers, "Nomad-Timeout": String(Math.ceil(0.9 * timeoutMs)) }, body };
     const exchange = pipelined ? this.#exchange(origin, token, request, pipelined, timeoutMs) : this.platform.request(request);
     const response = await this.scope.wait(exchange.response.catch(reasonOf), timeoutMs);
     if (typeof response !== "object") {
@@ -1004,15 +1111,142 @@ var Transport = class {
   }
 };
 
-// src/watch.ts
+// src/hub.ts
 var SILENCE_MAX_MS = 3e4;
+var MESSAGE_BYTES_MAX = 4 * 1024 * 1024;
+var Hub = class {
+  link;
+  opening;
+  /** Whether it takes no more channels. */
+  isRetired = false;
+  #channels = /* @__PURE__ */ new Map();
+  #lastNumber = 0;
+  #wake = () => {
+  };
+  constructor(transport, token) {
+    this.link = new Link(transport, transport.scope, token);
+    this.opening = this.link.opened(transport.attemptTimeoutMs);
+    void this.#serve();
+  }
+  /** Returns the channel's number. */
+  join(channel) {
+    this.#channels.set(++this.#lastNumber, channel);
+    this.#wake();
+    return this.#lastNumber;
+  }
+  leave(number, hasStarted) {
+    this.#channels.delete(number);
+    if (this.#channels.size === 0) this.link.close();
+    else if (hasStarted) this.link.send(JSON.stringify({ cancel: { watch: number } }));
+    this.#wake();
+  }
+  /** Has the socket read again, if a channel can take more. */
+  onConsumed() {
+    this.#wake();
+  }
+  async #serve() {
+    try {
+      if (!await this.opening) throw this.link.close();
+      for (; ; ) {
+        while (this.#isPaused()) await new Promise((resolve) => this.#wake = resolve);
+        const { events = [], chars = 0 } = await this.link.receive(SILENCE_MAX_MS);
+        for (const event of events) {
+          if (!event.watch && event.kind === "error") throw streamError(event.code, event.message);
+          this.#channels.get(event.watch ?? 0)?.deliver(event, chars / events.length);
+        }
+      }
+    } catch (error) {
+      this.link.close();
+      this.#channels.forEach((channel) => channel.fail(error));
+    }
+  }
+  #isPaused() {
+    for (const channel of this.#channels.values()) if (channel.unreadChars < PAUSE_CHARS) return false;
+    return this.#channels.size > 0;
+  }
+};
+var Channel = class {
+  origin;
+  token;
+  unreadChars = 0;
+  /** Whether it has ended because too much was unread. */
+  hasOverflowed = false;
+  #hub;
+  #number;
+  #scope;
+  #unread = [];
+  #hasStarted = false;
+  #failure;
+  #wake = () => {
+  };
+  /** Joins the client's socket to its node, or opens one. With `isAlone`, no other channel shares it. */
+  constructor(transport, scope, token, isAlone) {
+    const shared = transport.hub;
+    const fits = shared?.link.origin === transport.nodes.current && shared.link.token === token && !shared.link.isClosed && !shared.isRetired;
+    this.#hub = fits && !isAlone ? shared : new Hub(transport, token);
+    if (!isAlone) transport.hub = this.#hub;
+    [this.origin, this.token, this.#number] = [this.#hub.link.origin, token, this.#hub.join(this)];
+    this.#scope = scope.child();
+    this.#scope.onClose(() => this.#hub.leave(this.#number, this.#hasStarted));
+  }
+  async opened(timeoutMs) {
+    const isOpen = await this.#scope.wait(this.#hub.opening, timeoutMs);
+    if (!isOpen) this.fail(isOpen === false ? this.#hub.link.close() : this.#silence(timeoutMs));
+    return isOpen === true;
+  }
+  send(kind, members) {
+    const text = JSON.stringify({ [kind]: { ...members, watch: this.#number } });
+    if (toBytes(text).length > MESSAGE_BYTES_MAX) throw new Invalid(`the watch has more than ${MESSAGE_BYTES_MAX} bytes; store its shape as a fence`);
+    if (this.#scope.isClosed || kind === "update" && !this.#hasStarted) return;
+    this.#hasStarted = true;
+    this.#hub.link.send(text);
+  }
+  /** Returns the next events. Throws once the channel has ended, which a silence of `timeoutMs` causes. */
+  async receive(timeoutMs) {
+    const arrival = new Promise((resolve) => this.#wake = resolve);
+    if (this.#unread.length === 0) await this.#scope.wait(arrival, Math.min(timeoutMs, 2 ** 31 - 1));
+    const events = this.#unread;
+    if (events.length === 0) throw this.fail(this.#silence(timeoutMs));
+    [this.#unread, this.unreadChars] = [[], 0];
+    this.#hub.onConsumed();
+    return events;
+  }
+  deliver(event, chars) {
+    this.#unread.push(event);
+    this.unreadChars += chars;
+    this.hasOverflowed = this.unreadChars > UNREAD_CHARS_MAX;
+    if (this.hasOverflowed) this.close();
+    this.#wake();
+  }
+  /** Ends the channel, and returns the first reason for that. */
+  fail(error) {
+    this.#failure ??= error;
+    this.#scope.close();
+    return this.#failure;
+  }
+  close() {
+    return this.fail(new Unavailable(`${this.origin}: the stream was closed`));
+  }
+  /** Has later channels use another socket, since this one may be full or dead. */
+  retire() {
+    this.#hub.isRetired = true;
+  }
+  #silence(timeoutMs) {
+    return new Unavailable(`${this.origin}: no response within ${Math.ceil(timeoutMs)} ms`);
+  }
+};
+
+// src/watch.ts
 var KINDS_WITH_VALUE = ["put", "enter", "inside"];
+var abandoned = new FinalizationRegistry((scope) => scope.close());
+var copyOf = (members) => JSON.parse(toJson(members));
 function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted }, hasValues = false) {
   return withDecoders({
     kind,
     ...id && { id },
     ...object?.version && { version: object.version },
     ...object?.position && { position: decodePoint(object.position) },
+    ...decodeDetail(object?.positionDetail),
     ...hasValues && KINDS_WITH_VALUE.includes(kind) && !valueOmitted && { value: fromBase64(object?.value ?? "") },
     ...typeof distance === "number" && { distance },
     ...cause && { cause },
@@ -1023,21 +1257,36 @@ var Watch = class {
   #scope;
   #events;
   #start;
+  #channel;
+  /** Whether it has been too slow to share a socket. */
+  #isAlone = false;
   #hasValues;
   /** The token of the last bookmark. */
   #bookmark;
   /** Whether the consumer has had an event. */
-  #hasStarted = false;
+  #hasStarted;
   /** Whether the current link has had an event. */
   #isAccepted = false;
   constructor(transport, options) {
-    const { ids, area, prefix, values = false, snapshot, kinds, maxHz, margin, dwellMs } = options;
+    const { ids, area, prefix, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
     transport.checkOpen();
-    const start = { watch: 1, ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, value: values } };
-    this.#start = JSON.parse(toJson({ ...start, snapshot, kinds, maxHz, margin, dwellMs, versions: true }));
-    this.#hasValues = values;
+    if (![ids, kinds, rings].every((list) => Array.isArray(list ?? []))) throw new Invalid("ids, kinds and rings must be arrays");
+    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, minZ, maxZ, value: values } };
+    this.#start = copyOf({ ...start, snapshot, kinds, maxHz, rings, margin, dwellMs, versions: true });
+    [this.#hasValues, this.#bookmark, this.#hasStarted] = [values, resume || void 0, Boolean(resume)];
     this.#scope = transport.scope.child();
+    abandoned.register(this, this.#scope);
     this.#events = this.#run(transport, options);
+  }
+  /** The token from which another watch can `resume` after the events so far. */
+  get bookmark() {
+    return this.#bookmark;
+  }
+  /** Replaces the area. Only the differences are reported. If the node refuses the area, the watch throws that. */
+  setArea(area) {
+    const update = copyOf({ area: watchArea(area) });
+    this.#channel?.send("update", update);
+    this.#start = { ...this.#start, ...update };
   }
   next() {
     return this.#events.next();
@@ -1055,14 +1304,21 @@ var Watch = class {
   async *#run(transport, options) {
     try {
       const dialer = new Dialer(transport, this.#scope, transport.deadline(options));
-      for (let link; link = await dialer.connect(); ) {
+      const open = (token) => this.#channel = new Channel(transport, this.#scope, token, this.#isAlone);
+      for (let channel; channel = await dialer.connect(open); ) {
         try {
-          yield* this.#follow(link, dialer);
+          yield* this.#follow(channel, dialer);
         } catch (error) {
           const isBookmarkRefused = error instanceof Invalid && this.#bookmark !== void 0 && !this.#isAccepted;
-          link.close();
-          if (isBookmarkRefused) this.#bookmark = void 0;
-          else dialer.onFailure(link, error);
+          channel.close();
+          if (isBookmarkRefused) {
+            this.#bookmark = void 0;
+          } else if (channel.hasOverflowed) {
+            this.#isAlone = true;
+          } else {
+            if (error instanceof Unavailable && !this.#scope.isClosed) channel.retire();
+            dialer.onFailure(channel, error);
+          }
           if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent({ kind: "disconnected" });
         }
       }
@@ -1070,22 +1326,23 @@ var Watch = class {
       this.close();
     }
   }
-  /** Yields the events of one link, and throws when that ends. */
-  async *#follow(link, dialer) {
+  /** Yields the events of one channel, and throws when that ends. */
+  async *#follow(channel, dialer) {
     this.#isAccepted = false;
-    link.send(JSON.stringify({ start: { ...this.#start, token: this.#bookmark } }));
+    const isGap = this.#hasStarted && this.#bookmark === void 0;
+    channel.send("start", { ...this.#start, token: this.#bookmark, ...isGap && { snapshot: true } });
     for (; ; ) {
-      const { events = [] } = await link.receive(Math.min(SILENCE_MAX_MS, dialer.startMs));
-      for (const event of events) {
+      for (const event of await channel.receive(dialer.startMs)) {
         if (this.#scope.isClosed) return;
         if (event.kind === "error") throw streamError(event.code, event.message);
-        const startsAgain = this.#hasStarted && !this.#isAccepted && this.#bookmark === void 0;
+        const startsAgain = isGap && !this.#isAccepted;
         this.#hasStarted = this.#isAccepted = true;
         dialer.onStarted();
         if (startsAgain) yield decodeEvent({ kind: "gap" });
         if (event.kind === "snapshotEnd") dialer.onProgress();
         if (event.kind === "gap" || event.kind === "bookmark") this.#bookmark = event.token ?? void 0;
         if (event.kind !== "bookmark") yield decodeEvent(event, this.#hasValues);
+        else if (event.message) warn(event.message);
       }
     }
   }
@@ -1107,7 +1364,7 @@ var View = class _View {
   static async open(transport, options) {
     const deadline = transport.deadline(options);
     const view = new _View(new Watch(transport, { ...options, snapshot: true, kinds: void 0 }));
-    await transport.scope.wait(new Promise((resolve) => void view.#follow(resolve)), deadline.remainingMs + 50);
+    await transport.scope.wait(new Promise((resolve) => void view.#follow(resolve, options.onChange)), deadline.remainingMs + 50);
     if (view.#hasSnapshot) return view;
     view.close();
     throw view.#failure ?? new Unavailable("the view has not received its snapshot before its deadline");
@@ -1134,6 +1391,10 @@ var View = class _View {
   [Symbol.iterator]() {
     return this.#read().entries();
   }
+  /** Replaces the area. If the node refuses that, the view fails. */
+  setArea(area) {
+    this.#watch.setArea(area);
+  }
   close() {
     this.#hasCaughtUp = false;
     this.#watch.close();
@@ -1143,10 +1404,15 @@ var View = class _View {
     return this.#entries;
   }
   /** Calls `onSettled` at the end of each snapshot, and of the watch. */
-  async #follow(onSettled) {
+  async #follow(onSettled, onChange) {
     try {
       for await (const event of this.#watch) {
         this.#apply(event);
+        try {
+          onChange?.(event);
+        } catch (error) {
+          warn(`onChange has thrown: ${reasonOf(error)}`);
+        }
         if (event.kind === "snapshotEnd") onSettled();
       }
     } catch (error) {
@@ -1155,14 +1421,14 @@ var View = class _View {
     this.#hasCaughtUp = false;
     onSettled();
   }
-  #apply({ kind, id = "", version, position, value, distance }) {
+  #apply({ kind, id = "", version, position, detail, value, distance }) {
     switch (kind) {
       case "put":
       case "enter":
       case "inside":
       case "move": {
         const last = kind === "move" ? this.#entries.get(id) : void 0;
-        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance }));
+        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail } }));
         this.#unconfirmed.delete(id);
         break;
       }
@@ -1205,24 +1471,29 @@ var BaseClient = class {
   #transport;
   #mode;
   constructor(address, settings, platform) {
+    checkOptions("Client", settings);
     this.#transport = new Transport(typeof address === "string" ? [address] : address, settings, platform);
     this.#mode = checkMode(settings.mode ?? "safe");
   }
   /** Returns the object, or undefined if it is absent. */
   async get(id, options = {}) {
+    checkOptions("get", options);
     return await this.#get(id, this.#modeOf(options), this.#transport.deadline(options));
   }
   /** Creates or replaces an object, and returns its version. */
   async put(id, value, options = {}) {
+    checkOptions("put", options);
     return await this.#put(id, value, options, ttlHeader(options.ttl), this.#transport.deadline(options));
   }
   /** Returns whether the object existed. */
   async delete(id, options = {}) {
+    checkOptions("delete", options);
     const mode = this.#modeOf(options, conditionOf(options) !== void 0), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
     const request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
     return await this.#call(request, options, () => true).catch(ifAbsent(false));
   }
   async increment(id, options = {}) {
+    checkOptions("increment", options);
     const request = jsonRequest("POST", `${objectPath(id)}/increment`, incrementBody(options), ttlHeader(options.ttl));
     request.operation = { ...options, op: "increment", id };
     const number = await this.#edit(id, request, options, (response) => BigInt(parseJson(response).numberText));
@@ -1230,11 +1501,13 @@ var BaseClient = class {
   }
   /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
   async patch(id, patch, options = {}) {
+    checkOptions("patch", options);
     const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
     return await this.#edit(id, { ...jsonRequest("PATCH", objectPath(id), patch, headers), operation: { ...options, op: "patch", id, patch } }, options, versionOf);
   }
   /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
   async touch(id, ttl, options = {}) {
+    checkOptions("touch", options);
     const headers = checkInteger("ttl", ttl, 0) === 0 ? { "Nomad-Expires": "0" } : ttlHeader(ttl);
     return await this.#edit(id, { method: "POST", path: `${objectPath(id)}/touch`, headers }, options, versionOf);
   }
@@ -1243,6 +1516,8 @@ var BaseClient = class {
    * between, it calls `change` again. The expiry and the content type stay.
    */
   async update(id, change, options = {}) {
+    checkOptions("update", options);
+    if (typeof change !== "function") throw new Invalid("update needs a function that returns the new value");
     const deadline = this.#transport.deadline(options);
     for (let races = 1; ; races++) {
       const object = await this.#get(id, "safe", deadline), value = await change(object);
@@ -1260,24 +1535,31 @@ var BaseClient = class {
   }
   /** Executes up to 1,000 operations independently. Check the `error` of each result. */
   async batch(operations, options = {}) {
+    checkOptions("batch", options);
+    checkOperations(operations);
     const mode = this.#modeOf(options, operations.some(conditionOf));
     const request = jsonRequest("POST", "/nomad/v1/batch", { operations: operations.map(batchOperation) }, { "Nomad-Mode": mode });
     return await this.#execute({ ...request, resend: batchResend(operations, mode === "safe") }, operations, options);
   }
   /** Executes up to 64 operations, all or none. A get has no `object` if the transaction had to be resent. */
   async transaction(operations, options = {}) {
+    checkOptions("transaction", options);
+    checkOperations(operations);
     const request = jsonRequest("POST", "/nomad/v1/transaction", { operations: operations.map(transactionOperation) }, { "Nomad-Mode": "safe" });
     return await this.#execute({ ...request, resend: operations.some(isWrite) ? "withinWindow" : void 0 }, operations, options);
   }
   /** Changes an object's position, but not its value. */
   async move(id, position, options = {}) {
-    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), body = toPoint(position);
+    checkOptions("move", options);
+    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
+    const body = { x, y, z, detail: encodeDetail(options.detail) };
     const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || void 0 });
     await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {
     });
   }
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options = {}) {
+    checkOptions("list", options);
     const query = { scope: "network", prefix: options.prefix, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
       for (const { id, version, size, contentType, ttl } of items) {
@@ -1287,39 +1569,47 @@ var BaseClient = class {
   }
   /** Iterates over the objects around a position, or around the object with an id, nearest first. */
   async *nearby(centre, options = {}) {
+    checkOptions("nearby", options);
     const origin = typeof centre === "string" ? { around: checkId(centre) } : { x: toPoint(centre).x, y: toPoint(centre).y };
     const request = { method: "GET", path: "/nomad/v1/nearby", headers: { "Nomad-Mode": this.#modeOf(options) } };
     yield* this.#hits(request, { ...origin, radius: options.radius }, options);
   }
   /** Iterates over the objects in an area, by id. */
   async *within(area, options = {}) {
+    checkOptions("within", options);
     yield* this.#hits(this.#withinRequest(area, options), {}, options);
   }
   /** Counts the objects in an area. */
   async count(area, options = {}) {
-    const query = { count: true, prefix: options.prefix, partial: "refuse" };
+    checkOptions("count", options);
+    const query = { count: true, prefix: options.prefix, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
     let sum = 0;
     for await (const { count } of this.#pages(this.#withinRequest(area, options), query, options)) sum += count ?? 0;
     return sum;
   }
   /** Returns the events of some ids, an area, or a prefix. The watch starts with its first event. */
   watch(options = {}) {
+    checkOptions("watch", options);
     return new Watch(this.#transport, options);
   }
   /** Returns a map of the selected objects that updates itself, once it has its snapshot. */
-  view(options = {}) {
-    return View.open(this.#transport, options);
+  async view(options = {}) {
+    checkOptions("view", options);
+    return await View.open(this.#transport, options);
   }
   /** Opens a stream of live moves. */
-  positions(options = {}) {
-    return PositionStream.open(this.#transport, options);
+  async positions(options = {}) {
+    checkOptions("positions", options);
+    return await PositionStream.open(this.#transport, options);
   }
   /** Returns the kind and the bounds of the world. */
   async world(options = {}) {
+    checkOptions("world", options);
     return await this.#call({ method: "GET", path: "/nomad/v1/world" }, options, (response) => parseJson(response).world);
   }
   /** Returns the subject and the grants of the token. */
   async whoami(options = {}) {
+    checkOptions("whoami", options);
     return await this.#call({ method: "GET", path: "/nomad/v1/whoami" }, options, parseJson);
   }
   /** Ends the client's calls, connections and streams. */
@@ -1363,15 +1653,16 @@ var BaseClient = class {
     let cursor;
     do {
       const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson);
+      if (cursor === void 0) page.warnings?.forEach(warn);
       yield page;
       cursor = page.next ?? void 0;
     } while (cursor !== void 0);
   }
   async *#hits(request, origin, options) {
-    const { prefix, values = false, pageSize = PAGE_SIZE } = options;
+    const { prefix, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
     let left = options.limit === void 0 ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
-    const query = { ...origin, prefix, value: values || void 0, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
+    const query = { ...origin, prefix, minZ, maxZ, value: values || void 0, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
     for await (const { items } of this.#pages(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);

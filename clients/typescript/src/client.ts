@@ -1,18 +1,19 @@
 // The calls of the client. clients/README.md defines them for all languages.
 
-import { Invalid, NotFound, PreconditionFailed, Unavailable } from "./errors.js";
+import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, queryArea, toPoint } from "./geometry.js";
 import { type Hit, type StoredObject, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type Condition, type IncrementOptions, type Operation, type OperationResult, type PutOptions,
   batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isWrite, transactionOperation,
 } from "./operations.js";
+import { checkOperations, checkOptions } from "./options.js";
 import type { HttpResponse, Platform } from "./platform.js";
-import { PositionStream } from "./positions.js";
+import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
-import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
+import { type Query, type Value, checkId, checkInteger, encodeDetail, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
 import type { components } from "./wire.js";
@@ -31,6 +32,8 @@ export interface MoveOptions extends CallOptions {
   ttl?: number;
   /** Creates a missing object, with an empty value. */
   upsert?: boolean;
+  /** The payload of the position: up to 64 bytes, such as heading and speed. */
+  detail?: Uint8Array;
 }
 
 export interface ListOptions extends CallOptions {
@@ -50,6 +53,9 @@ export interface ListedObject {
 
 export interface CountOptions extends ModeOptions {
   prefix?: string;
+  /** Only objects in this range of heights. */
+  minZ?: number;
+  maxZ?: number;
 }
 
 export interface QueryOptions extends CountOptions, ListOptions {
@@ -85,22 +91,26 @@ export class BaseClient {
   readonly #mode: Mode;
 
   protected constructor(address: string | readonly string[], settings: Settings, platform: Platform) {
+    checkOptions("Client", settings);
     this.#transport = new Transport(typeof address === "string" ? [address] : address, settings, platform);
     this.#mode = checkMode(settings.mode ?? "safe");
   }
 
   /** Returns the object, or undefined if it is absent. */
   async get(id: string, options: ModeOptions = {}): Promise<StoredObject | undefined> {
+    checkOptions("get", options);
     return await this.#get(id, this.#modeOf(options), this.#transport.deadline(options));
   }
 
   /** Creates or replaces an object, and returns its version. */
   async put(id: string, value: Value, options: PutOptions & ModeOptions = {}): Promise<string> {
+    checkOptions("put", options);
     return await this.#put(id, value, options, ttlHeader(options.ttl), this.#transport.deadline(options));
   }
 
   /** Returns whether the object existed. */
   async delete(id: string, options: IfVersion & ModeOptions = {}): Promise<boolean> {
+    checkOptions("delete", options);
     const mode = this.#modeOf(options, conditionOf(options) !== undefined), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
     const request: Request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
     return await this.#call(request, options, () => true).catch(ifAbsent(false));
@@ -110,6 +120,7 @@ export class BaseClient {
   increment(id: string, options: IncrementOptions & CallOptions & { by: bigint }): Promise<bigint>;
   increment(id: string, options?: IncrementOptions & CallOptions & { by?: number }): Promise<number>;
   async increment(id: string, options: IncrementOptions & CallOptions = {}): Promise<number | bigint> {
+    checkOptions("increment", options);
     const request = jsonRequest("POST", `${objectPath(id)}/increment`, incrementBody(options), ttlHeader(options.ttl));
     request.operation = { ...options, op: "increment", id };
     const number = await this.#edit(id, request, options, (response) => BigInt(parseJson<Schemas["Incremented"]>(response).numberText));
@@ -118,12 +129,14 @@ export class BaseClient {
 
   /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
   async patch(id: string, patch: Value, options: IfVersion & CallOptions & { ttl?: number } = {}): Promise<string> {
+    checkOptions("patch", options);
     const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
     return await this.#edit(id, { ...jsonRequest("PATCH", objectPath(id), patch, headers), operation: { ...options, op: "patch", id, patch } }, options, versionOf);
   }
 
   /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
   async touch(id: string, ttl: number, options: IfVersion & CallOptions = {}): Promise<string> {
+    checkOptions("touch", options);
     const headers = checkInteger("ttl", ttl, 0) === 0 ? { "Nomad-Expires": "0" } : ttlHeader(ttl);
     return await this.#edit(id, { method: "POST", path: `${objectPath(id)}/touch`, headers }, options, versionOf);
   }
@@ -133,6 +146,8 @@ export class BaseClient {
    * between, it calls `change` again. The expiry and the content type stay.
    */
   async update(id: string, change: (object: StoredObject | undefined) => Value | Promise<Value>, options: CallOptions = {}): Promise<string> {
+    checkOptions("update", options);
+    if (typeof change !== "function") throw new Invalid("update needs a function that returns the new value");
     const deadline = this.#transport.deadline(options);
     for (let races = 1; ; races++) {
       const object = await this.#get(id, "safe", deadline), value = await change(object);
@@ -152,6 +167,8 @@ export class BaseClient {
 
   /** Executes up to 1,000 operations independently. Check the `error` of each result. */
   async batch(operations: readonly Operation[], options: ModeOptions = {}): Promise<OperationResult[]> {
+    checkOptions("batch", options);
+    checkOperations(operations);
     const mode = this.#modeOf(options, operations.some(conditionOf));
     const request = jsonRequest("POST", "/nomad/v1/batch", { operations: operations.map(batchOperation) }, { "Nomad-Mode": mode });
     return await this.#execute({ ...request, resend: batchResend(operations, mode === "safe") }, operations, options);
@@ -159,19 +176,24 @@ export class BaseClient {
 
   /** Executes up to 64 operations, all or none. A get has no `object` if the transaction had to be resent. */
   async transaction(operations: readonly Operation[], options: CallOptions = {}): Promise<OperationResult[]> {
+    checkOptions("transaction", options);
+    checkOperations(operations);
     const request = jsonRequest("POST", "/nomad/v1/transaction", { operations: operations.map(transactionOperation) }, { "Nomad-Mode": "safe" });
     return await this.#execute({ ...request, resend: operations.some(isWrite) ? "withinWindow" : undefined }, operations, options);
   }
 
   /** Changes an object's position, but not its value. */
   async move(id: string, position: Position, options: MoveOptions = {}): Promise<void> {
-    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), body: Schemas["NewPosition"] = toPoint(position);
+    checkOptions("move", options);
+    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
+    const body: Schemas["NewPosition"] = { x, y, z, detail: encodeDetail(options.detail) };
     const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || undefined });
     await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {});
   }
 
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options: ListOptions = {}): AsyncGenerator<ListedObject, void> {
+    checkOptions("list", options);
     const query = { scope: "network", prefix: options.prefix, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
       for (const { id, version, size, contentType, ttl } of items) {
@@ -182,6 +204,7 @@ export class BaseClient {
 
   /** Iterates over the objects around a position, or around the object with an id, nearest first. */
   async *nearby(centre: Position | string, options: NearbyOptions = {}): AsyncGenerator<Hit, void> {
+    checkOptions("nearby", options);
     const origin = typeof centre === "string" ? { around: checkId(centre) } : { x: toPoint(centre).x, y: toPoint(centre).y };
     const request = { method: "GET", path: "/nomad/v1/nearby", headers: { "Nomad-Mode": this.#modeOf(options) } };
     yield* this.#hits(request, { ...origin, radius: options.radius }, options);
@@ -189,12 +212,14 @@ export class BaseClient {
 
   /** Iterates over the objects in an area, by id. */
   async *within(area: Area, options: QueryOptions = {}): AsyncGenerator<Hit, void> {
+    checkOptions("within", options);
     yield* this.#hits(this.#withinRequest(area, options), {}, options);
   }
 
   /** Counts the objects in an area. */
   async count(area: Area, options: CountOptions = {}): Promise<number> {
-    const query = { count: true, prefix: options.prefix, partial: "refuse" };
+    checkOptions("count", options);
+    const query = { count: true, prefix: options.prefix, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
     let sum = 0;
     for await (const { count } of this.#pages<Schemas["PlacePage"]>(this.#withinRequest(area, options), query, options)) sum += count ?? 0;
     return sum;
@@ -202,26 +227,31 @@ export class BaseClient {
 
   /** Returns the events of some ids, an area, or a prefix. The watch starts with its first event. */
   watch(options: WatchOptions = {}): Watch {
+    checkOptions("watch", options);
     return new Watch(this.#transport, options);
   }
 
   /** Returns a map of the selected objects that updates itself, once it has its snapshot. */
-  view(options: ViewOptions = {}): Promise<View> {
-    return View.open(this.#transport, options);
+  async view(options: ViewOptions = {}): Promise<View> {
+    checkOptions("view", options);
+    return await View.open(this.#transport, options);
   }
 
   /** Opens a stream of live moves. */
-  positions(options: CallOptions = {}): Promise<PositionStream> {
-    return PositionStream.open(this.#transport, options);
+  async positions(options: PositionStreamOptions = {}): Promise<PositionStream> {
+    checkOptions("positions", options);
+    return await PositionStream.open(this.#transport, options);
   }
 
   /** Returns the kind and the bounds of the world. */
   async world(options: CallOptions = {}): Promise<World> {
+    checkOptions("world", options);
     return await this.#call({ method: "GET", path: "/nomad/v1/world" }, options, (response) => parseJson<Schemas["World"]>(response).world);
   }
 
   /** Returns the subject and the grants of the token. */
   async whoami(options: CallOptions = {}): Promise<Identity> {
+    checkOptions("whoami", options);
     return await this.#call({ method: "GET", path: "/nomad/v1/whoami" }, options, parseJson<Identity>);
   }
 
@@ -271,20 +301,21 @@ export class BaseClient {
     return jsonRequest("POST", "/nomad/v1/within", queryArea(area), { "Nomad-Mode": this.#modeOf(options) });
   }
 
-  async *#pages<Page extends { next?: string | null }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
+  async *#pages<Page extends { next?: string | null; warnings?: string[] }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
     let cursor: string | undefined;
     do {
       const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson<Page>);
+      if (cursor === undefined) page.warnings?.forEach(warn);
       yield page;
       cursor = page.next ?? undefined;
     } while (cursor !== undefined);
   }
 
   async *#hits(request: Request, origin: Query, options: QueryOptions): AsyncGenerator<Hit, void> {
-    const { prefix, values = false, pageSize = PAGE_SIZE } = options;
+    const { prefix, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
     let left = options.limit === undefined ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
-    const query = { ...origin, prefix, value: values || undefined, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
+    const query = { ...origin, prefix, minZ, maxZ, value: values || undefined, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
     for await (const { items } of this.#pages<Schemas["PlacePage"]>(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);

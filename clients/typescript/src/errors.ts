@@ -111,3 +111,6 @@ export function outcomeUnknown(last: NomadError, requestId = last.requestId): Ou
 }
 
 export const reasonOf = (error: unknown): string => error instanceof Error ? error.message : String(error);
+
+/** Reports what is no reason to fail a call. */
+export const warn = (message: string): void => console.warn(`nomad: ${message}`);

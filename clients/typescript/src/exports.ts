@@ -7,7 +7,7 @@ export {
 export { type Area, type Around, Point, type Position } from "./geometry.js";
 export type { Entry, Hit, StoredObject } from "./objects.js";
 export type { Condition, IncrementOptions, Operation, OperationResult, PutOptions } from "./operations.js";
-export type { PositionStream, RefusedMove } from "./positions.js";
+export type { PositionStream, PositionStreamOptions, RefusedMove } from "./positions.js";
 export type { CallOptions, Mode, ModeOptions, Settings } from "./settings.js";
 export type { Value } from "./values.js";
 export type { View, ViewOptions } from "./view.js";

@@ -63,8 +63,15 @@ function flat(position: Position): { x: number; y: number } {
   return { x, y };
 }
 
+function checkArea(area: unknown): void {
+  const { box = [0, 0, 0, 0], polygon = [] } = Object(area) as { box?: unknown; polygon?: unknown };
+  if (typeof area === "object" && area !== null && Array.isArray(box) && box.length === 4 && Array.isArray(polygon)) return;
+  throw new Invalid("the area must be an object such as {box: [minX, minY, maxX, maxY]}, {circle, radius} or {polygon: [...]}");
+}
+
 /** Returns an area as the body of `within`. */
 export function queryArea(area: Area): Schemas["AskedArea"] {
+  checkArea(area);
   if ("box" in area) return { bbox: [...area.box] };
   if ("circle" in area) return { circle: { ...flat(area.circle), radius: area.radius } };
   if ("polygon" in area) return { polygon: area.polygon.map(flat).map(({ x, y }) => [x, y]) };
@@ -75,6 +82,7 @@ export function queryArea(area: Area): Schemas["AskedArea"] {
 
 /** Returns an area as a WebSocket takes it. */
 export function watchArea(area: Area | Around): object {
+  checkArea(area);
   if ("around" in area) return { around: { objectId: checkId(area.around), radius: area.radius } };
   if ("polygon" in area) return { polygon: { corners: area.polygon.map(flat) } };
   if (!("box" in area)) return queryArea(area);

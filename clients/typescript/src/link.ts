@@ -1,6 +1,6 @@
 // The WebSocket of a stream: one connection, and the rules for opening the next.
 
-import { type NotDone, Unauthenticated, Unavailable, streamError } from "./errors.js";
+import { type NotDone, Unauthenticated, Unavailable, streamError, warn } from "./errors.js";
 import type { Socket } from "./platform.js";
 import { Deadline, type Scope, backoffMs } from "./scope.js";
 import type { Transport } from "./transport.js";
@@ -9,16 +9,28 @@ import type { components } from "./wire.js";
 /** The OpenAPI document describes only the events of a WebSocket's messages. */
 export interface Message {
   events?: components["schemas"]["WatchEvent"][];
+  /** The length of its text. */
+  chars?: number;
   acks?: { seq: number; refused?: { id: string; code: string; message?: string }[] }[];
 }
 
 /** Unread text at which the socket stops reading. */
-const PAUSE_CHARS = 256 * 1024;
+export const PAUSE_CHARS = 256 * 1024;
 /** Unread text at which a socket that cannot pause is closed. The watch then resumes. */
-const UNREAD_CHARS_MAX = 16 * 1024 * 1024;
+export const UNREAD_CHARS_MAX = 16 * 1024 * 1024;
 const CLOSE_TOO_LARGE = 1009;
+/** A failing token callback is reported during this many attempts. */
+const WARNINGS_MAX = 3;
 
-export class Link {
+/** What a stream has at one node: a link, or a channel on one. */
+export interface Connection {
+  readonly origin: string;
+  readonly token: string;
+  opened(timeoutMs: number): Promise<boolean>;
+  close(): NotDone;
+}
+
+export class Link implements Connection {
   readonly origin: string;
   readonly token: string;
   /** Why the link has ended. */
@@ -72,7 +84,7 @@ export class Link {
     this.#unreadChars -= text.length;
     if (this.#unreadChars < PAUSE_CHARS && !this.isClosed) this.#socket.setPaused?.(false);
     try {
-      return JSON.parse(text) as Message ?? {};
+      return { ...JSON.parse(text) as Message, chars: text.length };
     } catch {
       throw this.close("a message is not nomad's; check the address");
     }
@@ -133,7 +145,7 @@ export class Dialer {
   }
 
   /** Closes a link that has failed. Throws the error if another link cannot help. */
-  onFailure(link: Link, error: unknown): void {
+  onFailure(link: Connection, error: unknown): void {
     link.close();
     if (this.scope.isClosed) return;
     if (error instanceof Unavailable) {
@@ -147,8 +159,8 @@ export class Dialer {
     this.#failures++;
   }
 
-  /** Returns an open link, or undefined if the stream is closed. */
-  async connect(): Promise<Link | undefined> {
+  /** Returns a connection once it is open, or undefined if the stream is closed. */
+  async connect<C extends Connection>(open: (token: string) => C): Promise<C | undefined> {
     const transport = this.#transport;
     for (;;) {
       if (this.#failures > 0) await this.scope.sleep(Math.min(backoffMs(this.#failures), this.startMs));
@@ -158,9 +170,12 @@ export class Dialer {
       await transport.discover(deadline);
       const token = await transport.token(deadline, this.scope);
       if (this.scope.isClosed) return undefined;
-      if (token instanceof Unavailable && !this.#startDeadline) continue;
-      if (typeof token !== "string") throw token;
-      const attempt = new Deadline(Math.min(transport.attemptTimeoutMs, this.startMs)), link = new Link(transport, this.scope, token);
+      if (typeof token !== "string") {
+        if (this.#startDeadline) throw token;
+        if (this.#failures++ < WARNINGS_MAX) warn(`a stream waits for a token: ${token.message}`);
+        continue;
+      }
+      const attempt = new Deadline(Math.min(transport.attemptTimeoutMs, this.startMs)), link = open(token);
       if (await link.opened(attempt.remainingMs)) return link;
       // A browser hides the status of a refused handshake, so a request finds out whether it was the token.
       const probe = await transport.attempt(link.origin, token, { method: "GET", path: "/nomad/v1/whoami", decode: () => {} }, attempt);

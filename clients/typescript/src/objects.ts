@@ -3,7 +3,7 @@
 import { Invalid } from "./errors.js";
 import { Point, decodePoint } from "./geometry.js";
 import type { HttpResponse } from "./platform.js";
-import { fromBase64, toText } from "./values.js";
+import { decodeDetail, fromBase64, toText } from "./values.js";
 import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
@@ -19,6 +19,8 @@ export interface Entry extends Decoders {
   readonly id: string;
   readonly version?: string;
   readonly position?: Point;
+  /** In a view: the payload of the position. */
+  readonly detail?: Uint8Array;
   /** From the centre of a circle, as of the object's last event. */
   readonly distance?: number;
   /** Only with `values`. A watch omits one of more than 16 KiB. */
@@ -39,6 +41,8 @@ export interface StoredObject extends Decoders {
   /** In Unix seconds. */
   readonly expiresAt?: number;
   readonly position?: Point;
+  /** The payload of the position. */
+  readonly detail?: Uint8Array;
 }
 
 class Item implements Decoders {
@@ -73,12 +77,13 @@ export function objectOfResponse(id: string, response: HttpResponse): StoredObje
     contentType: response.header("content-type"),
     expiresAt: Number(response.header("nomad-expires")) || undefined,
     position: x === undefined || y === undefined ? undefined : new Point(x, y, z),
+    ...decodeDetail(response.header("nomad-position-detail")),
   });
 }
 
-export function objectOfJson({ id, value, version, contentType, ttl, position }: Schemas["GameObject"]): StoredObject {
+export function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail }: Schemas["GameObject"]): StoredObject {
   const point = position ? decodePoint(position) : undefined;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail) });
 }
 
 export function hitOf({ id, version, position, distance, value }: Schemas["PlaceItem"], hasValues: boolean): Hit {

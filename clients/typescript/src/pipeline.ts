@@ -32,6 +32,7 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : undefined,
+    "nomad-position-detail": object?.positionDetail ?? undefined,
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }

@@ -2,11 +2,12 @@
 
 import { Invalid, OutcomeUnknown, Unavailable, streamError } from "./errors.js";
 import { type Point, type Position, toPoint } from "./geometry.js";
-import { Dialer, type Link, type Message } from "./link.js";
+import { Dialer, Link, type Message } from "./link.js";
+import { checkOptions } from "./options.js";
 import { Deadline, backoffMs } from "./scope.js";
 import type { CallOptions } from "./settings.js";
 import type { Transport } from "./transport.js";
-import { checkId } from "./values.js";
+import { checkId, encodeDetail } from "./values.js";
 
 const WAITING_MAX = 10_000;
 const MESSAGE_MOVES_MAX = 400;
@@ -18,12 +19,18 @@ export interface RefusedMove {
   message: string;
 }
 
-type Moves = Map<string, Point>;
+export interface PositionStreamOptions extends CallOptions {
+  /** Creates missing objects, with an empty value. */
+  upsert?: boolean;
+}
+
+type Moves = Map<string, { position: Point; detail?: string }>;
 type Refusals = NonNullable<NonNullable<Message["acks"]>[number]["refused"]>;
 
 export class PositionStream {
   readonly #transport: Transport;
   readonly #dialer: Dialer;
+  readonly #upsert: boolean | undefined;
   #link: Link | undefined;
   /** The newest unsent position of each id. */
   readonly #waiting: Moves = new Map();
@@ -33,16 +40,17 @@ export class PositionStream {
   #sender: Promise<void> | undefined;
   #failure: Error | undefined;
 
-  private constructor(transport: Transport, dialer: Dialer) {
+  private constructor(transport: Transport, dialer: Dialer, upsert?: boolean) {
     this.#transport = transport;
+    this.#upsert = upsert;
     this.#dialer = dialer;
   }
 
-  static async open(transport: Transport, options: CallOptions): Promise<PositionStream> {
+  static async open(transport: Transport, options: PositionStreamOptions): Promise<PositionStream> {
     const deadline = transport.deadline(options);
-    const stream = new PositionStream(transport, new Dialer(transport, transport.scope.child(), deadline));
+    const stream = new PositionStream(transport, new Dialer(transport, transport.scope.child(), deadline), options.upsert);
     try {
-      stream.#link = await stream.#dialer.connect();
+      stream.#link = await stream.#connect();
       transport.checkOpen();
     } catch (error) {
       stream.close();
@@ -53,18 +61,20 @@ export class PositionStream {
     return stream;
   }
 
-  /** Moves an object soon. A newer position replaces one that is not sent yet. */
-  send(id: string, position: Position): void {
+  /** Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes. */
+  send(id: string, position: Position, options: { detail?: Uint8Array } = {}): void {
+    checkOptions("send", options);
     if (this.#dialer.scope.isClosed) throw this.#failure ?? new Invalid("the position stream is closed; open a new one");
     if (this.#waiting.size >= WAITING_MAX && !this.#waiting.has(id)) {
       throw new Unavailable(`the moves of ${WAITING_MAX} objects are waiting; await flush() before you send more`);
     }
-    this.#waiting.set(checkId(id), toPoint(position));
+    this.#waiting.set(checkId(id), { position: toPoint(position), detail: encodeDetail(options.detail) });
     this.#sender ??= this.#sendAll();
   }
 
   /** Waits until all moves are acknowledged. Returns those that were refused since the last flush, at most 100. */
   async flush(options: CallOptions = {}): Promise<RefusedMove[]> {
+    checkOptions("flush", options);
     const { remainingMs } = this.#transport.deadline(options);
     const isSent = !this.#sender || await this.#transport.scope.wait(this.#sender.then(() => true), remainingMs);
     if (this.#failure) throw this.#failure;
@@ -79,13 +89,17 @@ export class PositionStream {
     this.#dialer.scope.close();
   }
 
+  #connect(): Promise<Link | undefined> {
+    return this.#dialer.connect((token) => new Link(this.#transport, this.#dialer.scope, token));
+  }
+
   async #sendAll(): Promise<void> {
     // Lets the caller add the rest of its moves to the first message.
     await Promise.resolve();
     try {
       for (let stalls = 0; this.#waiting.size > 0;) {
         // A node closes an idle stream, which is no reason to leave it.
-        const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#dialer.connect();
+        const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#connect();
         if (!link) break;
         const moves: Moves = new Map();
         for (const [id, position] of this.#waiting) {
@@ -124,7 +138,7 @@ export class PositionStream {
 
   async #exchange(link: Link, moves: Moves): Promise<Refusals> {
     const seq = ++this.#seq, deadline = new Deadline(this.#transport.attemptTimeoutMs);
-    link.send(JSON.stringify({ positions: { seq, moves: Array.from(moves, ([id, position]) => ({ id, position })) } }));
+    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves: Array.from(moves, ([id, move]) => ({ id, ...move })) } }));
     for (;;) {
       const { acks = [], events = [] } = await link.receive(deadline.remainingMs);
       const ack = acks.find((it) => it.seq === seq), error = events.find(({ kind }) => kind === "error");

@@ -4,6 +4,7 @@ import { Credential } from "./credential.js";
 import {
   Invalid, NotDone, type Problem, Unauthenticated, Unavailable, isUncertainStatus, outcomeUnknown, problemError, reasonOf,
 } from "./errors.js";
+import type { Hub } from "./hub.js";
 import { Nodes } from "./nodes.js";
 import { type Operation, pipelinedOperation } from "./operations.js";
 import { OPERATION_CHARS_MAX, OTHER_CALLS_MIN, Pipeline, responseOf } from "./pipeline.js";
@@ -16,7 +17,7 @@ import type { components } from "./wire.js";
 const DISCOVERY_INTERVAL_MS = 60_000;
 const DISCOVERY_RETRY_MS = 1000;
 const LAST_KEYS_MAX = 1024;
-const BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend"];
+const BATCH_HEADERS = ["Authorization", "Nomad-Mode", "Nomad-Request-Id", "Nomad-Resend", "Nomad-Timeout"];
 
 /** How long a write may be resent after an uncertain attempt. */
 export type Resend = "untilDeadline" | "withinWindow" | "never";
@@ -73,6 +74,8 @@ export class Transport {
   readonly credential: Credential;
   readonly platform: Platform;
   readonly attemptTimeoutMs: number;
+  /** The WebSocket that new watches join. */
+  hub: Hub | undefined;
   readonly #timeoutMs: number;
   readonly #resendWindowMs: number;
   /** When the next discovery is due. */
@@ -131,7 +134,7 @@ export class Transport {
     const windowMs = { untilDeadline: Infinity, withinWindow: this.#resendWindowMs, never: 0 }[call.resend ?? "never"];
     /** Set by the first uncertain attempt of a write. */
     let window: Deadline | undefined;
-    let mayRenew = true;
+    let mayRenew = true, lastRefusal: NotDone | undefined;
     for (let attempts = 1; ; attempts++) {
       const token = await this.token(deadline), origin = this.nodes.current, windowFromNow = new Deadline(windowMs);
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
@@ -145,6 +148,7 @@ export class Transport {
       }
 
       const { end, error, retryAfterMs = 0 } = outcome;
+      if (error.code !== undefined && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
       if (end !== "decided" && error.status !== 429) this.nodes.leave(origin);
       const isRenewed: boolean = error instanceof Unauthenticated && this.credential.invalidate(token) && mayRenew;
@@ -154,7 +158,9 @@ export class Transport {
       const waitMs = isRenewed ? 0 : retryAfterMs + backoffMs(attempts), hasTime = !isFinal && waitMs < remainingMs();
       if (hasTime) await this.scope.sleep(waitMs);
       if (hasTime && remainingMs() > 0) continue;
-      throw window ? outcomeUnknown(error, requestId) : error;
+      // An attempt that the deadline has cut short says nothing about its node.
+      const cause = error.code === undefined && deadline.remainingMs < 1 ? lastRefusal ?? error : error;
+      throw window ? outcomeUnknown(cause, requestId) : cause;
     }
   }
 
@@ -174,7 +180,8 @@ export class Transport {
     );
     const timeoutMs = Math.min(this.attemptTimeoutMs, deadline.remainingMs);
     if (this.scope.isClosed || timeoutMs <= 0) return fail("notExecuted", "the call has ended before its next attempt");
-    const request = { method, url: origin + path, headers, body };
+    // The node then says what it has waited for, before the attempt ends.
+    const request = { method, url: origin + path, headers: { ...headers, "Nomad-Timeout": String(Math.ceil(0.9 * timeoutMs)) }, body };
     const exchange = pipelined ? this.#exchange(origin, token, request, pipelined, timeoutMs) : this.platform.request(request);
     const response = await this.scope.wait(exchange.response.catch(reasonOf), timeoutMs);
     if (typeof response !== "object") {

@@ -6,6 +6,7 @@ import { Invalid, reasonOf } from "./errors.js";
 export type Value = Uint8Array | string | number | boolean | null | object;
 
 const ID_BYTES_MAX = 1024;
+const DETAIL_BYTES_MAX = 64;
 /** Bytes per call of `String.fromCharCode`, which takes a limited number of arguments. */
 const CHUNK_BYTES = 8192;
 const encoder = new TextEncoder();
@@ -14,11 +15,13 @@ const decoder = new TextDecoder();
 export const toBytes = (text: string): Uint8Array<ArrayBuffer> => encoder.encode(text);
 export const toText = (bytes: Uint8Array): string => decoder.decode(bytes);
 
-/** Refuses NaN and the infinities, which JSON would turn into null, and a node into a default. */
+/** Refuses what JSON would distort: NaN and the infinities become null, and a Blob or a Map `{}`. */
 export function toJson(value: unknown): string {
   try {
     const text = JSON.stringify(value, (name, member: unknown) => {
       if (typeof member === "number" && !Number.isFinite(member)) throw new Error(`${name || "the value"} is ${member}`);
+      const type = typeof member === "object" && member !== null && Object.prototype.toString.call(member).slice("[object ".length, -1);
+      if (type && type !== "Object" && type !== "Array") throw new Error(`${name || "the value"} is a ${type}; give bytes, text, or plain objects and arrays`);
       return member;
     }) as string | undefined;
     if (text === undefined) throw new Error(`its type is ${typeof value}`);
@@ -48,6 +51,15 @@ export function fromBase64(text: string): Uint8Array {
   for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
   return bytes;
 }
+
+/** Returns the payload of a position in base64. */
+export function encodeDetail(detail: Uint8Array | undefined): string | undefined {
+  if (detail === undefined) return undefined;
+  if (detail instanceof Uint8Array && detail.length <= DETAIL_BYTES_MAX) return toBase64(detail);
+  throw new Invalid(`detail must be a Uint8Array of at most ${DETAIL_BYTES_MAX} bytes`);
+}
+
+export const decodeDetail = (text?: string | null): { detail?: Uint8Array } => text ? { detail: fromBase64(text) } : {};
 
 const quoted = (value: unknown) => typeof value === "string" ? JSON.stringify(value.slice(0, 80)) : String(value);
 

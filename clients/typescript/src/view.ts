@@ -1,11 +1,15 @@
 // The state of a watch as a map.
 
-import { Unavailable } from "./errors.js";
+import { Unavailable, reasonOf, warn } from "./errors.js";
+import type { Area, Around } from "./geometry.js";
 import { type Entry, withDecoders } from "./objects.js";
 import type { Transport } from "./transport.js";
 import { Watch, type WatchEvent, type WatchOptions } from "./watch.js";
 
-export type ViewOptions = Omit<WatchOptions, "snapshot" | "kinds" | "dwellMs">;
+export interface ViewOptions extends Omit<WatchOptions, "snapshot" | "kinds" | "resume"> {
+  /** Gets each event, from the first of the snapshot, after the view has applied it. */
+  onChange?: (event: WatchEvent) => void;
+}
 
 /** The selected objects by id, updated in the background. If its watch fails for good, reading it throws that error. */
 export class View implements Iterable<[string, Entry]> {
@@ -26,7 +30,7 @@ export class View implements Iterable<[string, Entry]> {
     const deadline = transport.deadline(options);
     const view = new View(new Watch(transport, { ...options, snapshot: true, kinds: undefined }));
     // The watch has the same deadline and knows the cause, so it gets a moment to report first.
-    await transport.scope.wait(new Promise<void>((resolve) => void view.#follow(resolve)), deadline.remainingMs + 50);
+    await transport.scope.wait(new Promise<void>((resolve) => void view.#follow(resolve, options.onChange)), deadline.remainingMs + 50);
     if (view.#hasSnapshot) return view;
     view.close();
     throw view.#failure ?? new Unavailable("the view has not received its snapshot before its deadline");
@@ -61,6 +65,11 @@ export class View implements Iterable<[string, Entry]> {
     return this.#read().entries();
   }
 
+  /** Replaces the area. If the node refuses that, the view fails. */
+  setArea(area: Area | Around): void {
+    this.#watch.setArea(area);
+  }
+
   close(): void {
     this.#hasCaughtUp = false;
     this.#watch.close();
@@ -72,10 +81,15 @@ export class View implements Iterable<[string, Entry]> {
   }
 
   /** Calls `onSettled` at the end of each snapshot, and of the watch. */
-  async #follow(onSettled: () => void): Promise<void> {
+  async #follow(onSettled: () => void, onChange: ViewOptions["onChange"]): Promise<void> {
     try {
       for await (const event of this.#watch) {
         this.#apply(event);
+        try {
+          onChange?.(event);
+        } catch (error) {
+          warn(`onChange has thrown: ${reasonOf(error)}`);
+        }
         if (event.kind === "snapshotEnd") onSettled();
       }
     } catch (error) {
@@ -85,11 +99,11 @@ export class View implements Iterable<[string, Entry]> {
     onSettled();
   }
 
-  #apply({ kind, id = "", version, position, value, distance }: WatchEvent): void {
+  #apply({ kind, id = "", version, position, detail, value, distance }: WatchEvent): void {
     switch (kind) {
       case "put": case "enter": case "inside": case "move": {
         const last = kind === "move" ? this.#entries.get(id) : undefined;
-        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance }));
+        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail } }));
         this.#unconfirmed.delete(id);
         break;
       }

@@ -1,13 +1,14 @@
 // A watch that resumes after it loses its connection.
 
-import { Invalid, streamError } from "./errors.js";
+import { Invalid, Unavailable, streamError, warn } from "./errors.js";
 import { type Area, type Around, type Point, decodePoint, watchArea } from "./geometry.js";
-import { Dialer, type Link } from "./link.js";
+import { Channel } from "./hub.js";
+import { Dialer } from "./link.js";
 import { type Decoders, withDecoders } from "./objects.js";
 import type { Scope } from "./scope.js";
 import type { CallOptions } from "./settings.js";
 import type { Transport } from "./transport.js";
-import { checkId, fromBase64, toJson } from "./values.js";
+import { checkId, decodeDetail, fromBase64, toJson } from "./values.js";
 import type { components } from "./wire.js";
 
 type WireEvent = components["schemas"]["WatchEvent"];
@@ -20,6 +21,9 @@ export interface WatchOptions extends CallOptions {
   ids?: readonly string[];
   area?: Area | Around;
   prefix?: string;
+  /** Only the objects of an area that are in this range of heights. */
+  minZ?: number;
+  maxZ?: number;
   /** Includes values of up to 16 KiB. */
   values?: boolean;
   /** Whether to report the objects that match at the start; default true. */
@@ -28,10 +32,14 @@ export interface WatchOptions extends CallOptions {
   kinds?: readonly ObjectEventKind[];
   /** At most this many `put` and `move` events a second per object. */
   maxHz?: number;
+  /** For a circle: the events per second by distance, innermost first. */
+  rings?: readonly { radius: number; hz: number }[];
   /** An object exits a circle only at its radius times one plus this. */
   margin?: number;
   /** An object enters or exits only after this long on the other side. */
   dwellMs?: number;
+  /** The `bookmark` of an earlier watch with the same selector and filters, to continue from. */
+  resume?: string;
 }
 
 export interface WatchEvent extends Decoders {
@@ -40,6 +48,8 @@ export interface WatchEvent extends Decoders {
   readonly id?: string;
   readonly version?: string;
   readonly position?: Point;
+  /** The payload of the position. */
+  readonly detail?: Uint8Array;
   readonly value?: Uint8Array;
   readonly distance?: number;
   /** Of an `exit`: `moved`, `area`, `deleted` or `expired`. Of a `move`: `rewound`. */
@@ -48,9 +58,13 @@ export interface WatchEvent extends Decoders {
   readonly missing?: readonly string[];
 }
 
-/** A node sends a bookmark every 10 s, so a longer silence means that the connection is dead. */
-const SILENCE_MAX_MS = 30_000;
 const KINDS_WITH_VALUE = ["put", "enter", "inside"];
+
+/** Closes the watches that nothing refers to any more. */
+const abandoned = new FinalizationRegistry<Scope>((scope) => scope.close());
+
+/** Returns a copy, which is checked and safe from later changes by the caller. */
+const copyOf = (members: object) => JSON.parse(toJson(members)) as object;
 
 function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted }: WireEvent, hasValues = false): WatchEvent {
   return withDecoders({
@@ -58,6 +72,7 @@ function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted 
     ...id && { id },
     ...object?.version && { version: object.version },
     ...object?.position && { position: decodePoint(object.position) },
+    ...decodeDetail(object?.positionDetail),
     ...hasValues && KINDS_WITH_VALUE.includes(kind) && !valueOmitted && { value: fromBase64(object?.value ?? "") },
     ...typeof distance === "number" && { distance },
     ...cause && { cause },
@@ -69,24 +84,40 @@ function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted 
 export class Watch implements AsyncIterableIterator<WatchEvent> {
   readonly #scope: Scope;
   readonly #events: AsyncGenerator<WatchEvent, void>;
-  readonly #start: object;
+  #start: object;
+  #channel: Channel | undefined;
+  /** Whether it has been too slow to share a socket. */
+  #isAlone = false;
   readonly #hasValues: boolean;
   /** The token of the last bookmark. */
   #bookmark: string | undefined;
   /** Whether the consumer has had an event. */
-  #hasStarted = false;
+  #hasStarted: boolean;
   /** Whether the current link has had an event. */
   #isAccepted = false;
 
   constructor(transport: Transport, options: WatchOptions) {
-    const { ids, area, prefix, values = false, snapshot, kinds, maxHz, margin, dwellMs } = options;
+    const { ids, area, prefix, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
     transport.checkOpen();
-    const start = { watch: 1, ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, value: values } };
-    // The copy is checked here, and is safe from later changes by the caller.
-    this.#start = JSON.parse(toJson({ ...start, snapshot, kinds, maxHz, margin, dwellMs, versions: true })) as object;
-    this.#hasValues = values;
+    if (![ids, kinds, rings].every((list) => Array.isArray(list ?? []))) throw new Invalid("ids, kinds and rings must be arrays");
+    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, minZ, maxZ, value: values } };
+    this.#start = copyOf({ ...start, snapshot, kinds, maxHz, rings, margin, dwellMs, versions: true });
+    [this.#hasValues, this.#bookmark, this.#hasStarted] = [values, resume || undefined, Boolean(resume)];
     this.#scope = transport.scope.child();
+    abandoned.register(this, this.#scope);
     this.#events = this.#run(transport, options);
+  }
+
+  /** The token from which another watch can `resume` after the events so far. */
+  get bookmark(): string | undefined {
+    return this.#bookmark;
+  }
+
+  /** Replaces the area. Only the differences are reported. If the node refuses the area, the watch throws that. */
+  setArea(area: Area | Around): void {
+    const update = copyOf({ area: watchArea(area) });
+    this.#channel?.send("update", update);
+    this.#start = { ...this.#start, ...update };
   }
 
   next(): Promise<IteratorResult<WatchEvent>> {
@@ -109,14 +140,21 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
   async *#run(transport: Transport, options: CallOptions): AsyncGenerator<WatchEvent, void> {
     try {
       const dialer = new Dialer(transport, this.#scope, transport.deadline(options));
-      for (let link; (link = await dialer.connect());) {
+      const open = (token: string) => this.#channel = new Channel(transport, this.#scope, token, this.#isAlone);
+      for (let channel; (channel = await dialer.connect(open));) {
         try {
-          yield* this.#follow(link, dialer);
+          yield* this.#follow(channel, dialer);
         } catch (error) {
           const isBookmarkRefused = error instanceof Invalid && this.#bookmark !== undefined && !this.#isAccepted;
-          link.close();
-          if (isBookmarkRefused) this.#bookmark = undefined;
-          else dialer.onFailure(link, error);
+          channel.close();
+          if (isBookmarkRefused) {
+            this.#bookmark = undefined;
+          } else if (channel.hasOverflowed) {
+            this.#isAlone = true;
+          } else {
+            if (error instanceof Unavailable && !this.#scope.isClosed) channel.retire();
+            dialer.onFailure(channel, error);
+          }
           if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent({ kind: "disconnected" });
         }
       }
@@ -125,16 +163,16 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
     }
   }
 
-  /** Yields the events of one link, and throws when that ends. */
-  async *#follow(link: Link, dialer: Dialer): AsyncGenerator<WatchEvent, void> {
+  /** Yields the events of one channel, and throws when that ends. */
+  async *#follow(channel: Channel, dialer: Dialer): AsyncGenerator<WatchEvent, void> {
     this.#isAccepted = false;
-    link.send(JSON.stringify({ start: { ...this.#start, token: this.#bookmark } }));
+    const isGap = this.#hasStarted && this.#bookmark === undefined;
+    channel.send("start", { ...this.#start, token: this.#bookmark, ...isGap && { snapshot: true } });
     for (;;) {
-      const { events = [] } = await link.receive(Math.min(SILENCE_MAX_MS, dialer.startMs));
-      for (const event of events) {
+      for (const event of await channel.receive(dialer.startMs)) {
         if (this.#scope.isClosed) return;
         if (event.kind === "error") throw streamError(event.code, event.message);
-        const startsAgain = this.#hasStarted && !this.#isAccepted && this.#bookmark === undefined;
+        const startsAgain = isGap && !this.#isAccepted;
         this.#hasStarted = this.#isAccepted = true;
         dialer.onStarted();
         if (startsAgain) yield decodeEvent({ kind: "gap" });
@@ -142,6 +180,7 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
         // A bookmark from before a gap could resume without the rest of the new snapshot.
         if (event.kind === "gap" || event.kind === "bookmark") this.#bookmark = event.token ?? undefined;
         if (event.kind !== "bookmark") yield decodeEvent(event, this.#hasValues);
+        else if (event.message) warn(event.message);
       }
     }
   }

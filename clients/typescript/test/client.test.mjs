@@ -5,7 +5,10 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { inspect } from "node:util";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 
 import { Client, Invalid, OutcomeUnknown, Unauthenticated, Unavailable } from "nomad-store";
 import { WebSocket, WebSocketServer } from "ws";
@@ -29,7 +32,7 @@ async function start(t, { type = Client, scheme = "http", settings, onSocket } =
   return { client, requests };
 }
 
-const send = (socket, ...events) => socket.send(JSON.stringify({ events }));
+const send = (socket, ...events) => socket.send(JSON.stringify({ events: events.map((event) => ({ watch: 1, ...event })) }));
 
 test("arguments that JSON or a URL would distort are refused, and nothing is sent", async (t) => {
   const { client, requests } = await start(t);
@@ -49,6 +52,24 @@ test("arguments that JSON or a URL would distort are refused, and nothing is sen
     () => client.count({ circle: [0, 0], radius: NaN }),
     () => client.list({ prefix: "\ud800" }).next(),
     () => client.view({ area: { bbox: [0, 0, 1, 1] } }),
+    () => client.increment("gold", 50),
+    () => client.put("a", "", { ifversion: "v1" }),
+    () => client.put("a", "", { mustNotExist: "false" }),
+    () => client.put("a", "", "text/plain"),
+    () => client.put("a", new Blob(["x"])),
+    () => client.put("a", { items: new Map([[1, 2]]) }),
+    () => client.put("a", Promise.resolve(1)),
+    () => client.move("a", [1, 1], { ifVersion: "v1" }),
+    () => client.move("a", [1, 1], { detail: "north" }),
+    () => client.update("a", 1),
+    () => client.transaction([{ op: "put", id: "a", value: "", mustnotexist: true }]),
+    () => client.batch({ op: "get", id: "a" }),
+    () => client.batch([null]),
+    () => client.list("player:").next(),
+    () => client.nearby([0, 0], 5).next(),
+    () => client.count("zone"),
+    () => client.view({ ids: "a" }),
+    async () => new Client("localhost:1", { timeout: 5 }),
   ];
   for (const call of calls) await assert.rejects(call, Invalid, String(call));
   assert.deepEqual(requests, []);
@@ -105,5 +126,48 @@ test("a browser's watch that is not consumed drops its socket, and resumes later
     kinds.push(kind);
     if (id === "after first") break;
   }
-  assert.deepEqual(kinds, ["snapshotEnd", ...Array(16).fill("move"), "disconnected", "put"]);
+  assert.deepEqual(kinds, ["snapshotEnd", ...Array(17).fill("move"), "disconnected", "put"]);
+});
+
+test("a watch that is not consumed leaves the shared socket, and holds up no other", async (t) => {
+  const sockets = [];
+  const onSocket = (socket, { start: { token } }) => {
+    sockets.push(socket);
+    if (token) return send(socket, { kind: "put", id: `after ${token}` });
+    send(socket, { kind: "snapshotEnd" }, { kind: "bookmark", token: "first" });
+    socket.once("message", () => {
+      for (let count = 0; count < 20; count++) send(socket, { kind: "move", id: "a", padding: " ".repeat(2 ** 20) });
+      send(socket, { kind: "snapshotEnd", watch: 2 });
+    });
+  };
+  const { client } = await start(t, { onSocket });
+  const slow = client.watch(), other = client.watch();
+  await slow.next();
+  assert.deepEqual([(await other.next()).value.kind, sockets.length], ["snapshotEnd", 1]);
+  for await (const { id } of slow) if (id === "after first") break;
+  assert.equal(sockets.length, 2);
+});
+
+test("a watch that starts again without a bookmark asks for its snapshot", async (t) => {
+  const snapshots = [];
+  const onSocket = (socket, { start: { snapshot } }) => {
+    send(socket, { kind: "snapshotEnd" });
+    if (snapshots.push(snapshot) === 1) socket.close();
+  };
+  const { client } = await start(t, { onSocket });
+  for await (const { kind } of client.watch({ snapshot: false })) if (kind === "gap") break;
+  assert.deepEqual(snapshots, [false, true]);
+});
+
+test("an abandoned watch closes its socket", async (t) => {
+  setFlagsFromString("--expose-gc");
+  let isClosed = false;
+  const onSocket = (socket) => send(socket.on("close", () => isClosed = true), { kind: "snapshotEnd" });
+  const { client } = await start(t, { onSocket });
+  await client.watch().next();
+  for (let round = 0; !isClosed; round++) {
+    assert.ok(round < 1000, "the socket stays open");
+    runInNewContext("gc")();
+    await setTimeout(10);
+  }
 });

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 
 import { Client, NomadError } from "nomad-store";
 
-let client, watch, firstEvent, view, positions;
+let client, watch, firstEvent, view, positions, changes;
 
 function areaOf({ box, circle, polygon, geojson, fence, around }) {
   if (circle) return { circle: circle.slice(0, 2), radius: circle[2] };
@@ -13,8 +13,9 @@ function areaOf({ box, circle, polygon, geojson, fence, around }) {
   return box ? { box } : polygon ? { polygon } : geojson ? { geoJson: geojson } : { fence };
 }
 
-const selector = (request) => ({ ...request, area: request.area && areaOf(request.area) });
-const show = (item) => item && { ...item, value: item.value && item.text(), position: item.position && Object.values(item.position) };
+const selector = (request) => ({ ...request, area: request.area && areaOf(request.area), rings: request.rings?.map(([radius, hz]) => ({ radius, hz })) });
+const bytesOf = (text) => text && new TextEncoder().encode(text);
+const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
 const showError = (error) => error && { kind: error.name, message: error.message, code: error.code, operation: error.operation };
 const showResults = (results) => results.map(({ version, bigint, object, error }) => ({ version, number: bigint, object: show(object), error: showError(error) }));
 
@@ -32,19 +33,19 @@ const calls = {
     client = new Client(addresses, { ...settings, ca, token });
   },
   get: async ({ id }) => show(await client.get(id)),
-  put: (request) => client.put(request.id, request.value, request),
-  delete: (request) => client.delete(request.id, request),
-  increment: (request) => client.increment(request.id, { ...request, by: BigInt(request.by ?? 1) }),
-  patch: (request) => client.patch(request.id, request.patch, request),
-  touch: (request) => client.touch(request.id, request.ttl, request),
+  put: ({ id, value, ...options }) => client.put(id, value, options),
+  delete: ({ id, ...options }) => client.delete(id, options),
+  increment: ({ id, by = 1, ...options }) => client.increment(id, { ...options, by: BigInt(by) }),
+  patch: ({ id, patch, ...options }) => client.patch(id, patch, options),
+  touch: ({ id, ttl, ...options }) => client.touch(id, ttl, options),
   update: ({ id, append }) => client.update(id, (object) => (object?.text() ?? "") + append),
   batch: async ({ operations }) => showResults(await client.batch(operations)),
   transaction: async ({ operations }) => showResults(await client.transaction(operations)),
-  move: (request) => client.move(request.id, request.position, request),
+  move: ({ id, position, detail, ...options }) => client.move(id, position, { ...options, detail: bytesOf(detail) }),
   list: (request) => collect(client.list(request), ({ id }) => id),
-  nearby: (request) => collect(client.nearby(request.position ?? request.id, request)),
-  within: (request) => collect(client.within(areaOf(request.area), request)),
-  count: (request) => client.count(areaOf(request.area), request),
+  nearby: ({ position, id, ...options }) => collect(client.nearby(position ?? id, options)),
+  within: ({ area, ...options }) => collect(client.within(areaOf(area), options)),
+  count: ({ area, ...options }) => client.count(areaOf(area), options),
   async watch(request) {
     watch?.close();
     watch = client.watch(selector(request));
@@ -58,20 +59,27 @@ const calls = {
   },
   async view(request) {
     view?.close();
-    view = await client.view(selector(request));
+    changes = [];
+    view = await client.view({ ...selector(request), onChange: ({ kind, id = "" }) => changes.push([kind, id]) });
   },
+  async views({ count, ...request }) {
+    await Promise.all(Array.from({ length: count }, () => client.view(selector(request))));
+  },
+  changes: () => changes,
+  bookmark: () => watch.bookmark,
+  setArea: ({ area }) => view.setArea(areaOf(area)),
   entries: () => ({ isCurrent: view.isCurrent, entries: [...view.values()].map(show) }),
-  async send({ id, position }) {
-    positions ??= await client.positions();
-    positions.send(id, position);
+  async send({ id, position, detail, upsert }) {
+    positions ??= await client.positions({ upsert });
+    positions.send(id, position, { detail: bytesOf(detail) });
   },
   flush: () => positions.flush(),
   parallel: ({ requests }) => Promise.all(requests.map(respond)),
 };
 
-async function respond(request) {
+async function respond({ op, ...request }) {
   try {
-    return { ok: await calls[request.op](request) ?? null };
+    return { ok: await calls[op](request) ?? null };
   } catch (error) {
     if (!(error instanceof NomadError)) throw error;
     return { error: showError(error) };

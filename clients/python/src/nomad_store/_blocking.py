@@ -8,12 +8,14 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
+from ._areas import Area, Around
+from ._arguments import checked
 from ._client import AsyncClient
 from ._credentials import Authority
 from ._errors import Invalid
 from ._model import Event, Mode, Object, Point, RefusedMove, Value
 from ._positions import AsyncPositionStream
-from ._stream import Stream
+from ._stream import Stream, when_collected
 from ._view import AsyncView, Entries, EntryMap
 from ._watch import AsyncWatch
 
@@ -22,31 +24,44 @@ T = TypeVar("T")
 S = TypeVar("S", bound=Stream)
 
 
-class _Loop:
-    """An event loop in a daemon thread. It runs until it is stopped and has finished its calls."""
+def _serve(loop: asyncio.AbstractEventLoop) -> None:
+    try:
+        loop.run_forever()
+        loop.run_until_complete(loop.shutdown_asyncgens())
+    finally:
+        loop.close()
 
-    def __init__(self) -> None:
+
+class _Loop:
+    """An event loop in a daemon thread. It runs until it is stopped, or nothing refers to it."""
+
+    def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._pid = os.getpid()
         self._lock = threading.Lock()
-        self._loop = asyncio.new_event_loop()
+        self._loop = loop = asyncio.new_event_loop()
+        self._close = close
         self._calls: set[concurrent.futures.Future[Any]] = set()
         self.is_stopped = False
-        self._thread = threading.Thread(target=self._serve, name="nomad-store", daemon=True)
+        self._thread = threading.Thread(target=_serve, args=[loop], name="nomad-store", daemon=True)
         self._thread.start()
+        when_collected(
+            self, loop, lambda: loop.create_task(close()).add_done_callback(lambda _: loop.stop())
+        )
 
-    def _serve(self) -> None:
-        try:
-            self._loop.run_forever()
-            self._loop.run_until_complete(self._loop.shutdown_asyncgens())
-        finally:
-            self._loop.close()
+    def check_process(self) -> None:
+        if os.getpid() != self._pid:
+            raise Invalid("the client is from before a fork; create one in each process")
+
+    def _check_thread(self) -> None:
+        if threading.current_thread() is self._thread:
+            raise Invalid("on_change cannot wait for the client; pass the event to another thread")
 
     def run(self, start: Callable[[], Awaitable[T]]) -> T:
         async def call() -> T:
             return await start()
 
-        if os.getpid() != self._pid:
-            raise Invalid("the client is from before a fork; create one in each process")
+        self.check_process()
+        self._check_thread()
         with self._lock:
             if self.is_stopped:
                 raise Invalid("the client is closed; create a new one")
@@ -60,14 +75,24 @@ class _Loop:
             with self._lock:
                 self._calls.discard(future)
 
-    def stop(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    def call(self, function: Callable[[], None]) -> None:
+        """Runs a function that does not wait, also from within `on_change`."""
+
+        async def call() -> None:
+            function()
+
+        self.check_process()
+        return function() if threading.current_thread() is self._thread else self.run(call)
+
+    def stop(self) -> None:
         if os.getpid() != self._pid:
             return
+        self._check_thread()
         with self._lock:
             if self.is_stopped:
                 return
             self.is_stopped = True
-            calls = [*self._calls, asyncio.run_coroutine_threadsafe(close(), self._loop)]
+            calls = [*self._calls, asyncio.run_coroutine_threadsafe(self._close(), self._loop)]
         # Each call has a deadline, or is a watch that `close` ends.
         concurrent.futures.wait(calls)
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -94,6 +119,15 @@ class _BlockingStream(Generic[S]):
 class Watch(_BlockingStream[AsyncWatch]):
     """An iterator over events. It ends when it is closed, which any thread may do."""
 
+    @property
+    def bookmark(self) -> str | None:
+        """The token from which another watch can `resume` after the events so far."""
+        return self._stream.bookmark
+
+    def set_area(self, area: Area | Around) -> None:
+        """Replaces the area. Only the differences are reported. A refusal ends the watch."""
+        self._loop.call(lambda: self._stream.set_area(area))
+
     def __iter__(self) -> Self:
         return self
 
@@ -109,20 +143,22 @@ class Watch(_BlockingStream[AsyncWatch]):
 class View(_BlockingStream[AsyncView], EntryMap):
     """A map from id to entry that follows a watch, also through reconnects."""
 
+    def set_area(self, area: Area | Around) -> None:
+        """Replaces the area. If the node refuses that, the view fails."""
+        self._loop.call(lambda: self._stream.set_area(area))
+
     def _entries(self) -> Entries:
+        self._loop.check_process()
         return self._stream._entries()
 
 
 class PositionStream(_BlockingStream[AsyncPositionStream]):
     """Sends live moves in the background, through another node if its own fails."""
 
-    def send(self, id: str, position: Point) -> None:
-        """Queues a move, in place of any unsent one of this object."""
-
-        async def send() -> None:
-            self._stream.send(id, position)
-
-        self._loop.run(send)
+    def send(self, id: str, position: Point, *, detail: bytes | None = None) -> None:
+        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes."""
+        self._loop.check_process()
+        self._stream.send(id, position, detail=detail)
 
     def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
         """Waits until all moves are acknowledged. Returns those refused since the last flush."""
@@ -191,7 +227,7 @@ class Client:
             token=functools.partial(asyncio.to_thread, token) if callable(token) else token,
             ca=ca,
         )
-        self._loop = _Loop()
+        self._loop = _Loop(self._client.close)
 
     def __enter__(self) -> Self:
         return self
@@ -201,8 +237,9 @@ class Client:
 
     def close(self) -> None:
         """Ends the client's streams, connections and thread."""
-        self._loop.stop(self._client.close)
+        self._loop.stop()
 
+    @checked
     def update(
         self, id: str, fn: Callable[[Object | None], Value], *, timeout: float | None = None
     ) -> str:

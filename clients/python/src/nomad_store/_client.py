@@ -5,25 +5,32 @@ import builtins
 import inspect
 import itertools
 import time
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal, Self
 
 from . import _requests, _wire
 from ._areas import Area, query_area
+from ._arguments import checked
 from ._credentials import Authority, TokenSource
-from ._errors import Invalid, NotFound, PreconditionFailed, Unavailable
+from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
+from ._hub import Hubs
 from ._model import (
     Entry,
+    Event,
     Mode,
     Object,
     ObjectInfo,
     Point,
     Position,
     Value,
+    decode_detail,
     decode_hit,
     decode_info,
+    encode_detail,
     encode_point,
     encode_value,
+    present,
     to_json,
 )
 from ._nodes import Nodes, backoff
@@ -40,14 +47,18 @@ from ._operations import (
 )
 from ._positions import AsyncPositionStream
 from ._requests import JSON, condition, expiry, object_path, with_query, write
-from ._stream import Stream
+from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
 from ._view import AsyncView
-from ._watch import AsyncWatch, Selector, start_request
+from ._watch import AsyncWatch, Selector, encode_rings, start_request
+
+
+def _filters(prefix: str, min_z: float | None, max_z: float | None) -> dict[str, object]:
+    return {"prefix": prefix or None, "minZ": min_z, "maxZ": max_z}
 
 
 class AsyncClient:
-    """A client of a nomad network, for one event loop. Creating it sends nothing.
+    """A client of a nomad network, for one event loop at a time. Creating it sends nothing.
 
     Durations are seconds. `ca` is a PEM file, its text, or an `ssl.SSLContext`. `token` is a
     bearer token, or a function that returns one, and is called again when a node refuses it.
@@ -69,7 +80,7 @@ class AsyncClient:
         if mode not in ("safe", "fast"):
             raise Invalid(f"the mode {mode!r:.80} is neither safe nor fast")
         self._mode = mode
-        self._streams: dict[int, Stream] = {}
+        self._streams: Registry = weakref.WeakValueDictionary()
         self._transport = Transport(
             Nodes(address, is_secure=token is not None or ca is not None),
             timeout=timeout,
@@ -80,6 +91,7 @@ class AsyncClient:
             token=token,
             ca=ca,
         )
+        self._hubs = Hubs(self._transport)
 
     async def __aenter__(self) -> Self:
         return self
@@ -89,10 +101,13 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Ends the client's streams and connections."""
-        while self._streams:
-            await self._streams.popitem()[1].close()
+        self._transport.enter_loop()
+        for stream in [*self._streams.values()]:
+            await stream.close()
+        await self._hubs.close()
         await self._transport.close()
 
+    @checked
     async def get(
         self, id: str, *, mode: Mode | None = None, timeout: float | None = None
     ) -> Object | None:
@@ -106,10 +121,12 @@ class AsyncClient:
         if "nomad-position" in headers:
             position = Position(*map(float, headers["nomad-position"].split(",")))
         content_type, expires_at = headers.get("content-type"), int(headers.get("nomad-expires", 0))
+        detail = decode_detail(headers.get("nomad-position-detail"))
         return Object(
-            id, response.body, response.version, content_type, expires_at or None, position
+            id, response.body, response.version, content_type, expires_at or None, position, detail
         )
 
+    @checked
     async def put(
         self,
         id: str,
@@ -144,6 +161,7 @@ class AsyncClient:
         )
         return (await self._send(request, timeout, operation)).version
 
+    @checked
     async def delete(
         self,
         id: str,
@@ -162,6 +180,7 @@ class AsyncClient:
             return False
         return True
 
+    @checked
     async def increment(
         self,
         id: str,
@@ -192,6 +211,7 @@ class AsyncClient:
         result: _wire.Incremented = (await self._send(request, timeout, operation)).json()
         return result["number"]
 
+    @checked
     async def patch(
         self,
         id: str,
@@ -208,6 +228,7 @@ class AsyncClient:
         operation = Patch(id, merge_patch, ttl=ttl, if_version=if_version)
         return (await self._send(request, timeout, operation)).version
 
+    @checked
     async def touch(
         self, id: str, ttl: int, *, if_version: str | None = None, timeout: float | None = None
     ) -> str:
@@ -216,6 +237,7 @@ class AsyncClient:
         request = write("POST", id, "/touch", "safe", headers)
         return (await self._send(request, timeout)).version
 
+    @checked
     async def update(
         self,
         id: str,
@@ -250,6 +272,7 @@ class AsyncClient:
             await asyncio.sleep(min(backoff(attempts), deadline - time.monotonic()))
         raise Unavailable(f"other writers of {id!r:.80} were faster in all {attempts} attempts")
 
+    @checked
     async def batch(
         self,
         operations: Iterable[Operation],
@@ -270,6 +293,7 @@ class AsyncClient:
             self._transport.last_keys.pop(request.id, None)
         return results
 
+    @checked
     async def transaction(
         self, operations: Iterable[Operation], *, timeout: float | None = None
     ) -> builtins.list[Result]:
@@ -279,6 +303,7 @@ class AsyncClient:
         committed: _wire.CommittedTransaction = response.json()
         return decode_results(operations, committed["results"], was_resent=False)
 
+    @checked
     async def move(
         self,
         id: str,
@@ -286,14 +311,17 @@ class AsyncClient:
         *,
         ttl: int | None = None,
         upsert: bool = False,
+        detail: bytes | None = None,
         mode: Mode | Literal["live"] | None = None,
         timeout: float | None = None,
     ) -> None:
         """Changes the position. With `upsert`, a missing object is created with an empty value."""
         suffix = with_query("/position", {"upsert": upsert or None})
-        headers, body = {**JSON, **expiry(ttl)}, to_json(encode_point(position))
+        headers = {**JSON, **expiry(ttl)}
+        body = to_json({**encode_point(position), **present({"detail": encode_detail(detail)})})
         await self._send(write("PUT", id, suffix, mode or self._mode, headers, body), timeout)
 
+    @checked
     async def list(
         self, prefix: str = "", *, page_size: int = 100, timeout: float | None = None
     ) -> AsyncIterator[ObjectInfo]:
@@ -304,6 +332,7 @@ class AsyncClient:
             for item in page["items"]:
                 yield decode_info(item)
 
+    @checked
     def nearby(
         self,
         centre: Point | str,
@@ -311,13 +340,15 @@ class AsyncClient:
         *,
         limit: int | None = None,
         prefix: str = "",
+        min_z: float | None = None,
+        max_z: float | None = None,
         values: bool = False,
         page_size: int = 100,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects around a point or another object, nearest first."""
-        query: dict[str, object] = {"radius": radius, "prefix": prefix or None}
+        query = {"radius": radius, **_filters(prefix, min_z, max_z)}
         if isinstance(centre, str):
             query["around"] = centre
         else:
@@ -325,70 +356,106 @@ class AsyncClient:
             query |= {"x": point["x"], "y": point["y"]}
         return self._hits("/nearby", query, None, limit, values, page_size, mode, timeout)
 
+    @checked
     def within(
         self,
         area: Area,
         *,
         limit: int | None = None,
         prefix: str = "",
+        min_z: float | None = None,
+        max_z: float | None = None,
         values: bool = False,
         page_size: int = 100,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects in an area, by id."""
-        query, body = {"prefix": prefix or None}, to_json(query_area(area))
+        query, body = _filters(prefix, min_z, max_z), to_json(query_area(area))
         return self._hits("/within", query, body, limit, values, page_size, mode, timeout)
 
+    @checked
     async def count(
         self,
         area: Area,
         *,
         prefix: str = "",
+        min_z: float | None = None,
+        max_z: float | None = None,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> int:
         """Returns the number of objects in an area."""
-        query = {"prefix": prefix or None, "count": True, "partial": "refuse"}
+        query = {**_filters(prefix, min_z, max_z), "count": True, "partial": "refuse"}
         pages: AsyncIterator[_wire.PlacePage]
         pages = self._pages("/within", query, to_json(query_area(area)), mode, timeout)
         return sum([page.get("count") or 0 async for page in pages])
 
+    @checked
     def watch(
         self,
         selector: Selector | None = None,
         *,
         prefix: str = "",
+        min_z: float | None = None,
+        max_z: float | None = None,
         values: bool = False,
         snapshot: bool = True,
         kinds: Iterable[str] = (),
         max_hz: float | None = None,
+        rings: Iterable[tuple[float, float]] = (),
         margin: float | None = None,
         dwell: float = 0,
+        resume: str | None = None,
     ) -> AsyncWatch:
-        """Watches ids, an area, or else all objects with the prefix."""
-        options = {"snapshot": snapshot, "kinds": [*kinds], "dwellMs": round(dwell * 1000)}
-        start = start_request(
-            selector, prefix, values, {**options, "maxHz": max_hz, "margin": margin}
-        )
-        return AsyncWatch(self._transport, self._streams, start, values)
+        """Watches ids, an area, or else all objects with the prefix.
 
+        `rings` are pairs of radius and rate. `resume` is the `bookmark` of an earlier watch.
+        """
+        options = {"snapshot": bool(snapshot), "kinds": [*kinds], "dwellMs": round(dwell * 1000)}
+        rates = {"maxHz": max_hz, "rings": encode_rings(rings), "margin": margin}
+        filters = {**_filters(prefix, min_z, max_z), "value": bool(values)}
+        start = start_request(selector, filters, {**options, **rates})
+        return AsyncWatch(
+            self._transport, self._streams, self._hubs, start, has_values=values, resume=resume
+        )
+
+    @checked
     def view(
         self,
         selector: Selector | None = None,
         *,
         prefix: str = "",
+        min_z: float | None = None,
+        max_z: float | None = None,
         values: bool = False,
         max_hz: float | None = None,
+        rings: Iterable[tuple[float, float]] = (),
         margin: float | None = None,
+        dwell: float = 0,
+        on_change: Callable[[Event], object] | None = None,
     ) -> AsyncView:
-        """Returns a map of the objects that such a watch selects. It updates itself."""
-        watch = self.watch(selector, prefix=prefix, values=values, max_hz=max_hz, margin=margin)
-        return AsyncView(self._transport, self._streams, watch)
+        """Returns a map of the objects that such a watch selects. It updates itself.
 
-    def positions(self) -> AsyncPositionStream:
-        """Returns a stream for the live moves of objects that move many times a second."""
-        return AsyncPositionStream(self._transport, self._streams)
+        `on_change` gets each event after the view has applied it. It must not block.
+        """
+        watch = self.watch(
+            selector,
+            prefix=prefix,
+            min_z=min_z,
+            max_z=max_z,
+            values=values,
+            max_hz=max_hz,
+            rings=rings,
+            margin=margin,
+            dwell=dwell,
+        )
+        return AsyncView(self._transport, self._streams, watch, on_change)
+
+    @checked
+    def positions(self, *, upsert: bool = False) -> AsyncPositionStream:
+        """Returns a stream for live moves. With `upsert`, they create missing objects."""
+        return AsyncPositionStream(self._transport, self._streams, upsert=upsert)
 
     async def _send(
         self, request: Request, timeout: float | None, operation: Operation | None = None
@@ -414,6 +481,8 @@ class AsyncClient:
         while True:
             target = with_query(path, {**query, "cursor": cursor})
             page = (await self._read(target, mode, timeout, body)).json()
+            for warning in page.get("warnings", ()) if cursor is None else ():
+                LOGGER.warning("%s", warning)
             yield page
             if (cursor := page.get("next")) is None:
                 return

@@ -35,6 +35,9 @@ class Tokens:
         self._token = None if source is None or callable(source) else _checked(source)
         self._lock = asyncio.Lock()
 
+    def forget_loop(self) -> None:
+        self._lock = asyncio.Lock()
+
     async def get(self) -> str | None:
         async with self._lock:
             if self._token is None and self._callback is not None:

@@ -1,5 +1,10 @@
 """The errors of all calls, and their mapping from the node's statuses and codes."""
 
+import logging
+
+LOGGER = logging.getLogger("nomad_store")
+"""Gets what is no reason to fail a call."""
+
 
 class NomadError(Exception):
     """A failed call: either `NotDone` or `OutcomeUnknown`."""

@@ -12,6 +12,8 @@ from ._errors import Invalid
 
 T = TypeVar("T")
 
+DETAIL_BYTES_MAX = 64
+
 Mode: TypeAlias = Literal["safe", "fast"]
 Value: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
 """Bytes, text, or anything else that has a JSON form."""
@@ -68,6 +70,8 @@ class Object(_Decodable):
     expires_at: int | None
     """Unix seconds."""
     position: Position | None
+    detail: bytes | None = None
+    """The payload of the position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +94,8 @@ class Entry(_Decodable):
     position: Position | None
     distance: float | None
     value: bytes | None
+    detail: bytes | None = None
+    """In a view: the payload of the position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +110,8 @@ class Event(_Decodable):
     value: bytes | None = None
     cause: str | None = None
     missing: tuple[str, ...] = ()
+    detail: bytes | None = None
+    """The payload of the position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +165,18 @@ def encode_point(point: Point) -> _wire.Point:
     return {"x": x, "y": y, "z": z[0]} if z else {"x": x, "y": y}
 
 
+def encode_detail(detail: bytes | None) -> str | None:
+    if detail is None:
+        return None
+    if not isinstance(detail, bytes | bytearray) or len(detail) > DETAIL_BYTES_MAX:
+        raise Invalid(f"the detail {detail!r:.80} is not at most {DETAIL_BYTES_MAX} bytes")
+    return base64.b64encode(detail).decode()
+
+
+def decode_detail(text: str | None) -> bytes | None:
+    return base64.b64decode(text) if text else None
+
+
 def decode_point(point: _wire.Point | None) -> Position | None:
     return None if point is None else Position(point["x"], point["y"], point.get("z"))
 
@@ -164,7 +184,8 @@ def decode_point(point: _wire.Point | None) -> Position | None:
 def decode_object(item: _wire.GameObject) -> Object:
     value, position = base64.b64decode(item["value"]), decode_point(item.get("position"))
     content_type, expires_at = item.get("contentType"), item["ttl"] or None
-    return Object(item["id"], value, item["version"], content_type, expires_at, position)
+    detail = decode_detail(item.get("positionDetail"))
+    return Object(item["id"], value, item["version"], content_type, expires_at, position, detail)
 
 
 def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
@@ -192,4 +213,5 @@ def decode_event(event: _wire.WatchEvent, has_values: bool) -> Event:
         base64.b64decode(state.get("value") or "") if has_value else None,
         event.get("cause"),
         tuple(event.get("missing", ())),
+        decode_detail(state.get("positionDetail")),
     )

@@ -4,10 +4,11 @@ import base64
 import math
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import TypeAlias
 
 from . import _wire
+from ._arguments import check_types
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, kind_of_status, unknown
 from ._model import Object, Point, Value, decode_object, encode_point, encode_value, present
 
@@ -18,6 +19,10 @@ class _Conditional:
     if_version: str | None = field(default=None, kw_only=True)
     must_exist: bool = field(default=False, kw_only=True)
     must_not_exist: bool = field(default=False, kw_only=True)
+
+    def _check(self) -> None:
+        optional = [it.name for it in fields(self) if not it.default]
+        check_types(type(self).__name__, vars(self), optional)
 
 
 @dataclass(frozen=True)
@@ -91,6 +96,8 @@ def _expiry(ttl: int | None) -> int | None:
 
 
 def _members(operation: Operation) -> tuple[str, dict[str, object]]:
+    if isinstance(operation, _Conditional):
+        operation._check()
     match operation:
         case Get():
             return "get", {}

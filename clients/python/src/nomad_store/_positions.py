@@ -3,12 +3,12 @@
 import asyncio
 import itertools
 import math
+import threading
 import time
 
-from . import _wire
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, stream_error
-from ._model import Point, RefusedMove, encode_point, to_json, to_utf8
-from ._stream import Refusal, Socket, Stream, cancel
+from ._model import Point, RefusedMove, encode_detail, encode_point, to_json, to_utf8
+from ._stream import Dialer, Refusal, Registry, Socket, Stream, cancel, when_collected
 from ._transport import Failure, Transport
 
 WAITING_MAX = 10_000
@@ -17,40 +17,51 @@ MESSAGE_MOVES_MAX = 400
 REFUSALS_MAX = 100
 ID_BYTES_MAX = 1024
 
+Moves = dict[str, dict[str, object]]
+"""The moves as they are sent, by id."""
+
 
 class AsyncPositionStream(Stream):
     """Sends live moves in the background, through another node if its own fails."""
 
-    def __init__(self, transport: Transport, registry: dict[int, Stream]) -> None:
+    def __init__(self, transport: Transport, registry: Registry, *, upsert: bool) -> None:
         super().__init__(transport, registry)
-        self._socket = Socket(transport)
-        self._waiting: dict[str, _wire.Point] = {}
+        self._upsert = bool(upsert)
+        self._dialer, self._socket = Dialer(transport), Socket(transport)
+        self._lock = threading.Lock()
+        """Guards the next two, since any thread may send."""
+        self._waiting: Moves = {}
+        self._is_sending = False
         self._refused: list[RefusedMove] = []
         self._seq = 0
-        self._has_work = asyncio.Event()
-        self._is_idle = asyncio.Event()
-        self._is_idle.set()
         self._task: asyncio.Task[None] | None = None
+        """Runs while there are unacknowledged moves."""
 
-    def send(self, id: str, position: Point) -> None:
-        """Queues a move, in place of any unsent one of this object."""
-        self._check_running()
+    def send(self, id: str, position: Point, *, detail: bytes | None = None) -> None:
+        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes."""
+        loop = self._running_loop()
         if not 0 < len(to_utf8(id)) <= ID_BYTES_MAX:
             raise Invalid(f"the id {id!r:.80} does not have 1 to {ID_BYTES_MAX} bytes")
-        if len(self._waiting) >= WAITING_MAX and id not in self._waiting:
-            raise Unavailable(f"{WAITING_MAX} moves are waiting to be sent; flush first")
-        self._waiting[id] = encode_point(position)
-        self._is_idle.clear()
-        self._has_work.set()
+        move: dict[str, object] = {"id": id, "position": encode_point(position)}
+        if detail is not None:
+            move["detail"] = encode_detail(detail)
+        with self._lock:
+            if len(self._waiting) >= WAITING_MAX and id not in self._waiting:
+                raise Unavailable(f"{WAITING_MAX} moves are waiting to be sent; flush first")
+            self._waiting[id] = move
+            was_sending, self._is_sending = self._is_sending, True
+        if not was_sending:
+            loop.call_soon_threadsafe(self._ensure_task)
 
     async def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
         """Waits until all moves are acknowledged. Returns those refused since the last flush."""
-        self._check_running()
-        try:
-            async with asyncio.timeout(self._transport.deadline(timeout) - time.monotonic()):
-                await self._is_idle.wait()
-        except TimeoutError:
-            raise OutcomeUnknown("some moves are not acknowledged, and are still resent") from None
+        self._running_loop()
+        self._ensure_task()
+        if self._task is not None:
+            left = self._transport.deadline(timeout) - time.monotonic()
+            _, pending = await asyncio.wait([self._task], timeout=max(left, 0))
+            if pending:
+                raise OutcomeUnknown("some moves are not acknowledged, and are still resent")
         if self._is_closed:
             raise OutcomeUnknown("the stream was closed before all moves were acknowledged")
         self._check_usable()
@@ -58,55 +69,68 @@ class AsyncPositionStream(Stream):
         return refused
 
     async def _start(self, deadline: float) -> None:
+        when_collected(self, self._running_loop(), self._socket.abort)
         while not self._socket.is_open:
             try:
-                await self._socket.open(deadline)
+                await self._connect(deadline)
             except Failure as failure:
-                self._socket.recover(failure, deadline)
-        self._socket.succeed()
-        self._task = asyncio.create_task(self._run())
+                self._dialer.recover(failure, deadline)
+        self._dialer.succeed()
+
+    async def _connect(self, deadline: float) -> None:
+        node, token = await self._dialer.next_attempt(deadline)
+        timeout = min(self._transport.attempt_timeout, deadline - time.monotonic())
+        await self._socket.connect(node, token, timeout)
 
     async def _stop(self) -> None:
         await cancel(self._task)
         self._socket.abort()
-        self._is_idle.set()
+
+    def _ensure_task(self) -> None:
+        is_usable = not self._is_closed and self._error is None
+        if self._task is None and self._is_sending and is_usable:
+            self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
         try:
-            while await self._has_work.wait():
-                while self._waiting:
-                    await self._send_some()
-                self._has_work.clear()
-                self._is_idle.set()
+            while self._continues():
+                await self._send_some()
         except NomadError as error:
             self._error = error
-            self._is_idle.set()
+        finally:
+            self._task = None
+
+    def _continues(self) -> bool:
+        with self._lock:
+            self._is_sending = bool(self._waiting)
+            return self._is_sending
 
     async def _send_some(self) -> None:
-        moves: dict[str, _wire.Point] = {}
+        moves: Moves = {}
         try:
             if not self._socket.is_open:
-                await self._socket.open(self._transport.deadline())
-            ids = list(itertools.islice(self._waiting, MESSAGE_MOVES_MAX))
-            moves = {id: self._waiting.pop(id) for id in ids}
+                await self._connect(self._transport.deadline())
+            with self._lock:
+                ids = list(itertools.islice(self._waiting, MESSAGE_MOVES_MAX))
+                moves = {id: self._waiting.pop(id) for id in ids}
             refusals = await self._exchange(moves)
             moves = self._record(moves, refusals)
             if moves:
                 raise Failure(Unavailable("the node cannot take some moves now"))
-            self._socket.succeed()
+            self._dialer.succeed()
         except Failure as failure:
-            for id, position in moves.items():
-                self._waiting.setdefault(id, position)
-            self._socket.recover(failure, math.inf)
+            with self._lock:
+                self._waiting = moves | self._waiting
+            self._socket.abort()
+            self._dialer.recover(failure, math.inf)
 
-    async def _exchange(self, moves: dict[str, _wire.Point]) -> list[Refusal]:
+    async def _exchange(self, moves: Moves) -> list[Refusal]:
         self._seq += 1
-        listed = [{"id": id, "position": position} for id, position in moves.items()]
-        request: bytes | None = to_json({"positions": {"seq": self._seq, "moves": listed}})
+        batch = {"seq": self._seq, "moves": [*moves.values()], "upsert": self._upsert}
         deadline = self._transport.deadline(self._transport.attempt_timeout)
+        await self._socket.send(to_json({"positions": batch}), deadline - time.monotonic())
         while True:
-            message = await self._socket.exchange(request, deadline - time.monotonic())
-            request = None
+            message, _ = await self._socket.receive(deadline - time.monotonic())
             for ack in message.get("acks", ()):
                 if ack.get("seq") == self._seq:
                     return ack.get("refused", [])
@@ -114,9 +138,7 @@ class AsyncPositionStream(Stream):
                 if event["kind"] == "error":
                     raise Failure(stream_error(event.get("code", ""), event.get("message", "")))
 
-    def _record(
-        self, moves: dict[str, _wire.Point], refusals: list[Refusal]
-    ) -> dict[str, _wire.Point]:
+    def _record(self, moves: Moves, refusals: list[Refusal]) -> Moves:
         """Records the final refusals, and returns the moves that another attempt may get in."""
         again = {}
         for refusal in refusals:

@@ -2,10 +2,14 @@
 
 import asyncio
 import json
+import math
+import os
 import time
+import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Generator
-from typing import Any, NotRequired, Self, TypedDict
+from collections.abc import AsyncIterator, Callable, Generator
+from contextlib import asynccontextmanager, suppress
+from typing import Any, NotRequired, Self, TypeAlias, TypedDict
 
 from websockets.asyncio.client import ClientConnection
 from websockets.exceptions import ConnectionClosed, InvalidStatus, WebSocketException
@@ -13,10 +17,13 @@ from websockets.frames import CloseCode
 from websockets.protocol import State
 
 from . import _wire
-from ._errors import Invalid, NomadError, Unauthenticated, Unavailable, recast
+from ._errors import LOGGER, Invalid, NomadError, Unauthenticated, Unavailable, recast
 from ._nodes import backoff
 from ._transport import Failure, Transport, describe
 from ._websocket import open_websocket
+
+WARNINGS_MAX = 3
+"""A failing token callback is logged during this many attempts."""
 
 
 class Refusal(TypedDict):
@@ -38,33 +45,22 @@ class Message(TypedDict):
 
 
 class Socket:
-    """One WebSocket at a time. After a `Failure`, call `recover` and then `open`."""
+    """One WebSocket at a time. Its methods raise `Failure`."""
 
     def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+        self._tls = transport.tls
         self._connection: ClientConnection | None = None
-        self._node = transport.nodes.current
-        self._token: str | None = None
-        self._failures = 0
-        self._has_new_token = False
-        self._delay = 0.0
+        self._node = ""
 
     @property
     def is_open(self) -> bool:
         return self._connection is not None and self._connection.state is State.OPEN
 
-    async def open(self, deadline: float) -> None:
+    async def connect(self, node: str, token: str | None, timeout: float) -> None:
         self.abort()
-        transport = self._transport
-        await asyncio.sleep(self._delay)
-        await transport.discover(deadline)
-        self._node = node = transport.nodes.current
-        self._token = await transport.token(deadline)
-        timeout = min(transport.attempt_timeout, deadline - time.monotonic())
+        self._node = node
         try:
-            self._connection = await open_websocket(
-                node, "/watch", self._token, transport.tls, timeout
-            )
+            self._connection = await open_websocket(node, "/watch", token, self._tls, timeout)
         except InvalidStatus as refused:
             response = refused.response
             retry_after, body = response.headers.get("retry-after", ""), bytes(response.body)
@@ -72,16 +68,23 @@ class Socket:
         except (WebSocketException, OSError, EOFError) as error:
             raise Failure(Unavailable(describe(node, error))) from None
 
-    async def exchange(self, request: bytes | None, timeout: float) -> Message:
-        """Sends a request, if there is one, and returns the next message."""
+    async def send(self, request: bytes, timeout: float) -> None:
+        async with self._using(timeout) as connection:
+            await connection.send(request, text=True)
+
+    async def receive(self, timeout: float) -> tuple[Message, int]:
+        """Returns the next message, and its size."""
+        async with self._using(timeout) as connection:
+            text = await connection.recv()
+            return json.loads(text), len(text)
+
+    @asynccontextmanager
+    async def _using(self, timeout: float) -> AsyncIterator[ClientConnection]:
         if self._connection is None:
             raise Failure(Unavailable("the stream is not connected"))
         try:
             async with asyncio.timeout(timeout):
-                if request is not None:
-                    await self._connection.send(request, text=True)
-                message: Message = json.loads(await self._connection.recv())
-                return message
+                yield self._connection
         except (ConnectionClosed, TimeoutError, ValueError) as error:
             is_too_large = isinstance(error, ConnectionClosed) and (
                 error.rcvd is not None and error.rcvd.code == CloseCode.MESSAGE_TOO_BIG
@@ -89,37 +92,86 @@ class Socket:
             kind = Invalid if is_too_large else Unavailable
             raise Failure(kind(describe(self._node, error))) from None
 
-    def succeed(self) -> None:
-        """Ends the backoff, once the node has done what was asked."""
-        self._failures, self._has_new_token, self._delay = 0, False, 0.0
-
-    def recover(self, failure: Failure, deadline: float) -> None:
-        """Prepares the next attempt, or raises the error if there is to be none."""
-        self.abort()
-        error = failure.error
-        if not self._transport.react(self._node, error, self._token, self._has_new_token):
-            raise error from None
-        self._has_new_token |= isinstance(error, Unauthenticated)
-        self._failures += 1
-        self._delay = max(failure.retry_after, backoff(self._failures))
-        if time.monotonic() + self._delay >= deadline:
-            summary = "the stream has not started before its deadline. The last attempt"
-            raise recast(error, Unavailable, summary) from None
-
     def abort(self) -> None:
         if self._connection is not None:
             self._connection.transport.abort()
             self._connection = None
 
 
-class Stream(ABC):
-    """Starts when it is awaited or entered, and ends with `close` or with its client."""
+class Dialer:
+    """Chooses the node and token of each attempt of a stream. After a `Failure`, call `recover`."""
 
-    def __init__(self, transport: Transport, registry: dict[int, "Stream"]) -> None:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._node = transport.nodes.current
+        self._token: str | None = None
+        self._failures = 0
+        self._has_new_token = False
+        self._has_no_token = False
+        self._due = 0.0
+
+    async def next_attempt(self, deadline: float) -> tuple[str, str | None]:
+        await asyncio.sleep(self._due - time.monotonic())
+        await self._transport.discover(deadline)
+        self._node, self._has_no_token = self._transport.nodes.current, True
+        self._token = await self._transport.token(deadline)
+        self._has_no_token = False
+        return self._node, self._token
+
+    def succeed(self) -> None:
+        """Ends the backoff, once the node has done what was asked."""
+        self._failures, self._has_new_token, self._due = 0, False, 0.0
+
+    def recover(self, failure: Failure, deadline: float) -> None:
+        """Prepares the next attempt, or raises the error if there is to be none.
+
+        A stream that has started has no deadline, and outlasts failures of the token callback.
+        """
+        error = failure.error
+        if self._has_no_token and deadline == math.inf:
+            self._transport.check_open()
+            if self._failures < WARNINGS_MAX:
+                LOGGER.warning("a stream waits for a token: %s", error)
+        elif self._transport.react(self._node, error, self._token, self._has_new_token):
+            self._has_new_token |= isinstance(error, Unauthenticated)
+        else:
+            raise error from None
+        self._failures += 1
+        self._due = time.monotonic() + max(failure.retry_after, backoff(self._failures))
+        if self._due >= deadline:
+            summary = "the stream has not started before its deadline. The last attempt"
+            raise recast(error, Unavailable, summary) from None
+
+
+Registry: TypeAlias = "weakref.WeakValueDictionary[int, Stream]"
+
+
+def when_collected(
+    owner: object, loop: asyncio.AbstractEventLoop, release: Callable[[], object]
+) -> Callable[[], object]:
+    """Runs `release` on the loop once nothing refers to `owner`. Returns what cancels that."""
+    pid = os.getpid()
+
+    def schedule() -> None:
+        # A forked process shares the loop's sockets.
+        if os.getpid() == pid:
+            with suppress(RuntimeError):
+                loop.call_soon_threadsafe(release)
+
+    finalizer = weakref.finalize(owner, schedule)
+    finalizer.atexit = False
+    return finalizer.detach
+
+
+class Stream(ABC):
+    """Starts when it is awaited or entered. Ends with `close`, its client or its last reference."""
+
+    def __init__(self, transport: Transport, registry: Registry) -> None:
         self._transport = transport
         self._registry = registry
         self._error: NomadError | None = None
-        self._is_started = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """Set once it has started."""
         self._is_closed = False
 
     @abstractmethod
@@ -129,9 +181,10 @@ class Stream(ABC):
     async def _stop(self) -> None: ...
 
     async def __aenter__(self) -> Self:
-        if not self._is_started:
+        loop = self._transport.enter_loop()
+        if self._loop is None:
             self._check_usable()
-            self._is_started = True
+            self._loop = loop
             self._registry[id(self)] = self
             try:
                 await self._start(self._transport.deadline())
@@ -149,18 +202,20 @@ class Stream(ABC):
     async def close(self) -> None:
         self._is_closed = True
         self._registry.pop(id(self), None)
-        await self._stop()
+        if self._loop is not None and not self._loop.is_closed():
+            await self._stop()
 
     def _check_usable(self) -> None:
         if self._error is not None:
             raise self._error.with_traceback(None)
-        if self._is_closed:
+        if self._is_closed or (self._loop is not None and self._loop.is_closed()):
             raise Invalid("the stream is closed; open a new one")
 
-    def _check_running(self) -> None:
+    def _running_loop(self) -> asyncio.AbstractEventLoop:
         self._check_usable()
-        if not self._is_started:
+        if self._loop is None:
             raise Invalid("the stream has not started; await it, or use `async with`")
+        return self._loop
 
 
 async def cancel(task: asyncio.Task[None] | None) -> None:

@@ -5,6 +5,7 @@ import base64
 import enum
 import json
 import math
+import os
 import secrets
 import ssl
 import time
@@ -123,6 +124,7 @@ def response_of(node: str, result: _wire.ShownResult) -> Response:
         headers["nomad-position"] = ",".join(
             str(position.get(it)) for it in "xyz" if it in position
         )
+    headers["nomad-position-detail"] = found.get("positionDetail") or ""
     return Response(headers, base64.b64decode(found["value"]))
 
 
@@ -167,14 +169,33 @@ class Transport:
         self.tls = tls_context(ca) if uses_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.last_keys: OrderedDict[str, str] = OrderedDict()
         """The key of the last successful write of each recently written id."""
+        self._uses_pipeline = pipeline
+        self._is_closed = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._pid = os.getpid()
+        self._forget_loop()
+
+    def _forget_loop(self) -> None:
+        """Starts afresh with all that belongs to an event loop."""
+        self.tokens.forget_loop()
         self._calls = asyncio.Semaphore(CALLS_MAX)
         self._in_flight = 0
-        self._uses_pipeline = pipeline
-        self._pipelines = Pipelines(self.tls, attempt_timeout / 2)
-        self._is_closed = False
+        self._pipelines = Pipelines(self.tls, self.attempt_timeout / 2)
         # A pool serves one request at a time: httpx's cost grows with the square of a pool's size.
         self._pools: list[httpx.AsyncClient] = []
         self._idle_pools: list[httpx.AsyncClient] = []
+
+    def enter_loop(self) -> asyncio.AbstractEventLoop:
+        """Returns the running loop. A client moves to another only once its last one is closed."""
+        loop = asyncio.get_running_loop()
+        if self._loop is not None and (self._loop, self._pid) != (loop, os.getpid()):
+            if not self._loop.is_closed():
+                raise Invalid(
+                    "the client is in use in another event loop or process; create one for each"
+                )
+            self._forget_loop()
+        self._loop, self._pid = loop, os.getpid()
+        return loop
 
     def _take_pool(self) -> httpx.AsyncClient:
         if self._idle_pools:
@@ -192,6 +213,7 @@ class Transport:
             raise Invalid("the client is closed; create a new one")
 
     async def close(self) -> None:
+        self.enter_loop()
         self._is_closed = True
         for pool in self._pools:
             await pool.aclose()
@@ -201,6 +223,7 @@ class Transport:
         self, request: Request, deadline: float, operation: Operation | None = None
     ) -> Response:
         """`operation` is the same call in the form that a pipeline takes."""
+        self.enter_loop()
         for name, value in request.headers.items():
             if not (value.isascii() and value.isprintable() and value == value.strip()):
                 raise Invalid(f"the {name} {value!r:.80} is not printable, trimmed ASCII")
@@ -228,6 +251,7 @@ class Transport:
         window = {Resend.WITHIN_WINDOW: self._resend_window, Resend.NEVER: 0}
         is_uncertain, has_new_token, attempts, last_start = False, False, 0, deadline
         previous_key, first_start = self.last_keys.get(request.id), time.monotonic()
+        last_refusal: NomadError | None = None
         while True:
             if not is_uncertain:
                 await self.discover(deadline)
@@ -259,12 +283,17 @@ class Transport:
             if isinstance(error, OutcomeUnknown) and key is not None:
                 is_uncertain = True
                 last_start = min(last_start, started + window.get(request.resend, math.inf))
+            if error.code is not None and isinstance(error, Unavailable | OutcomeUnknown):
+                last_refusal = error
             if key is None and error.code == "INTERNAL":
                 raise recast(error, Unavailable, "the node has failed")
             if may_retry and time.monotonic() + delay < last_start:
                 await asyncio.sleep(delay)
                 if time.monotonic() < last_start:
                     continue
+            # An attempt that the deadline has cut short says nothing about its node.
+            if error.code is None and time.monotonic() >= deadline:
+                error = last_refusal or error
             if is_uncertain:
                 raise unknown(error)
             if may_retry and not isinstance(error, Unauthenticated):
@@ -323,8 +352,11 @@ class Transport:
             nonlocal is_sent
             is_sent |= step.endswith("send_request_headers.started")
 
+        timeout = min(self.attempt_timeout, deadline - time.monotonic())
+        # The node then says what it has waited for, before the attempt ends.
+        headers = {**headers, "nomad-timeout": str(max(round(min(timeout, 86_400) * 900), 1))}
         try:
-            async with asyncio.timeout(min(self.attempt_timeout, deadline - time.monotonic())):
+            async with asyncio.timeout(timeout):
                 response = await pool.request(
                     request.method,
                     f"{node}/nomad/v1{request.target}",

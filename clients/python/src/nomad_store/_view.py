@@ -3,12 +3,13 @@
 import asyncio
 import time
 from abc import abstractmethod
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from dataclasses import replace
 
-from ._errors import NomadError, Unavailable
+from ._areas import Area, Around
+from ._errors import LOGGER, NomadError, Unavailable
 from ._model import Entry, Event
-from ._stream import Stream, cancel
+from ._stream import Registry, Stream, cancel, when_collected
 from ._transport import Transport
 from ._watch import AsyncWatch
 
@@ -16,8 +17,10 @@ from ._watch import AsyncWatch
 class Entries:
     """The result of applying a watch's events."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_change: Callable[[Event], object] | None = None) -> None:
         self.by_id: dict[str, Entry] = {}
+        self.error: NomadError | None = None
+        self._on_change = on_change
         self._unconfirmed: set[str] = set()
         self._has_caught_up = False
         self._is_degraded = False
@@ -27,13 +30,34 @@ class Entries:
         return self._has_caught_up and not self._is_degraded
 
     def apply(self, event: Event) -> None:
-        id, position, distance = event.id, event.position, event.distance
+        self._change(event)
+        try:
+            if self._on_change is not None:
+                self._on_change(event)
+        except Exception:
+            LOGGER.exception("on_change has raised")
+
+    async def follow(self, watch: AsyncWatch, owner: object) -> None:
+        """`owner` stays referenced meanwhile."""
+        try:
+            async for event in watch:
+                self.apply(event)
+        except NomadError as error:
+            self.error = error
+        finally:
+            await watch.close()
+
+    def _change(self, event: Event) -> None:
+        id, position, distance, detail = event.id, event.position, event.distance, event.detail
         match event.kind:
             case "put" | "enter" | "inside":
-                self.by_id[id] = Entry(id, event.version or "", position, distance, event.value)
+                version = event.version or ""
+                self.by_id[id] = Entry(id, version, position, distance, event.value, detail)
                 self._unconfirmed.discard(id)
             case "move" if id in self.by_id:
-                self.by_id[id] = replace(self.by_id[id], position=position, distance=distance)
+                self.by_id[id] = replace(
+                    self.by_id[id], position=position, distance=distance, detail=detail
+                )
             case "delete" | "expire" | "exit":
                 self.by_id.pop(id, None)
             case "gap":
@@ -82,15 +106,25 @@ class AsyncView(Stream, EntryMap):
     """A map from id to entry that follows a watch, also through reconnects."""
 
     def __init__(
-        self, transport: Transport, registry: dict[int, Stream], watch: AsyncWatch
+        self,
+        transport: Transport,
+        registry: Registry,
+        watch: AsyncWatch,
+        on_change: Callable[[Event], object] | None,
     ) -> None:
         super().__init__(transport, registry)
         self._watch = watch
-        self._state = Entries()
+        self._state = Entries(on_change)
+        self._has_callback = on_change is not None
         self._task: asyncio.Task[None] | None = None
 
+    def set_area(self, area: Area | Around) -> None:
+        """Replaces the area. If the node refuses that, the view fails."""
+        self._watch.set_area(area)
+
     def _entries(self) -> Entries:
-        self._check_running()
+        self._error = self._state.error
+        self._running_loop()
         return self._state
 
     async def _start(self, deadline: float) -> None:
@@ -103,14 +137,10 @@ class AsyncView(Stream, EntryMap):
                         break
         except TimeoutError:
             raise Unavailable("the view's snapshot has not ended before the deadline") from None
-        self._task = asyncio.create_task(self._follow())
-
-    async def _follow(self) -> None:
-        try:
-            async for event in self._watch:
-                self._state.apply(event)
-        except NomadError as error:
-            self._error = error
+        # A view with a callback is of use without a reference to it.
+        owner = self if self._has_callback else None
+        self._task = task = asyncio.create_task(self._state.follow(self._watch, owner))
+        when_collected(self, self._running_loop(), task.cancel)
 
     async def _stop(self) -> None:
         await cancel(self._task)

@@ -1,27 +1,27 @@
 """A watch that resumes at another node."""
 
+import asyncio
 import math
 import time
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Self
 
+from . import _wire
 from ._areas import Area, Around, watch_area
-from ._errors import Invalid, NomadError, stream_error
+from ._errors import LOGGER, Invalid, NomadError, Unavailable, stream_error
+from ._hub import Channel, Hubs
 from ._model import Event, decode_event, present, to_json
-from ._stream import Message, Socket, Stream
-from ._transport import Failure, Transport
-
-SILENCE_MAX_S = 30.0
-"""A node sends a bookmark at least every ten seconds."""
+from ._stream import Dialer, Registry, Stream, when_collected
+from ._transport import Failure, Transport, describe
 
 Selector = Area | Around | str | Iterable[str]
 
 
 def start_request(
-    selector: Selector | None, prefix: str, values: bool, options: Mapping[str, object]
+    selector: Selector | None, filters: Mapping[str, object], options: Mapping[str, object]
 ) -> dict[str, object]:
-    start = {"filter": {"prefix": prefix, "value": values}, **present(options)}
+    start = {"filter": present(filters), **present(options)}
     if isinstance(selector, str):
         start["ids"] = [selector]
     elif isinstance(selector, Iterable):
@@ -31,25 +31,54 @@ def start_request(
     return start
 
 
+def encode_rings(rings: Iterable[tuple[float, float]]) -> list[dict[str, float]]:
+    try:
+        return [{"radius": radius, "hz": hz} for radius, hz in rings]
+    except (TypeError, ValueError):
+        raise Invalid(f"rings is {rings!r:.80}; give pairs of radius and rate") from None
+
+
 class AsyncWatch(Stream):
     """An iterator over events. Cancelling the wait for one, as a timeout does, loses none."""
 
     def __init__(
         self,
         transport: Transport,
-        registry: dict[int, Stream],
+        registry: Registry,
+        hubs: Hubs,
         start: Mapping[str, object],
+        *,
         has_values: bool,
+        resume: str | None,
     ) -> None:
         super().__init__(transport, registry)
+        self._hubs = hubs
         self._request = start
         self._has_values = has_values
-        self._socket = Socket(transport)
+        self._dialer = Dialer(transport)
+        self._channel: Channel | None = None
+        self._forget_channel: Callable[[], object] = lambda: None
         self._events: deque[Event] = deque()
-        self._bookmark: str | None = None
+        self._bookmark = resume or None
         self._is_connected = False
-        self._has_connected = False
-        self._silence_s = 0.0
+        self._has_state = bool(resume)
+        """Whether the consumer may have objects, so that a start without a bookmark is a gap."""
+        self._is_alone = False
+        """Whether it has been too slow to share a socket."""
+
+    @property
+    def bookmark(self) -> str | None:
+        """The token from which another watch can `resume` after the events so far."""
+        return self._bookmark
+
+    def set_area(self, area: Area | Around) -> None:
+        """Replaces the area. Only the differences are reported. A refusal ends the watch."""
+        self._check_usable()
+        update = {"area": watch_area(area)}
+        to_json(update)
+        if self._channel is not None:
+            self._channel.send("update", update)
+        self._request = {**self._request, **update}
 
     def __aiter__(self) -> Self:
         return self
@@ -64,69 +93,84 @@ class AsyncWatch(Stream):
         raise StopAsyncIteration
 
     async def _start(self, deadline: float) -> None:
-        while not self._has_connected:
+        while not self._is_connected:
             await self._receive(deadline)
-            if not self._has_connected:
-                self._check_usable()
+            self._check_usable()
 
     async def _stop(self) -> None:
-        self._socket.abort()
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+            self._forget_channel()
+        self._channel, self._is_connected = None, False
 
     async def _receive(self, deadline: float) -> None:
-        """Reads one message, connecting first if need be."""
+        """Handles one event, connecting first if need be."""
         try:
-            request = None
-            if not self._is_connected:
-                start = {**self._request, **present({"token": self._bookmark})}
-                request = to_json({"start": start})
-                await self._socket.open(min(deadline, self._transport.deadline()))
-                self._silence_s = 0.0
-            if not self._is_closed:
-                self._accept(await self._next_message(request, deadline))
+            channel = self._channel or await self._connect(deadline)
+            if channel is None:
+                return
+            if deadline == math.inf:
+                return self._accept(await channel.receive())
+            try:
+                async with asyncio.timeout(deadline - time.monotonic()):
+                    self._accept(await channel.receive())
+            except TimeoutError as error:
+                raise Failure(Unavailable(describe(channel.hub.node, error))) from None
         except Failure as failure:
             if not self._is_closed:
-                self._recover(failure, math.inf if self._has_connected else deadline)
-        finally:
-            if self._is_closed:
-                self._socket.abort()
+                self._recover(failure, deadline)
 
-    async def _next_message(self, request: bytes | None, deadline: float) -> Message:
-        """Waits that the caller has cancelled count towards the limit of silence too."""
-        started = time.monotonic()
+    async def _connect(self, deadline: float) -> Channel | None:
+        node, token = await self._dialer.next_attempt(min(deadline, self._transport.deadline()))
+        if self._is_closed or self._channel is not None:
+            return self._channel
+        start = {**self._request, **present({"token": self._bookmark})}
+        if self._has_state and self._bookmark is None:
+            start["snapshot"] = True
+        self._channel = channel = self._hubs.join(node, token, is_alone=self._is_alone)
+        self._forget_channel = when_collected(self, self._running_loop(), channel.close)
         try:
-            timeout = min(SILENCE_MAX_S - self._silence_s, deadline - started)
-            message = await self._socket.exchange(request, timeout)
-        finally:
-            self._silence_s += time.monotonic() - started
-        self._silence_s = 0.0
-        return message
+            channel.send("start", start)
+        except Invalid as error:
+            raise Failure(error) from None
+        return channel
 
-    def _accept(self, message: Message) -> None:
-        for event in message.get("events", ()):
-            kind = event["kind"]
-            if kind == "error":
-                raise Failure(stream_error(event.get("code", ""), event.get("message", "")))
-            if not self._is_connected:
-                if self._has_connected and self._bookmark is None:
-                    self._events.append(Event("gap"))
-                self._is_connected = self._has_connected = True
-            if kind == "bookmark":
-                self._bookmark = event.get("token")
-                continue
-            if kind == "gap":
-                self._bookmark = None
-            if kind == "snapshotEnd":
-                self._socket.succeed()
-            self._events.append(decode_event(event, self._has_values))
+    def _accept(self, event: _wire.WatchEvent) -> None:
+        kind = event["kind"]
+        if kind == "error":
+            raise Failure(stream_error(event.get("code", ""), event.get("message", "")))
+        if not self._is_connected and self._has_state and self._bookmark is None:
+            self._events.append(Event("gap"))
+        self._is_connected = self._has_state = True
+        if kind == "bookmark":
+            self._bookmark = event.get("token")
+            if warning := event.get("message"):
+                LOGGER.warning("%s", warning)
+            return
+        if kind == "gap":
+            self._bookmark = None
+        if kind == "snapshotEnd":
+            self._dialer.succeed()
+        self._events.append(decode_event(event, self._has_values))
 
     def _recover(self, failure: Failure, deadline: float) -> None:
-        was_connected, self._is_connected = self._is_connected, False
+        channel, was_connected = self._channel, self._is_connected
+        self._disconnect()
         if isinstance(failure.error, Invalid) and self._bookmark and not was_connected:
             # The bookmark may be the cause, as it is after a change of the grants.
             self._bookmark = None
             return
         try:
-            self._socket.recover(failure, deadline)
+            if channel is not None and channel.has_overflowed:
+                self._is_alone = True
+            else:
+                if channel is not None and isinstance(failure.error, Unavailable):
+                    # Its socket may be full or dead.
+                    channel.hub.is_retired = True
+                self._dialer.recover(failure, deadline)
         except NomadError as error:
             self._error = error
             return

@@ -1,0 +1,84 @@
+"""Each client, and the command line, offers the parameters that the OpenAPI document has."""
+
+import inspect
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+import nomad_store as nomad
+from nodes import run_nomad
+
+ROOT = Path(__file__).parents[2]
+DOCUMENT = json.loads((ROOT / "src/api/rest/openapi.json").read_text())
+
+# The operation of the document, with the name of the call and that of the command.
+CALLS = {
+    ("get", "nearby"): ("nearby", "nearby"),
+    ("post", "within"): ("within", "within"),
+    ("post", "watch"): ("watch", "watch"),
+    ("get", "objects"): ("list", "list"),
+    ("put", "objects/{id}/position"): ("move", "move"),
+    ("post", "objects/{id}/increment"): ("increment", "increment"),
+}
+
+# Parameters that are positional arguments, or that paging uses.
+IMPLIED = {"id", "x", "y", "z", "lon", "lat", "around", "cursor"}
+# An area is one argument.
+IMPLIED |= {"bbox", "circle", "polygon", "geojson", "geofence"}
+# The clients decode results, never return a part, and have a call of their own for a count.
+NOT_IN_CLIENTS = {"format", "partial", "count", "scope", "group", "versions"}
+CLIENT_NAMES = {"value": "values", "token": "resume"}
+NOT_IN_COMMANDS = {("list", "limit"), ("list", "scope"), ("increment", "by")}
+COMMAND_NAMES = {"token": "resume", "snapshot": "noSnapshot", "format": "output"}
+
+
+def parameters(method, path):
+    operation = DOCUMENT["paths"][f"/nomad/v1/{path}"][method]
+    names = {it["name"] for it in operation.get("parameters", []) if it["in"] == "query"}
+    for content in operation.get("requestBody", {}).get("content", {}).values():
+        for schema in re.findall(r"schemas/(\w+)", json.dumps(content)):
+            names |= set(DOCUMENT["components"]["schemas"][schema].get("properties", {}))
+    assert names
+    return names - IMPLIED
+
+
+def snake(name):
+    return re.sub("[A-Z]", lambda upper: "_" + upper[0].lower(), name.removesuffix("Ms"))
+
+
+def in_clients(operation, call):
+    names = {CLIENT_NAMES.get(it, it) for it in parameters(*operation) - NOT_IN_CLIENTS}
+    return {"pageSize" if (call, name) == ("list", "limit") else name for name in names}
+
+
+@pytest.mark.parametrize("operation", CALLS, ids=str)
+class TestParameters:
+    def test_python(self, operation):
+        call, _ = CALLS[operation]
+        offered = inspect.signature(getattr(nomad.Client, call)).parameters
+        assert {snake(name) for name in in_clients(operation, call)} <= set(offered)
+
+    def test_typescript(self, operation):
+        call, _ = CALLS[operation]
+        source = (ROOT / "clients/typescript/src/options.ts").read_text()
+        lists = dict(re.findall(r"(\w+)(?::| =) (\[.*\]|[A-Z]+)", source))
+        offered = lists[call]
+        while (expanded := re.sub(r"\b[A-Z]+\b", lambda it: lists[it[0]], offered)) != offered:
+            offered = expanded
+        assert in_clients(operation, call) <= set(re.findall(r'"(\w+)"', offered))
+
+    def test_rust(self, operation):
+        call, _ = CALLS[operation]
+        file = {"watch": "watch", "move": "objects", "increment": "op"}.get(call, "query")
+        source = (ROOT / f"clients/rust/src/{file}.rs").read_text()
+        offered = set(re.findall(r"pub fn (\w+)", source)) | set(re.findall(r"(\w+): i64", source))
+        assert {snake(name) for name in in_clients(operation, call)} <= offered
+
+    def test_command_line(self, operation):
+        _, command = CALLS[operation]
+        flags = re.findall(r"--([a-z-]+)", run_nomad(command, "--help"))
+        names = [it for it in parameters(*operation) if (command, it) not in NOT_IN_COMMANDS]
+        wanted = {snake(COMMAND_NAMES.get(name, name)).replace("_", "-") for name in names}
+        assert wanted <= set(flags)

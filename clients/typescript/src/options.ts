@@ -1,0 +1,64 @@
+// Checks the options of a call. Without a compiler, a misspelt condition would be ignored.
+
+import { Invalid } from "./errors.js";
+
+/** The options that are not checked where they are used, by their types. */
+const TYPES: Record<string, string | undefined> = {
+  mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
+  prefix: "string", pointer: "string", resume: "string", onChange: "function",
+  radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number",
+};
+
+const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
+const FILTER = ["prefix", "minZ", "maxZ"];
+const QUERY = [...FILTER, "limit", "values", "pageSize"];
+const VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
+
+/** The options of each call, besides `mode` and `timeoutMs`. */
+const OPTIONS = {
+  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
+  get: [], check: [], update: [], batch: [], transaction: [], flush: [], world: [], whoami: [],
+  put: [...CONDITION, "contentType", "ttl", "position"],
+  delete: CONDITION,
+  increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
+  patch: [...CONDITION, "ttl"],
+  touch: CONDITION,
+  move: ["ttl", "upsert", "detail"],
+  list: ["prefix", "pageSize"],
+  nearby: [...QUERY, "radius"],
+  within: QUERY,
+  count: FILTER,
+  watch: [...VIEW, "snapshot", "kinds", "resume"],
+  view: [...VIEW, "onChange"],
+  positions: ["upsert"],
+  send: ["detail"],
+} satisfies Record<string, string[]>;
+
+/** The members of an operation that are arguments of the single call. */
+const ARGUMENTS: Record<string, string[] | undefined> = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
+
+function check(call: string, options: unknown, names: readonly string[]): void {
+  const known = [...new Set(names)];
+  if (Object.prototype.toString.call(options) !== "[object Object]") {
+    throw new Invalid(`the options of ${call} are ${Array.isArray(options) ? "an array" : `a ${typeof options}`}; give an object such as {${known.join(", ")}}`);
+  }
+  for (const [name, value] of Object.entries(options as object)) {
+    if (value === undefined) continue;
+    if (!known.includes(name)) throw new Invalid(`${call} has no option ${JSON.stringify(name)}; it has ${known.join(", ")}`);
+    const type = TYPES[name];
+    if (type && value !== null && (typeof value !== type || Number.isNaN(value))) throw new Invalid(`${name} of ${call} must be a ${type}`);
+  }
+}
+
+/** `mode` is accepted everywhere, so that calls can share an object of options. */
+export function checkOptions(call: keyof typeof OPTIONS, options: unknown): void {
+  check(call, options, [...OPTIONS[call], "mode", "timeoutMs"]);
+}
+
+export function checkOperations(operations: unknown): void {
+  if (!Array.isArray(operations)) throw new Invalid("the operations must be an array of objects such as {op, id}");
+  for (const operation of operations as ({ op?: string } | null)[]) {
+    const op = operation?.op ?? "", options = Object.hasOwn(OPTIONS, op) ? OPTIONS[op as keyof typeof OPTIONS] : [];
+    check(op ? `the operation ${op}` : "an operation", operation, ["op", "id", ...CONDITION, ...options, ...ARGUMENTS[op] ?? []]);
+  }
+}
