@@ -52,6 +52,10 @@ def check(name, text):
         labels = job["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"]
         if any(service["spec"]["selector"].items() <= labels.items() for service in services.values()):
             sys.exit(f"{name}: a service selects the pods of a job")
+    mounted = json.dumps([job["spec"]["template"]["spec"]["volumes"] for job in by_kind(documents, "Job").values()])
+    for claim in by_kind(documents, "PersistentVolumeClaim"):
+        if f'"claimName": "{claim}"' not in mounted:
+            sys.exit(f"{name}: no pod mounts the claim {claim} at once, so it may never be bound")
     say(f"{name}: {len(documents)} documents are valid")
 
 
@@ -61,6 +65,14 @@ def check_chart():
     check("helm/default", chart())
     check("helm/open", chart('networkKeySecret=""', 'zoneSpread="DoNotSchedule"', 'storage.className="fast"'))
     check("helm/earth", chart('env={"NODE_WORLD_KIND": "earth"}', 'groups=[{"name": "1", "replicas": 5, "position": [-74, 40.7]}]', "backup.enabled=false"))
+    named = by_kind([it for it in yaml.safe_load_all(chart('env={"SECURITY_HOSTNAMES": "game.example"}')) if it], "StatefulSet")
+    for nodes in named.values():
+        variables = {it["name"]: it.get("value") for it in nodes["spec"]["template"]["spec"]["containers"][0]["env"]}
+        if not {"game.example", "nomad-client"} <= set(variables["SECURITY_HOSTNAMES"].split(",")):
+            sys.exit(f"the certificate lacks a name: {variables['SECURITY_HOSTNAMES']}")
+        hook_address = variables["NOMAD_URL"].removeprefix("https://").rpartition(":")[0]
+        if f"ipAddresses: [{hook_address}]" not in (ROOT / "docs/operation/security.md").read_text():
+            sys.exit(f"the manual's certificate lacks {hook_address}, which the stop hook uses")
     group = {"name": "a", "replicas": 3, "position": [1, 1]}
     refused = {
         "both at 1,1": [group, {**group, "name": "b"}],

@@ -15,6 +15,7 @@ groups:
 maxPeers: 16
 
 # Configuration keys for all nodes, as environment variables with quoted values, such as NODE_WORLD_KIND: "earth".
+# SECURITY_HOSTNAMES adds to the names of the services and pods; any other replaces what the chart sets.
 env: {}
 
 # The Secret with network.key. With "" the network is open: any pod of the namespace has full access.

@@ -8,6 +8,36 @@ metadata:
   labels: { {{ $labels }} }
   annotations: {helm.sh/resource-policy: keep}
 spec: {{- include "nomad.claim" .Values.backup.storage | nindent 2 }}
+{{- if ne (dig "status" "phase" "" (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print .Release.Name "-backup"))) "Bound" }}
+---
+# Most storage classes bind a claim only once a pod mounts it, and `helm install --wait` waits for that.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .Release.Name }}-backup-claim
+  labels: { {{ $labels }} }
+spec:
+  template:
+    metadata:
+      labels: { {{ $labels }} }
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {{- include "nomad.podSecurity" . | nindent 8 }}
+      containers:
+        - name: claim
+          image: {{ .Values.image | quote }}
+          args: [--version]
+          resources:
+            requests: {cpu: 1m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          securityContext: {{ include "nomad.containerSecurity" . }}
+          volumeMounts:
+            - {name: backup, mountPath: /backup}
+      volumes:
+        - {name: backup, persistentVolumeClaim: {claimName: {{ .Release.Name }}-backup}}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: CronJob

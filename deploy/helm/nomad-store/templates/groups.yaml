@@ -110,13 +110,14 @@ spec:
             {{- $hosts = append $hosts (print $host (replace "%" $namespace $suffix)) }}
             {{- end }}
             {{- end }}
+            {{- $hosts = compact (append $hosts (get $.Values.env "SECURITY_HOSTNAMES")) }}
             {{- $env = merge $env (dict
               "SECURITY_NETWORKKEY" "/etc/nomad/secrets/network.key"
               "SECURITY_HOSTNAMES" (join "," $hosts)
               "NOMAD_URL" "https://127.0.0.1:8080"
             ) }}
             {{- end }}
-            {{- range $key, $value := mergeOverwrite $env $.Values.env }}
+            {{- range $key, $value := merge (pick $env "SECURITY_HOSTNAMES") (mergeOverwrite (deepCopy $env) $.Values.env) }}
             - {name: {{ $key | quote }}, value: {{ $value | quote }} }
             {{- end }}
           # On a scale-down the pod leaves its group and hands off its objects. On a restart this does nothing.
