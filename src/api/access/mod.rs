@@ -1,7 +1,7 @@
 //! Authentication and authorization of requests. An open node has no [`Guard`].
 //!
 //! Invariants:
-//! - A request is authorized before its body is read, by its row in `table`.
+//! - A request is authorized before its body is read, by its row in a route table.
 //! - Each refusal is counted, and names no object but those of the request.
 //! - No token is logged, and none is repeated in an error.
 
@@ -9,8 +9,8 @@ mod audit;
 pub(crate) mod bearer;
 mod caller;
 pub(crate) mod lease;
+pub(crate) mod need;
 mod rate;
-pub(crate) mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttle;
@@ -32,8 +32,8 @@ use self::{
     bearer::Fallback,
     caller::Identity,
     lease::Leases,
+    need::Need,
     rate::RateLimiter,
-    table::Need,
     throttle::Throttle,
 };
 use crate::{
@@ -68,8 +68,9 @@ pub struct Guard {
 
 /// What is known of a request before its body.
 pub(crate) struct RequestHead<'a> {
-    /// The call's name in the table.
+    /// `METHOD path`, or the path of an RPC.
     pub call: &'static str,
+    pub need: Need,
     pub headers: &'a HeaderMap,
     pub transport: Option<&'a Transport>,
     pub fallback: Fallback,
@@ -115,22 +116,18 @@ impl Guard {
         self.anonymous_requests.load(Relaxed)
     }
 
-    /// Authenticates a request, checks its row of the table, and counts it towards its rate limit.
+    /// Authenticates a request, checks its need, and counts it towards its rate limit.
     pub(crate) async fn authorize(
         self: &Arc<Self>,
         head: RequestHead<'_>,
     ) -> Result<Caller, ApiError> {
-        let RequestHead { call, transport, is_peer_listener, .. } = head;
-        let need = table::need(call);
+        let RequestHead { call, need, transport, is_peer_listener, .. } = head;
         let mut caller = Caller {
             guard: Arc::clone(self),
             identity: Identity::Anonymous,
             address: transport.map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address),
             call,
-            is_audited: need == Some(Need::AdminChange),
-        };
-        let Some(need) = need else {
-            return Err(caller.deny(Reason::Permission, format!("no grant allows {call}")));
+            is_audited: need == Need::AdminChange,
         };
         let needs_tls = self.is_enforced && (self.has_client_tls || is_peer_listener);
         if needs_tls && need != Need::Probe && !transport.is_some_and(|it| it.is_tls) {

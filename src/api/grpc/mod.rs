@@ -28,7 +28,7 @@ mod object;
 mod peers;
 mod pipeline;
 mod reflection;
-mod route;
+pub(crate) mod route;
 mod spatial;
 mod status;
 mod storage;
@@ -131,13 +131,13 @@ struct Accepted {
 
 /// Returns the edge of the storage listener: the two storage services, health and reflection.
 pub fn storage_edge(backend: Arc<Backend>) -> GrpcEdge {
-    GrpcEdge::new(backend, &STORAGE, None)
+    GrpcEdge::new(backend, STORAGE, None)
 }
 
 /// Returns the edge of the peer listener: links between nodes, the two control services, health and
 /// reflection. Without `links`, opening a link fails.
 pub fn peer_edge(backend: Arc<Backend>, links: Option<FrameAcceptor>) -> GrpcEdge {
-    GrpcEdge::new(backend, &PEER, links)
+    GrpcEdge::new(backend, PEER, links)
 }
 
 impl Servers {
@@ -231,6 +231,7 @@ impl GrpcEdge {
         if let Some(guard) = &self.inner.backend.guard {
             let head = RequestHead {
                 call: route.path,
+                need: route.need,
                 headers: &parts.headers,
                 transport: parts.extensions.get(),
                 fallback: Fallback::None,
@@ -282,9 +283,9 @@ impl GrpcEdge {
 
     fn no_such_method(&self, path: &str) -> ApiError {
         let this = self.inner.backend.service.view.load().this.clone();
-        let detail = if route::find(&PEER, path).is_some() {
+        let detail = if route::find(PEER, path).is_some() {
             format!("{path} is served on this node's peer listener, {}", this.peer)
-        } else if route::find(&STORAGE, path).is_some() {
+        } else if route::find(STORAGE, path).is_some() {
             format!("{path} is served on this node's storage listener, {}", this.storage)
         } else {
             format!("there is no method {path}; server reflection lists the available ones")

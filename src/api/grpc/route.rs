@@ -1,4 +1,10 @@
-//! Route tables of the two gRPC listeners: path to generated server.
+//! Route tables of the two gRPC listeners: each RPC with its generated server, and what it needs.
+
+use crate::access::need::{
+    DELETE, MOVE,
+    Need::{self, Admin, AdminChange, Credential, Node, Probe, Public},
+    OPERATE, READ, READ_OR_MOVE, WRITE,
+};
 
 /// The generated server that a path belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,16 +29,21 @@ pub enum Server {
 pub struct Route {
     pub path: &'static str,
     pub server: Server,
+    pub need: Need,
     /// Health checks are exempt from admission, so that an overloaded node still serves them.
     pub is_health: bool,
 }
 
-const fn route(path: &'static str, server: Server) -> Route {
-    Route { path, server, is_health: false }
-}
-
-const fn health(path: &'static str, server: Server) -> Route {
-    Route { path, server, is_health: true }
+/// Lists the methods of each service, with what they need.
+macro_rules! routes {
+    ($($service:literal => $server:ident { $($method:ident: $need:ident $(as $health:ident)?,)+ })+) => {
+        &[$($(Route {
+            path: concat!("/", $service, "/", stringify!($method)),
+            server: Server::$server,
+            need: $need,
+            is_health: !stringify!($($health)?).is_empty(),
+        },)+)+]
+    };
 }
 
 impl Route {
@@ -52,42 +63,53 @@ pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
     routes.iter().find(|route| route.path == path)
 }
 
-/// The routes of the storage listener, most frequent first.
-pub static STORAGE: [Route; 30] = [
-    route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/update", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/delete", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/upsert", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/batch", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/transaction", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/increment", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/patch", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/touch", Server::GroupStorage),
-    route("/grpc.peerstorage.PeerStorageService/get", Server::PeerStorage),
-    route("/grpc.peerstorage.PeerStorageService/put", Server::PeerStorage),
-    route("/grpc.peerstorage.PeerStorageService/update", Server::PeerStorage),
-    route("/grpc.peerstorage.PeerStorageService/delete", Server::PeerStorage),
-    route("/nomad.spatial.v1.SpatialService/Nearby", Server::Spatial),
-    route("/nomad.spatial.v1.SpatialService/Within", Server::Spatial),
-    route("/nomad.spatial.v1.SpatialService/SetPosition", Server::Spatial),
-    route("/nomad.spatial.v1.SpatialService/GetWorld", Server::Spatial),
-    route(PIPELINE, Server::GroupStorage),
-    route(WATCH, Server::SpatialSession),
-    route(STREAM_POSITIONS, Server::SpatialSession),
-    route("/grpc.groupstorage.GroupStorageService/list", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/addToGroupLedger", Server::GroupStorage),
-    route("/grpc.groupstorage.GroupStorageService/removePeerGroupLedger", Server::GroupStorage),
-    health("/grpc.groupstorage.GroupStorageService/healthCheck", Server::GroupStorage),
-    health("/grpc.groupstorage.GroupStorageService/healthCheckWatch", Server::GroupStorage),
-    health("/grpc.health.v1.Health/Check", Server::Health),
-    health("/grpc.health.v1.Health/Watch", Server::Health),
-    route("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Server::Reflection),
-    route(
-        "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-        Server::ReflectionAlpha,
-    ),
-];
+/// The routes of the storage listener.
+pub static STORAGE: &[Route] = routes! {
+    "grpc.groupstorage.GroupStorageService" => GroupStorage {
+        get: READ,
+        put: WRITE,
+        update: WRITE,
+        delete: DELETE,
+        upsert: WRITE,
+        batch: OPERATE,
+        transaction: OPERATE,
+        increment: WRITE,
+        patch: WRITE,
+        touch: WRITE,
+        pipeline: OPERATE,
+        list: READ,
+        addToGroupLedger: AdminChange,
+        removePeerGroupLedger: AdminChange,
+        healthCheck: Public as health,
+        healthCheckWatch: Public as health,
+    }
+    "grpc.peerstorage.PeerStorageService" => PeerStorage {
+        get: READ,
+        put: WRITE,
+        update: WRITE,
+        delete: DELETE,
+    }
+    "nomad.spatial.v1.SpatialService" => Spatial {
+        Nearby: READ,
+        Within: READ,
+        SetPosition: MOVE,
+        GetWorld: Credential,
+    }
+    "nomad.spatial.v1.SpatialService" => SpatialSession {
+        Watch: READ_OR_MOVE,
+        StreamPositions: MOVE,
+    }
+    "grpc.health.v1.Health" => Health {
+        Check: Probe as health,
+        Watch: Probe as health,
+    }
+    "grpc.reflection.v1.ServerReflection" => Reflection {
+        ServerReflectionInfo: Credential,
+    }
+    "grpc.reflection.v1alpha.ServerReflection" => ReflectionAlpha {
+        ServerReflectionInfo: Credential,
+    }
+};
 
 /// The paths that open a session.
 pub const WATCH: &str = "/nomad.spatial.v1.SpatialService/Watch";
@@ -98,29 +120,38 @@ pub const STREAM_POSITIONS: &str = "/nomad.spatial.v1.SpatialService/StreamPosit
 pub const LINK: &str = "/nomad.link.v1.Link/Open";
 
 /// The routes of the peer listener.
-pub static PEER: [Route; 18] = [
-    route(LINK, Server::Link),
-    route("/grpc.peerservice.PeerService/addPeer", Server::Peer),
-    route("/grpc.peerservice.PeerService/removePeer", Server::Peer),
-    route("/grpc.peerservice.PeerService/handleSuperPeerLeave", Server::Peer),
-    route("/grpc.peerservice.PeerService/repairObjects", Server::Peer),
-    route("/grpc.superpeerservice.SuperPeerService/handleJoin", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/handleLeave", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/repair", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/migrate", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/addObjectReference", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/removePeerGroupLedger", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/notifyPeers", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/pingPeer", Server::SuperPeer),
-    route("/grpc.superpeerservice.SuperPeerService/updatePositionReference", Server::SuperPeer),
-    health("/grpc.health.v1.Health/Check", Server::Health),
-    health("/grpc.health.v1.Health/Watch", Server::Health),
-    route("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Server::Reflection),
-    route(
-        "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-        Server::ReflectionAlpha,
-    ),
-];
+pub static PEER: &[Route] = routes! {
+    "nomad.link.v1.Link" => Link {
+        Open: Node,
+    }
+    "grpc.peerservice.PeerService" => Peer {
+        addPeer: AdminChange,
+        removePeer: AdminChange,
+        handleSuperPeerLeave: AdminChange,
+        repairObjects: AdminChange,
+    }
+    "grpc.superpeerservice.SuperPeerService" => SuperPeer {
+        handleJoin: AdminChange,
+        handleLeave: AdminChange,
+        repair: AdminChange,
+        migrate: AdminChange,
+        addObjectReference: AdminChange,
+        removePeerGroupLedger: AdminChange,
+        notifyPeers: AdminChange,
+        pingPeer: Admin,
+        updatePositionReference: AdminChange,
+    }
+    "grpc.health.v1.Health" => Health {
+        Check: Probe as health,
+        Watch: Probe as health,
+    }
+    "grpc.reflection.v1.ServerReflection" => Reflection {
+        ServerReflectionInfo: Credential,
+    }
+    "grpc.reflection.v1alpha.ServerReflection" => ReflectionAlpha {
+        ServerReflectionInfo: Credential,
+    }
+};
 
 #[cfg(test)]
 mod tests {
@@ -145,24 +176,17 @@ mod tests {
         }
         let mut served = BTreeSet::new();
         let shared = |path: &str| path.contains(".health.v1.") || path.contains(".reflection.");
-        for route in STORAGE.iter().chain(&PEER).filter(|route| !shared(route.path)) {
+        for route in STORAGE.iter().chain(PEER).filter(|route| !shared(route.path)) {
             assert!(served.insert(route.path.to_owned()), "{} is served twice", route.path);
         }
         assert_eq!(served, declared);
     }
 
     #[test]
-    fn each_route_has_row_in_access_table() {
-        for Route { path, .. } in STORAGE.iter().chain(&PEER) {
-            assert!(crate::access::table::need(path).is_some(), "{path} has no row");
-        }
-    }
-
-    #[test]
     fn route_reports_kind_and_service() {
-        let route = find(&STORAGE, "/grpc.groupstorage.GroupStorageService/get").unwrap();
+        let route = find(STORAGE, "/grpc.groupstorage.GroupStorageService/get").unwrap();
         assert_eq!(route.kind(), "GroupStorageService/get");
         assert_eq!(route.service(), "grpc.groupstorage.GroupStorageService");
-        assert!(find(&PEER, route.path).is_none());
+        assert!(find(PEER, route.path).is_none());
     }
 }

@@ -4,21 +4,18 @@
 use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     json::shorten,
     openapi_parts::{BadInput, Forbidden, Missing},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
-use crate::error::{ApiError, ErrorCode};
+use crate::{
+    backend::Call,
+    error::{ApiError, ErrorCode},
+};
 use nomad_runtime::stats::{ActorFailure, ActorSnapshot};
-
-pub static ACTORS: RestRoute = RestRoute::get(&["GET /nomad/debug/actors"]);
-pub static KILL: RestRoute =
-    RestRoute::post(&["POST /nomad/debug/actors/{name}/kill"], BodyKind::Nothing);
 
 /// All actors.
 #[derive(Debug, Serialize, ToSchema)]
@@ -105,7 +102,7 @@ impl From<ActorSnapshot> for ActorReading {
     get, path = "/nomad/debug/actors", operation_id = "actors", tag = "debug",
     responses((status = 200, description = "All actors", body = ActorTree))
 )]
-pub async fn actors(request: RestRequest) -> Response {
+pub async fn actors(request: &RestRequest) -> RestResult {
     let actors = request
         .backend()
         .service
@@ -115,7 +112,7 @@ pub async fn actors(request: RestRequest) -> Response {
         .into_iter()
         .map(ActorReading::from)
         .collect();
-    request.respond_untraced(Ok(response::ok(&ActorTree { actors })))
+    Ok(response::ok(&ActorTree { actors }))
 }
 
 /// Kills an actor, to observe how its supervisor restarts it.
@@ -127,11 +124,7 @@ pub async fn actors(request: RestRequest) -> Response {
         BadInput, Forbidden, Missing
     )
 )]
-pub async fn kill(request: RestRequest) -> Response {
-    request.respond(async |_, request| try_kill(request)).await
-}
-
-fn try_kill(request: &RestRequest) -> RestResult {
+pub async fn kill(_: &mut Call, request: &RestRequest) -> RestResult {
     let name = request.name()?;
     let backend = request.backend();
     if !backend.config.debug.allow_kill {

@@ -2,21 +2,27 @@
 
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::parameters,
     openapi_parts::{BadInput, Missing, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, listing::group_name};
 use nomad_core::home::inventory::HomeInventory;
 use nomad_service::GroupLoss;
 
-pub static ADOPT: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/groups/{group}/adopt"], BodyKind::Nothing)
-        .with_query(&["dryRun", "with"]);
+parameters! {
+    /// How a group is declared lost.
+    pub struct AdoptQuery in Query {
+        /// Only count the surviving objects.
+        "dryRun" => dry_run: Option<bool> = query_flag,
+        /// Other groups to declare lost at the same time, separated by commas. Their objects are not counted.
+        #[param(pattern = "^[0-9A-Za-z._-]{1,64}(,[0-9A-Za-z._-]{1,64})*$")]
+        "with" => with: Option<String> = query,
+    }
+}
 
 /// What survives of a lost group, or would in a dry run.
 #[derive(Debug, Serialize, ToSchema)]
@@ -85,25 +91,19 @@ impl LostGroup {
     post, path = "/nomad/v1/groups/{group}/adopt", operation_id = "adoptGroup", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
-        ("dryRun" = Option<bool>, Query, description = "Only count the surviving objects"),
-        ("with" = Option<String>, Query, description = "Other groups to declare lost at the same time, separated by commas. Their objects are not counted",
-         pattern = "^[0-9A-Za-z._-]{1,64}(,[0-9A-Za-z._-]{1,64})*$"),
+        AdoptQuery,
     ),
     responses(
         (status = 200, description = "What survives of the group", body = LostGroup),
         BadInput, Missing, PreconditionFailed, Unready
     )
 )]
-pub async fn adopt(request: RestRequest) -> Response {
-    request.respond(declare_lost).await
-}
-
-async fn declare_lost(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn adopt(call: &mut Call, request: &RestRequest) -> RestResult {
     let group = group_name("group", &request.name()?)?;
-    let others = request.query("with")?;
-    let others = others.iter().flat_map(|names| names.split(','));
+    let AdoptQuery { dry_run, with } = AdoptQuery::read(request)?;
+    let others = with.iter().flat_map(|names| names.split(','));
     let others: Vec<_> = others.map(|name| group_name("with", name)).collect::<Result<_, _>>()?;
-    let loss = match request.query_flag("dryRun")?.unwrap_or(false) {
+    let loss = match dry_run.unwrap_or(false) {
         true => call.count_loss(&group).await?,
         false => call.adopt_groups(&group, &others).await?,
     };

@@ -2,20 +2,25 @@
 
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::parameters,
     json::shorten,
     openapi_parts::{BadInput, Missing, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::RestRoute,
 };
 use crate::{backend::Call, error::ApiError, listing::group_name};
 use nomad_core::read::adoption_report::ReportItem;
 
-pub static ADOPTION: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/groups/{group}/adoption"]).with_query(&["cursor"]);
+parameters! {
+    /// A page of the report.
+    pub struct PageQuery in Query {
+        /// The `next` of the previous page.
+        #[param(max_length = 16, pattern = "^[0-9a-f]*$")]
+        "cursor" => cursor: Option<String> = query_cursor,
+    }
+}
 
 /// A page of the report on a lost group.
 #[derive(Debug, Serialize, ToSchema)]
@@ -72,20 +77,16 @@ impl From<ReportItem> for AdoptionItem {
     get, path = "/nomad/v1/groups/{group}/adoption", operation_id = "getAdoption", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 16, pattern = "^[0-9a-f]*$"),
+        PageQuery,
     ),
     responses(
         (status = 200, description = "A page", body = AdoptionPage),
         BadInput, Missing, Unready
     )
 )]
-pub async fn adoption(request: RestRequest) -> Response {
-    request.respond(page).await
-}
-
-async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn adoption(call: &mut Call, request: &RestRequest) -> RestResult {
     let group = group_name("group", &request.name()?)?;
-    let after = request.query("cursor")?.filter(|text| !text.is_empty());
+    let after = PageQuery::read(request)?.cursor;
     let is_key = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
     if let Some(text) = after.as_ref().filter(|text| !is_key(text)) {
         let detail = format!("cursor is {:?}; pass the `next` of the previous page", shorten(text));

@@ -1,6 +1,6 @@
 //! `POST /nomad/v1/batch`: many operations in one request, as a JSON document or as NDJSON.
 
-use std::{borrow::Cow, fmt, marker::PhantomData};
+use std::{borrow::Cow, fmt, marker::PhantomData, sync::LazyLock};
 
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -14,18 +14,17 @@ use utoipa::{
         schema::{Schema, Type},
     },
 };
-use warp::reply::Response;
 
 use super::{
     batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
     body::is_ndjson,
     coordinates::POINT_MEMBERS,
+    fields::members,
     json::{self, Members},
-    object_json::{AsText, GameObject, RestObject},
-    openapi_parts::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
+    object_json::{AsText, GameObject, NewObject, RestObject},
+    openapi_parts::{BadInput, KeyHeaders, MediaType, RequestIdReused, TooLarge, WriteModeHeader},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -38,52 +37,48 @@ use nomad_core::model::{
 };
 use nomad_service::{BATCH_MAX, BatchOperation};
 
-pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
-
 const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
 
-/// The JSON form of a batch.
-#[derive(Deserialize)]
+/// Up to 1,000 operations.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Document<'a> {
+struct NewBatch<'a> {
+    /// The operations to execute.
     #[serde(borrow, deserialize_with = "operations::<_, _, BATCH_MAX>")]
-    operations: Vec<RawOperation<'a>>,
+    #[schema(min_items = 1, max_items = 1000)]
+    operations: Vec<NewOperation<'a>>,
 }
 
-/// An operation whose fields are not yet validated.
-#[derive(Deserialize)]
+/// One operation.
+#[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum RawOperation<'a> {
+enum NewOperation<'a> {
+    /// Creates or replaces an object. With `version` only that version is replaced.
     #[serde(borrow)]
+    #[schema(value_type = NewPut)]
     Put(Members<'a>),
-    #[serde(borrow)]
+    /// Reads an object.
+    #[schema(value_type = NamedObject)]
     Get(Members<'a>),
-    #[serde(borrow)]
+    /// Deletes an object. With `version` only that version is deleted.
+    #[schema(value_type = OldObject)]
     Delete(Members<'a>),
-    #[serde(borrow)]
+    /// Adds to an integer.
+    #[schema(value_type = BatchIncrement)]
     Increment(Members<'a>),
-    #[serde(borrow)]
+    /// Applies a JSON merge patch.
+    #[schema(value_type = BatchPatch)]
     Patch(&'a RawValue),
-    #[serde(borrow)]
+    /// Sets or removes an object's expiry.
+    #[schema(value_type = BatchTouch)]
     Touch(Members<'a>),
 }
 
 /// The members of a put: those of an object that was read, and `create`.
-pub const PUT_MEMBERS: [&str; 11] = [
-    "id",
-    "value",
-    "creationTime",
-    "ttl",
-    "lastModified",
-    "contentType",
-    "version",
-    "position",
-    "positionDetail",
-    "positionVersion",
-    "create",
-];
+pub static PUT_MEMBERS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [NewObject::NAMES, &["positionVersion", "create"]].concat());
 
-impl RawOperation<'_> {
+impl NewOperation<'_> {
     fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
         let warnings = match self {
             Self::Put(members) => {
@@ -93,8 +88,8 @@ impl RawOperation<'_> {
                 }
                 warnings
             }
-            Self::Get(members) => members.check_names(&["id"])?,
-            Self::Delete(members) => members.check_names(&["id", "version"])?,
+            Self::Get(members) => members.check_names(NamedObject::NAMES)?,
+            Self::Delete(members) => members.check_names(OldObject::NAMES)?,
             Self::Increment(_) | Self::Patch(_) | Self::Touch(_) => Vec::new(),
         };
         Ok((self.read()?, warnings))
@@ -103,10 +98,10 @@ impl RawOperation<'_> {
     fn read(&self) -> Result<BatchItem, ApiError> {
         match self {
             Self::Put(members) => read_put(members),
-            Self::Get(members) => Ok((read_id(members)?, BatchOperation::Get)),
+            Self::Get(members) => Ok((NamedObject::read(members)?.id, BatchOperation::Get)),
             Self::Delete(members) => {
-                let version = read_version(members)?;
-                Ok(batch::delete(read_id(members)?, version))
+                let OldObject { id, version } = OldObject::read(members)?;
+                Ok(batch::delete(id, version))
             }
             Self::Increment(members) => batch_edits::increment(members, &[]),
             Self::Patch(operation) => batch_edits::patch(operation, &[]),
@@ -118,16 +113,6 @@ impl RawOperation<'_> {
 pub fn read_put(members: &Members<'_>) -> Result<BatchItem, ApiError> {
     let RestObject { id, content, version } = RestObject::of(members)?;
     batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
-}
-
-pub fn read_id(members: &Members<'_>) -> Result<ObjectId, ApiError> {
-    Ok(ObjectId::parse(members.text("id")?.unwrap_or_default())?)
-}
-
-/// Parses the member `version`; empty means none.
-pub fn read_version(members: &Members<'_>) -> Result<Option<Version>, ApiError> {
-    let version = members.text("version")?.filter(|text| !text.is_empty());
-    Ok(version.map(str::parse).transpose()?)
 }
 
 /// Deserializes the operations, failing as soon as there are more than `MAX`.
@@ -161,7 +146,7 @@ pub fn operations<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usi
 
 /// Parses a single operation.
 pub fn read_one(text: &str) -> Result<WarnedItem, ApiError> {
-    let operation: RawOperation<'_> = serde_json::from_str(text).map_err(|error| {
+    let operation: NewOperation<'_> = serde_json::from_str(text).map_err(|error| {
         ApiError::invalid("operation", format!("this is not an operation: {error}. Send {WANTED}"))
     })?;
     operation.check_and_read()
@@ -173,9 +158,9 @@ pub fn key_of_line(request_id: TraceId, line: &str) -> IdempotencyKey {
     IdempotencyKey::new(request_id, &parts.map(str::as_bytes))
 }
 
-fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError> {
+fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<NewOperation<'_>>, ApiError> {
     if !is_ndjson {
-        let document: Document<'_> = serde_json::from_slice(body).map_err(|error| {
+        let document: NewBatch<'_> = serde_json::from_slice(body).map_err(|error| {
             let detail = format!(
                 "the body is not a valid batch: {error}. Send {{\"operations\":[..]}}, each of them {WANTED}"
             );
@@ -258,35 +243,6 @@ impl<'a> ShownResult<'a> {
     }
 }
 
-// Schema for the OpenAPI document only; `RawOperation::read` does the parsing.
-/// Up to 1,000 operations.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewBatch {
-    /// The operations to execute.
-    #[schema(min_items = 1, max_items = 1000)]
-    operations: Vec<NewOperation>,
-}
-
-/// One operation.
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub enum NewOperation {
-    /// Creates or replaces an object. With `version` only that version is replaced.
-    Put(NewPut),
-    /// Reads an object.
-    Get(NamedObject),
-    /// Deletes an object. With `version` only that version is deleted.
-    Delete(OldObject),
-    /// Adds to an integer.
-    Increment(BatchIncrement),
-    /// Applies a JSON merge patch.
-    Patch(BatchPatch),
-    /// Sets or removes an object's expiry.
-    Touch(BatchTouch),
-}
-
 /// An object to store, with the `create` flag.
 #[derive(Debug)]
 pub struct NewPut;
@@ -307,25 +263,25 @@ impl ToSchema for NewPut {
     }
 }
 
-/// An object to read.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NamedObject {
-    /// The object's id.
-    #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-    id: String,
+members! {
+    /// An object to read.
+    pub struct NamedObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+    }
 }
 
-/// An object to delete.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct OldObject {
-    /// The object's id.
-    #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-    id: String,
-    /// Delete only this version.
-    #[schema(nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
-    version: Option<String>,
+members! {
+    /// An object to delete.
+    pub struct OldObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// Delete only this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+    }
 }
 
 /// Executes up to 1,000 puts, gets, deletes, increments, patches and touches.
@@ -337,22 +293,18 @@ pub struct OldObject {
 /// line.
 #[utoipa::path(
     post, path = "/nomad/v1/batch", operation_id = "batch", tag = "objects",
-    params(WriteHeaders), request_body = NewBatch,
+    params(WriteModeHeader, KeyHeaders), request_body = NewBatch,
     responses(
         (status = 200, description = "One result per operation, in order", body = BatchResults),
         BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn batch(request: RestRequest) -> Response {
-    request.respond(execute_batch).await
-}
-
-async fn execute_batch(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn batch(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());
     let operations = read(&body, use_ndjson)?;
     let (items, warnings) =
-        batch::split_warnings(operations.iter().map(RawOperation::check_and_read));
+        batch::split_warnings(operations.iter().map(NewOperation::check_and_read));
     let results = batch::run(call, items, mode).await?;
     let shown = results.iter().zip(warnings).map(ShownResult::of);
     Ok(match use_ndjson {

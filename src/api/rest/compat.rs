@@ -3,18 +3,16 @@
 use http::header;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     etag::{self, Tags},
     object_json::{GameObject, NewObject, RestObject},
     openapi_parts::{
-        BadInput, Conflict, IdPath, IfMatch, MediaType, Missing, PreconditionFailed,
-        ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
+        BadInput, Conflict, IdPath, IfMatch, KeyHeaders, MediaType, Missing, PreconditionFailed,
+        ReadModeHeader, RequestIdReused, TooLarge, WriteModeHeader,
     },
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
@@ -24,20 +22,6 @@ use nomad_core::{
         object::{ObjectId, Tier, Version},
     },
 };
-
-pub static GET: RestRoute = RestRoute::get(&["GET /nomad/storage/get/{id}"]).except_values(&[
-    "health",
-    "peer-ledger",
-    "object-ledger",
-]);
-pub static PUT: RestRoute = RestRoute::post(&["POST /nomad/storage/put"], BodyKind::Object);
-pub static UPDATE: RestRoute = RestRoute::new(
-    "PUT, POST",
-    &["PUT /nomad/storage/update", "POST /nomad/storage/update"],
-    BodyKind::Object,
-);
-pub static DELETE: RestRoute =
-    RestRoute::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
 
 /// Whether a write took effect.
 #[derive(Debug, Serialize, ToSchema)]
@@ -52,154 +36,156 @@ pub struct Done {
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
 )]
-pub async fn get(request: RestRequest) -> Response {
-    read(request, Tier::Group, None).await
+pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+    read(call, request, Tier::Group, None).await
 }
 
 /// Creates an object.
 #[utoipa::path(
     post, path = "/nomad/storage/put", operation_id = "put", tag = "storage",
-    params(WriteHeaders), request_body = NewObject,
+    params(WriteModeHeader, KeyHeaders), request_body = NewObject,
     responses(
         (status = 200, description = "The object was created", body = Done),
         BadInput, Conflict, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn put(request: RestRequest) -> Response {
-    create(request, Tier::Group, None).await
+pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
+    create(call, request, Tier::Group, None).await
 }
 
 /// Replaces an existing object, preserving its creation time.
 #[utoipa::path(
     put, path = "/nomad/storage/update", operation_id = "update", tag = "storage",
-    params(WriteHeaders, IfMatch), request_body = NewObject,
+    params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "The object was replaced", body = Done),
         BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn update(request: RestRequest) -> Response {
-    request.respond(replace).await
-}
-
-/// Replaces an existing object; the POST form for older clients.
-#[utoipa::path(
-    post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
-    params(WriteHeaders, IfMatch), request_body = NewObject,
-    responses(
-        (status = 200, description = "The object was replaced", body = Done),
-        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
-    )
-)]
-#[expect(dead_code, reason = "OpenAPI only: `update` handles both methods")]
-pub fn update_by_post() {}
-
-/// Deletes an object.
-#[utoipa::path(
-    delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
-    params(IdPath, WriteHeaders),
-    responses((status = 200, description = "Whether the object existed", body = Done), BadInput, RequestIdReused)
-)]
-pub async fn delete(request: RestRequest) -> Response {
-    request.respond(remove).await
-}
-
-/// Defines the route, handler and OpenAPI operation of each read whose path fixes the tier and
-/// mode.
-macro_rules! reads {
-    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
-        pub static $route: RestRoute = RestRoute::get(&[concat!("GET ", $path)]);
-
-        $(#[$doc])*
-        #[utoipa::path(
-            get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
-            responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
-        )]
-        pub async fn $handler(request: RestRequest) -> Response {
-            read(request, $tier, $mode).await
-        }
-    )+};
-}
-
-/// Like `reads`, for creates.
-macro_rules! creates {
-    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
-        pub static $route: RestRoute = RestRoute::post(&[concat!("POST ", $path)], BodyKind::Object);
-
-        $(#[$doc])*
-        #[utoipa::path(
-            post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
-            responses((status = 200, description = "The object was created", body = Done), BadInput, Conflict, TooLarge, MediaType)
-        )]
-        pub async fn $handler(request: RestRequest) -> Response {
-            create(request, $tier, $mode).await
-        }
-    )+};
-}
-
-reads! {
-    /// Reads an object from the nearest replica.
-    FAST_GET, fast_get: "/nomad/group-storage/fast-get/{id}", "fastGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Fast);
-    /// Reads an object from the first replica that has it.
-    PARALLEL_GET, parallel_get: "/nomad/group-storage/parallel-get/{id}", "parallelGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Parallel);
-    /// Reads an object with a quorum read.
-    SAFE_GET, safe_get: "/nomad/group-storage/safe-get/{id}", "safeGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Safe);
-    /// Reads the nearest copy of an object, whichever group is its home.
-    OVERLAY_GET, overlay_get: "/nomad/overlay-storage/get/{id}", "overlayGet", "overlay-storage"
-        => Tier::Overlay, None;
-}
-
-creates! {
-    /// Creates an object; responds once it is durable on this node.
-    FAST_PUT, fast_put: "/nomad/group-storage/fast-put", "fastPut", "group-storage"
-        => Tier::Group, Some(StorageMode::Fast);
-    /// Creates an object; responds once it is durable on a quorum of its replicas.
-    SAFE_PUT, safe_put: "/nomad/group-storage/safe-put", "safePut", "group-storage"
-        => Tier::Group, Some(StorageMode::Safe);
-    /// Creates an object in the overlay tier; responds once it is durable on this node.
-    OVERLAY_PUT, overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
-        => Tier::Overlay, None;
-}
-
-async fn read(request: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
-    request
-        .respond(async |call, request| {
-            let id = request.id()?;
-            let mode = match mode {
-                None => request.retrieval_mode()?,
-                given => given,
-            };
-            let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
-            Ok(response::ok(&GameObject::of(&object)))
-        })
-        .await
-}
-
-async fn create(request: RestRequest, tier: Tier, mode: Option<StorageMode>) -> Response {
-    request
-        .respond(async |call, request| {
-            let mode = match mode {
-                None => request.storage_mode()?,
-                given => given,
-            };
-            let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
-            let change = Change::Write { content, condition: Condition::Absent };
-            call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
-            Ok(response::ok(&Done { result: true }))
-        })
-        .await
-}
-
-async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
     let mode = request.storage_mode()?;
     let RestObject { id, content, version } = RestObject::read(&request.body()?)?;
     let condition = condition(request, version)?;
     let change = Change::Write { content, condition };
     let written = call.write(Tier::Group, &id, change, mode).await?;
     written.map_err(|refusal| refused(&id, refusal))?;
+    Ok(response::ok(&Done { result: true }))
+}
+
+/// Replaces an existing object; the POST form for older clients.
+#[utoipa::path(
+    post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
+    params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
+    responses(
+        (status = 200, description = "The object was replaced", body = Done),
+        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+    )
+)]
+pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResult {
+    update(call, request).await
+}
+
+/// Deletes an object.
+#[utoipa::path(
+    delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
+    params(IdPath, WriteModeHeader, KeyHeaders),
+    responses((status = 200, description = "Whether the object existed", body = Done), BadInput, RequestIdReused)
+)]
+pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
+    let change = Change::Delete { condition: Condition::Any };
+    let result = match call.write(Tier::Group, &id, change, mode).await? {
+        Ok(_) => true,
+        Err(WriteRefusal::Missing) => false,
+        Err(refusal) => return Err(refused(&id, refusal)),
+    };
+    Ok(response::ok(&Done { result }))
+}
+
+/// Defines the handler and OpenAPI operation of each read whose path fixes the tier and
+/// mode.
+macro_rules! reads {
+    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        $(#[$doc])*
+        #[utoipa::path(
+            get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
+            responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
+        )]
+        pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
+            read(call, request, $tier, $mode).await
+        }
+    )+};
+}
+
+/// Like `reads`, for creates.
+macro_rules! creates {
+    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        $(#[$doc])*
+        #[utoipa::path(
+            post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
+            responses((status = 200, description = "The object was created", body = Done), BadInput, Conflict, TooLarge, MediaType)
+        )]
+        pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
+            create(call, request, $tier, $mode).await
+        }
+    )+};
+}
+
+reads! {
+    /// Reads an object from the nearest replica.
+    fast_get: "/nomad/group-storage/fast-get/{id}", "fastGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Fast);
+    /// Reads an object from the first replica that has it.
+    parallel_get: "/nomad/group-storage/parallel-get/{id}", "parallelGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Parallel);
+    /// Reads an object with a quorum read.
+    safe_get: "/nomad/group-storage/safe-get/{id}", "safeGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Safe);
+    /// Reads the nearest copy of an object, whichever group is its home.
+    overlay_get: "/nomad/overlay-storage/get/{id}", "overlayGet", "overlay-storage"
+        => Tier::Overlay, None;
+}
+
+creates! {
+    /// Creates an object; responds once it is durable on this node.
+    fast_put: "/nomad/group-storage/fast-put", "fastPut", "group-storage"
+        => Tier::Group, Some(StorageMode::Fast);
+    /// Creates an object; responds once it is durable on a quorum of its replicas.
+    safe_put: "/nomad/group-storage/safe-put", "safePut", "group-storage"
+        => Tier::Group, Some(StorageMode::Safe);
+    /// Creates an object in the overlay tier; responds once it is durable on this node.
+    overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
+        => Tier::Overlay, None;
+}
+
+async fn read(
+    call: &mut Call,
+    request: &RestRequest,
+    tier: Tier,
+    mode: Option<RetrievalMode>,
+) -> RestResult {
+    let id = request.id()?;
+    let mode = match mode {
+        None => request.retrieval_mode()?,
+        given => given,
+    };
+    let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
+    Ok(response::ok(&GameObject::of(&object)))
+}
+
+async fn create(
+    call: &mut Call,
+    request: &RestRequest,
+    tier: Tier,
+    mode: Option<StorageMode>,
+) -> RestResult {
+    let mode = match mode {
+        None => request.storage_mode()?,
+        given => given,
+    };
+    let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
+    let change = Change::Write { content, condition: Condition::Absent };
+    call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
     Ok(response::ok(&Done { result: true }))
 }
 
@@ -231,17 +217,6 @@ fn condition(request: &RestRequest, in_body: Option<Version>) -> Result<Conditio
             Err(ApiError::invalid("If-Match", detail))
         }
     }
-}
-
-async fn remove(call: &mut Call, request: &RestRequest) -> RestResult {
-    let (id, mode) = (request.id()?, request.storage_mode()?);
-    let change = Change::Delete { condition: Condition::Any };
-    let result = match call.write(Tier::Group, &id, change, mode).await? {
-        Ok(_) => true,
-        Err(WriteRefusal::Missing) => false,
-        Err(refusal) => return Err(refused(&id, refusal)),
-    };
-    Ok(response::ok(&Done { result }))
 }
 
 /// Returns the not-found error for an object.

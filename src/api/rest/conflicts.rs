@@ -2,19 +2,18 @@
 //!
 //! `/nomad/v1/conflicts` is an alias of `/nomad/v1/lost`.
 
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::parameters,
     json::shorten,
     object_json::{AsText, RawBytes},
     objects,
     openapi_parts::{BadInput, Missing},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -25,23 +24,20 @@ use nomad_core::{
     read::conflict::{Conflict, ConflictKey, ConflictSide},
 };
 
-pub static CONFLICTS: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/conflicts"]).with_query(&["limit", "cursor"]);
-pub static LOST: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/lost"]).with_query(&["limit", "cursor"]);
-pub static LOST_ONE: RestRoute = RestRoute::new(
-    "GET, HEAD, DELETE",
-    &["GET /nomad/v1/lost/{key}", "DELETE /nomad/v1/lost/{key}"],
-    BodyKind::Nothing,
-);
-pub static CONFLICT: RestRoute = RestRoute::new(
-    "GET, HEAD, DELETE",
-    &["GET /nomad/v1/conflicts/{key}", "DELETE /nomad/v1/conflicts/{key}"],
-    BodyKind::Nothing,
-);
-
 /// Default and maximum page size.
 const PAGE_DEFAULT: usize = 100;
+
+parameters! {
+    /// A page of the lost-and-found.
+    pub struct PageQuery in Query {
+        /// Maximum entries per page; default 100.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 100)]
+        "limit" => limit: Option<usize> = query_limit(PAGE_DEFAULT),
+        /// The `next` of the previous page.
+        #[param(max_length = 100, pattern = "^[0-9a-f-]*$")]
+        "cursor" => cursor: Option<String> = query_cursor,
+    }
+}
 
 /// A page of conflicts.
 #[derive(Debug, Serialize, ToSchema)]
@@ -69,8 +65,8 @@ pub struct ConflictItem {
     stayed: SideItem,
     /// `merged` (two groups that merged had both changed the object), `returned` (a group declared
     /// lost came back after the object had changed elsewhere), `outdated` (a fast write arrived
-    /// too late to tell whether the object was deleted after it) or `rolled-back` (a transaction's
-    /// value, when the group that decides on its commit was lost).
+    /// too late to tell whether the object was deleted after it), `forked` (the object had two homes,
+    /// and this value's home yielded) or `rolled-back` (a transaction's value, when the group that decides on its commit was lost).
     cause: &'static str,
 }
 
@@ -109,32 +105,13 @@ impl ConflictItem {
 /// seven days.
 #[utoipa::path(
     get, path = "/nomad/v1/lost", operation_id = "listLost", tag = "objects",
-    params(
-        ("limit" = Option<u32>, Query, description = "Maximum entries per page; default 100", minimum = 1, maximum = 100),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 100, pattern = "^[0-9a-f-]*$"),
-    ),
+    params(PageQuery),
     responses((status = 200, description = "A page", body = ConflictList), BadInput)
 )]
-pub async fn lost(request: RestRequest) -> Response {
-    request.respond(page).await
-}
-
-/// Dispatches the methods of an entry's URL.
-pub async fn lost_one(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| match *request.method() {
-            Method::DELETE => delete(call, request).await,
-            _ => get(call, request).await,
-        })
-        .await
-}
-
-async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
-    let limit = request.query_number("limit", 1..=PAGE_DEFAULT as u64)?;
-    let limit = limit.map_or(PAGE_DEFAULT, |limit| limit as usize);
-    let after = request.query("cursor")?.filter(|text| !text.is_empty());
-    let after = after.map(|text| key("cursor", &text)).transpose()?;
-    let page = call.conflicts(after.as_ref(), limit).await?;
+pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
+    let PageQuery { limit, cursor } = PageQuery::read(request)?;
+    let after = cursor.map(|text| key("cursor", &text)).transpose()?;
+    let page = call.conflicts(after.as_ref(), limit.unwrap_or(PAGE_DEFAULT)).await?;
     let items = page.items.into_iter().map(ConflictItem::of).collect();
     Ok(response::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
 }
@@ -198,14 +175,12 @@ fn missing(key: &ConflictKey) -> ApiError {
 /// An alias of `/nomad/v1/lost`. The newer version wins; the loser is retained for seven days.
 #[utoipa::path(
     get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
-    params(
-        ("limit" = Option<u32>, Query, description = "Maximum conflicts per page; default 100", minimum = 1, maximum = 100),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 100, pattern = "^[0-9a-f-]*$"),
-    ),
+    params(PageQuery),
     responses((status = 200, description = "A page", body = ConflictList), BadInput)
 )]
-#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
-pub fn conflicts() {}
+pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
+    lost(call, request).await
+}
 
 /// Reads the losing value of a conflict. To restore it, put it under the object's id.
 #[utoipa::path(
@@ -218,8 +193,9 @@ pub fn conflicts() {}
         BadInput, Missing
     )
 )]
-#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
-pub fn get_conflict() {}
+pub async fn get_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
+    get(call, request).await
+}
 
 /// Deletes a conflict and its losing value.
 #[utoipa::path(
@@ -227,5 +203,6 @@ pub fn get_conflict() {}
     params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses((status = 204, description = "The entry was deleted"), BadInput, Missing)
 )]
-#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
-pub fn delete_conflict() {}
+pub async fn delete_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
+    delete(call, request).await
+}

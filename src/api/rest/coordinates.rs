@@ -1,21 +1,26 @@
 //! The two names of each coordinate: `x` or `lon`, and `y` or `lat`.
 
+use super::json::Members;
 use crate::error::ApiError;
 use nomad_core::world::Position;
 
 /// The members of a point.
 pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
 
-/// Parses a point. `number` returns the member or query parameter of a name, if present.
-pub fn read(
-    number: impl Fn(&'static str) -> Result<Option<f64>, ApiError>,
-) -> Result<Position, ApiError> {
-    let (x, y) = (number("x")?, number("y")?);
+/// Parses a point from the members of a JSON object.
+pub fn read(members: &Members<'_>) -> Result<Position, ApiError> {
+    let (x, y) = (members.float("x")?, members.float("y")?);
     if let (Some(x), Some(y)) = (x, y) {
         // Earlier releases ignored `lon` and `lat`, so programs may send them as well.
         return Ok(Position { x, y });
     }
-    let (lon, lat) = (number("lon")?, number("lat")?);
+    point((x, y), (members.float("lon")?, members.float("lat")?))
+}
+
+type Pair = (Option<f64>, Option<f64>);
+
+/// Returns the point that has each coordinate under one of its names.
+pub fn point((x, y): Pair, (lon, lat): Pair) -> Result<Position, ApiError> {
     let is_geographic = lon.or(lat).is_some();
     let one = |(name, value), (alias, other)| match (value, other) {
         (Some(value), None) | (None, Some(value)) => Ok(value),

@@ -9,20 +9,12 @@ use super::{
     json::shorten,
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
+    backend::Call,
     demo::Demo,
     error::{ApiError, ErrorCode},
 };
-
-pub static NODES: RestRoute = RestRoute::get(&["GET /nomad/demo/nodes"]);
-pub static KILL: RestRoute =
-    RestRoute::post(&["POST /nomad/demo/nodes/{name}/kill"], BodyKind::Nothing);
-pub static RESTART: RestRoute =
-    RestRoute::post(&["POST /nomad/demo/nodes/{name}/restart"], BodyKind::Nothing);
-#[cfg(feature = "web")]
-pub static FILE: RestRoute = RestRoute::get(&["GET /nomad/demo/{file}"]).with_any_query();
 
 #[cfg(feature = "web")]
 const FILE_POLICY: &str = "default-src 'self'; style-src 'unsafe-inline'; img-src data:";
@@ -39,18 +31,18 @@ fn list(status: StatusCode, demo: &Demo) -> Response {
 }
 
 /// Lists the demo's nodes.
-pub async fn nodes(request: RestRequest) -> Response {
-    request.respond_untraced(demo_of(&request).map(|demo| list(StatusCode::OK, demo)))
+pub async fn nodes(request: &RestRequest) -> RestResult {
+    demo_of(request).map(|demo| list(StatusCode::OK, demo))
 }
 
 /// Begins to kill a node, and lists the nodes.
-pub async fn kill(request: RestRequest) -> Response {
-    request.respond(async |_, request| change(request, Demo::kill)).await
+pub async fn kill(_: &mut Call, request: &RestRequest) -> RestResult {
+    change(request, Demo::kill)
 }
 
 /// Begins to restart a node, and lists the nodes.
-pub async fn restart(request: RestRequest) -> Response {
-    request.respond(async |_, request| change(request, Demo::restart)).await
+pub async fn restart(_: &mut Call, request: &RestRequest) -> RestResult {
+    change(request, Demo::restart)
 }
 
 fn change(request: &RestRequest, action: fn(&Demo, &str) -> Result<(), ApiError>) -> RestResult {
@@ -61,18 +53,17 @@ fn change(request: &RestRequest, action: fn(&Demo, &str) -> Result<(), ApiError>
 
 /// Serves a file of the demo. The game may fail over to any of its nodes.
 #[cfg(feature = "web")]
-pub async fn file(request: RestRequest) -> Response {
+pub async fn file(request: &RestRequest) -> RestResult {
     use super::pages;
 
-    let result = demo_of(&request).and_then(|demo| {
+    demo_of(request).and_then(|demo| {
         let name = request.name()?;
         let file = demo.files.iter().find(|file| file.name == name).ok_or_else(|| {
             let detail = format!("the demo has no file {:?}; try /nomad/demo/game", shorten(&name));
             ApiError::new(ErrorCode::NotFound, detail)
         })?;
-        let sources = pages::connect_sources(&pages::demo_origins(&request));
+        let sources = pages::connect_sources(&pages::demo_origins(request));
         let policy = format!("{FILE_POLICY}; connect-src {sources}");
         Ok(pages::serve(file.text.to_owned(), file.content_type, &policy))
-    });
-    request.respond_untraced(result)
+    })
 }

@@ -4,44 +4,38 @@
 use http::{StatusCode, header};
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     body,
+    fields::members,
     json::Members,
     object_json::AsText,
     objects::{new_expiry, written_response},
     openapi_parts::{
-        BadInput, EditHeaders, EditRefused, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, MediaType,
+        BadInput, EditRefused, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, KeyHeaders, MediaType,
         Missing, PreconditionFailed, RequestIdReused, TooLarge,
     },
     preconditions::Preconditions,
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, edit, error::ApiError};
 use nomad_core::model::{change::Written, edit::ValueEdit, object::Version};
 
-pub static INCREMENT: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/objects/{id}/increment"], BodyKind::Small);
-pub static TOUCH: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/objects/{id}/touch"], BodyKind::Nothing);
-
-/// An increment. Its integers have 64 bits, and may also be given as strings of digits.
-#[derive(Debug, ToSchema)]
-#[schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 }))]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewIncrement {
-    /// The amount to add, which may be negative; default 1.
-    by: Option<i64>,
-    /// A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
-    /// integer.
-    pointer: Option<String>,
-    /// Refuse a result below this.
-    min: Option<i64>,
-    /// Refuse a result above this.
-    max: Option<i64>,
+members! {
+    /// An increment. Its integers have 64 bits, and may also be given as strings of digits.
+    #[schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 }))]
+    pub struct NewIncrement {
+        /// The amount to add, which may be negative; default 1.
+        "by" => by: Option<i64> = signed,
+        /// A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
+        /// integer.
+        "pointer" => pointer: Option<String> = string,
+        /// Refuse a result below this.
+        "min" => min: Option<i64> = signed,
+        /// Refuse a result above this.
+        "max" => max: Option<i64> = signed,
+    }
 }
 
 /// The result of an increment.
@@ -64,7 +58,7 @@ pub struct Incremented {
 /// `read` as well as `write`.
 #[utoipa::path(
     post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
-    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     request_body(content = Option<NewIncrement>, description = "Without a body, adds 1 to the whole value"),
     responses(
         (status = 200, description = "The number was changed", body = Incremented, headers(("ETag" = String))),
@@ -73,30 +67,22 @@ pub struct Incremented {
         BadInput, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn increment(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| execute(call, request, increment_of(request)?).await)
-        .await
+pub async fn increment(call: &mut Call, request: &RestRequest) -> RestResult {
+    execute(call, request, increment_of(request)?).await
 }
 
 fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
     let body = request.body()?;
     let members = Members::read(if body.is_empty() { &b"{}"[..] } else { &body[..] })?;
-    members.refuse_unknown(&["by", "pointer", "min", "max"])?;
-    read_increment(&members)
-}
-
-/// Parses the members `by`, `pointer`, `min` and `max`.
-pub fn read_increment(members: &Members<'_>) -> Result<ValueEdit, ApiError> {
-    let pointer = members.text("pointer")?.map(str::to_owned);
-    let (min, max) = (members.signed("min")?, members.signed("max")?);
-    Ok(edit::increment(members.signed("by")?, pointer, min, max))
+    members.refuse_unknown(NewIncrement::NAMES)?;
+    let NewIncrement { by, pointer, min, max } = NewIncrement::read(&members)?;
+    Ok(edit::increment(by, pointer, min, max))
 }
 
 /// Applies a JSON merge patch (RFC 7396) to an object's value.
 #[utoipa::path(
     patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
-    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
                  description = "The members to set; null removes one", example = json!({ "hp": 9 })),
     responses(
@@ -114,14 +100,14 @@ pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Needs `Nomad-Ttl` or `Nomad-Expires`. The object gets a new `ETag`.
 #[utoipa::path(
     post, path = "/nomad/v1/objects/{id}/touch", operation_id = "touchObject", tag = "objects",
-    params(IdPath, EditHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     responses(
         (status = 204, description = "The expiry was set", headers(("ETag" = String))),
         BadInput, Missing, PreconditionFailed, RequestIdReused
     )
 )]
-pub async fn touch(request: RestRequest) -> Response {
-    request.respond(async |call, request| execute(call, request, ValueEdit::Keep).await).await
+pub async fn touch(call: &mut Call, request: &RestRequest) -> RestResult {
+    execute(call, request, ValueEdit::Keep).await
 }
 
 async fn execute(call: &mut Call, request: &RestRequest, value: ValueEdit) -> RestResult {

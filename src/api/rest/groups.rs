@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     json::shorten,
     openapi_parts::{BadInput, Missing},
     request::{RestRequest, RestResult},
     response,
-    route::RestRoute,
 };
 use crate::{
     backend::Call,
@@ -24,10 +22,6 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 use nomad_service::GroupReports;
-
-pub static GROUPS: RestRoute = RestRoute::get(&["GET /nomad/v1/groups"]);
-pub static GROUP: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt", "/adoption"]);
 
 /// The groups of a network.
 #[derive(Debug, Serialize, ToSchema)]
@@ -189,8 +183,8 @@ impl Groups {
     get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
     responses((status = 200, description = "The groups", body = Groups))
 )]
-pub async fn groups(request: RestRequest) -> Response {
-    request.respond(async |call, _| Ok(response::ok(&Groups::known(call, None).await))).await
+pub async fn groups(call: &mut Call, _: &RestRequest) -> RestResult {
+    Ok(response::ok(&Groups::known(call, None).await))
 }
 
 /// Returns one group, as a list with one element.
@@ -199,11 +193,7 @@ pub async fn groups(request: RestRequest) -> Response {
     params(("name" = String, Path, description = "The group's name", min_length = 1)),
     responses((status = 200, description = "The group", body = Groups), BadInput, Missing)
 )]
-pub async fn group(request: RestRequest) -> Response {
-    request.respond(find_group).await
-}
-
-async fn find_group(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn group(call: &mut Call, request: &RestRequest) -> RestResult {
     let name = request.name()?;
     let known = Groups::known(call, Some(&name)).await;
     if known.groups.is_empty() {

@@ -94,6 +94,11 @@ impl<'a> Members<'a> {
         }
     }
 
+    /// Like [`text`](Self::text), as a copy.
+    pub fn string(&self, name: &'static str) -> Result<Option<String>, ApiError> {
+        Ok(self.text(name)?.map(str::to_owned))
+    }
+
     /// Returns a boolean member, if present.
     pub fn flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
         match self.get(name) {

@@ -3,18 +3,14 @@
 use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     openapi_parts::{NotImplemented, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::backend::Call;
 use nomad_core::group::control::ControlRequest;
-
-pub static LEAVE: RestRoute = RestRoute::post(&["POST /nomad/v1/leave"], BodyKind::Nothing);
 
 /// Confirms that the node has started to leave.
 #[derive(Debug, Serialize, ToSchema)]
@@ -35,11 +31,7 @@ pub struct Leaving {
         PreconditionFailed, NotImplemented, Unready
     )
 )]
-pub async fn leave(request: RestRequest) -> Response {
-    request.respond(async |call, _| start_leave(call).await).await
-}
-
-async fn start_leave(call: &mut Call) -> RestResult {
+pub async fn leave(call: &mut Call, _: &RestRequest) -> RestResult {
     let group = call.backend().service.view.load().group().map(|table| table.name.clone());
     call.control(ControlRequest::Leave).await??;
     let mut response = response::ok(&Leaving { group });

@@ -6,28 +6,20 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderName, HeaderValue};
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::parameters,
     json::shorten,
     object_json::AsText,
     openapi_parts::{BadInput, Missing, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::RestRoute,
 };
 use crate::{backend::Call, error::ApiError, listing};
 use nomad_core::{
     ledger::ObjectReplicas,
     model::object::{ObjectId, ObjectMeta, Version},
 };
-
-pub static OBJECTS: RestRoute = RestRoute::get(&["GET /nomad/v1/objects"])
-    .with_query(&["prefix", "limit", "cursor", "scope", "group"]);
-pub static PEER_LEDGER: RestRoute =
-    RestRoute::get(&["GET /nomad/storage/get/peer-ledger"]).with_query(&["limit", "cursor"]);
-pub static OBJECT_LEDGER: RestRoute =
-    RestRoute::get(&["GET /nomad/storage/get/object-ledger"]).with_query(&["limit", "cursor"]);
 
 /// Default page size of an object listing.
 const PAGE_DEFAULT: usize = 100;
@@ -37,6 +29,38 @@ const LEDGER_ENTRIES_MAX: usize = 10_000;
 
 /// Holds the cursor of the next ledger page.
 const NEXT_CURSOR: HeaderName = HeaderName::from_static("nomad-next-cursor");
+
+parameters! {
+    /// What a listing covers.
+    pub struct ListQuery in Query {
+        /// Only ids with this prefix.
+        "prefix" => prefix: Option<String> = query,
+        /// Maximum objects per page; default 100, at most limits.pageSize.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        "limit" => limit: Option<usize> = query_page_size,
+        /// The `next` of the previous page.
+        #[param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$")]
+        "cursor" => cursor: Option<String> = query_cursor,
+        /// `group` (the default) or `network`.
+        #[param(pattern = "^(group|network)$")]
+        "scope" => scope: Option<String> = query,
+        /// The group to list; default this node's. Not with `scope=network`.
+        #[param(max_length = 64, pattern = "^[0-9A-Za-z._-]*$")]
+        "group" => group: Option<String> = query,
+    }
+}
+
+parameters! {
+    /// A page of the ledger.
+    pub struct LedgerQuery in Query {
+        /// Maximum entries; default 10000. A page may have a few more, because an object's peers are never split.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 10_000)]
+        "limit" => limit: Option<usize> = query_limit(LEDGER_ENTRIES_MAX),
+        /// The `Nomad-Next-Cursor` of the previous response.
+        #[param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$")]
+        "cursor" => cursor: Option<String> = query_cursor,
+    }
+}
 
 /// A page of object metadata.
 #[derive(Debug, Serialize, ToSchema)]
@@ -104,28 +128,14 @@ pub struct LedgerEntry {
 /// if too few members respond for a complete list, or if a group that is needed does not.
 #[utoipa::path(
     get, path = "/nomad/v1/objects", operation_id = "listObjects", tag = "objects",
-    params(
-        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
-        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize",
-         minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
-        ("scope" = Option<String>, Query, description = "`group` (the default) or `network`", pattern = "^(group|network)$"),
-        ("group" = Option<String>, Query, description = "The group to list; default this node's. Not with `scope=network`",
-         max_length = 64, pattern = "^[0-9A-Za-z._-]*$"),
-    ),
+    params(ListQuery),
     responses((status = 200, description = "A page", body = ObjectPage), BadInput, Missing, Unready)
 )]
-pub async fn objects(request: RestRequest) -> Response {
-    request.respond(page).await
-}
-
-async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
-    let prefix = request.query("prefix")?.unwrap_or_default();
-    let page_size_max = request.backend().config.limits.page_size;
-    let limit = request.query_number("limit", 1..=page_size_max as u64)?;
-    let limit = limit.map_or(PAGE_DEFAULT.min(page_size_max), |limit| limit as usize);
-    let after = cursor(request)?;
-    let (scope, group) = (request.query("scope")?, request.query("group")?);
+pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
+    let ListQuery { prefix, limit, cursor, scope, group } = ListQuery::read(request)?;
+    let limit = limit.unwrap_or(PAGE_DEFAULT.min(request.backend().config.limits.page_size));
+    let (prefix, after) =
+        (prefix.unwrap_or_default(), cursor.as_deref().map(decode_cursor).transpose()?);
     let scope = listing::scope(&scope.unwrap_or_default(), &group.unwrap_or_default())?;
     let page = call.list(&scope, &prefix, after.as_deref(), limit).await?;
     let items = page.items.into_iter().map(ObjectItem::from).collect();
@@ -139,39 +149,29 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Lists the group's ledger by peer. Pages follow an internal order.
 #[utoipa::path(
     get, path = "/nomad/storage/get/peer-ledger", operation_id = "peerLedger", tag = "storage",
-    params(
-        ("limit" = Option<u32>, Query, description = "Maximum entries; default 10000. A page may have a few more, because an object's peers are never split", minimum = 1, maximum = 10_000),
-        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the previous response", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
-    ),
+    params(LedgerQuery),
     responses(
         (status = 200, description = "The objects by peer", body = BTreeMap<String, Vec<LedgerEntry>>,
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         BadInput
     )
 )]
-pub async fn peer_ledger(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| ledger(call, request, |object, peer| (peer, object)).await)
-        .await
+pub async fn peer_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
+    ledger(call, request, |object, peer| (peer, object)).await
 }
 
 /// Lists the group's ledger by object. Pages follow an internal order.
 #[utoipa::path(
     get, path = "/nomad/storage/get/object-ledger", operation_id = "objectLedger", tag = "storage",
-    params(
-        ("limit" = Option<u32>, Query, description = "Maximum entries; default 10000. A page may have a few more, because an object's peers are never split", minimum = 1, maximum = 10_000),
-        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the previous response", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
-    ),
+    params(LedgerQuery),
     responses(
         (status = 200, description = "The peers by object", body = BTreeMap<String, Vec<LedgerEntry>>,
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         BadInput
     )
 )]
-pub async fn object_ledger(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| ledger(call, request, |object, peer| (object, peer)).await)
-        .await
+pub async fn object_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
+    ledger(call, request, |object, peer| (object, peer)).await
 }
 
 /// Returns one page of the ledger. `key_and_value` maps an object and a peer to the map key and the
@@ -181,9 +181,9 @@ async fn ledger(
     request: &RestRequest,
     key_and_value: fn(String, String) -> (String, String),
 ) -> RestResult {
-    let limit = request.query_number("limit", 1..=LEDGER_ENTRIES_MAX as u64)?;
-    let limit = limit.map_or(LEDGER_ENTRIES_MAX, |limit| limit as usize);
-    let page = call.ledger(cursor(request)?.as_deref(), limit).await?;
+    let LedgerQuery { limit, cursor } = LedgerQuery::read(request)?;
+    let after = cursor.as_deref().map(decode_cursor).transpose()?;
+    let page = call.ledger(after.as_deref(), limit.unwrap_or(LEDGER_ENTRIES_MAX)).await?;
     let mut entries = BTreeMap::<String, Vec<LedgerEntry>>::new();
     // Base58 is slow, and there are few members.
     let mut names = BTreeMap::new();
@@ -210,20 +210,16 @@ fn encode_cursor(id: &str) -> String {
     URL_SAFE_NO_PAD.encode(id)
 }
 
-/// Decodes the cursor: a point in id order, not necessarily a valid id. An empty cursor means the
-/// first page.
-fn cursor(request: &RestRequest) -> Result<Option<String>, ApiError> {
-    let Some(text) = request.query("cursor")?.filter(|text| !text.is_empty()) else {
-        return Ok(None);
-    };
-    let decoded = URL_SAFE_NO_PAD.decode(&text).ok();
+/// Decodes the cursor: a point in id order, not necessarily a valid id.
+fn decode_cursor(text: &str) -> Result<String, ApiError> {
+    let decoded = URL_SAFE_NO_PAD.decode(text).ok();
     let decoded = decoded.filter(|decoded| decoded.len() <= ObjectId::BYTES_MAX);
     let decoded = decoded.ok_or_else(|| {
-        let text = shorten(&text);
+        let text = shorten(text);
         let detail = format!(
             "cursor is {text:?}, which this node did not issue; omit it to get the first page"
         );
         ApiError::invalid("cursor", detail)
     })?;
-    Ok(Some(String::from_utf8_lossy(&decoded).into_owned()))
+    Ok(String::from_utf8_lossy(&decoded).into_owned())
 }

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::members,
     json::{Members, shorten},
     object_json::AsText,
     openapi_parts::{BadInput, IdPath, MediaType, Missing, Unready},
-    request::{RestRequest, RestResult},
+    request::{MaybeObject, RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
@@ -28,10 +27,6 @@ use nomad_core::{
     transaction::IntentSummary,
 };
 use nomad_service::{HolderStatus, Location};
-
-pub static LOCATION: RestRoute = RestRoute::get(&["GET /nomad/v1/objects/{id}/location"]);
-pub static HOME: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/objects/{id}/home"], BodyKind::Small);
 
 /// The location of an object: its home group, replicas and DHT holders.
 #[derive(Debug, Serialize, ToSchema)]
@@ -135,13 +130,13 @@ pub struct RecordItem {
     at: u64,
 }
 
-/// The target of a transfer.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewHome {
-    /// The group's name, as `GET /nomad/v1/groups` shows it.
-    #[schema(pattern = "^[0-9A-Za-z._-]+$", min_length = 1, max_length = 64)]
-    group: String,
+members! {
+    /// The target of a transfer.
+    pub struct NewHome {
+        /// The group's name, as `GET /nomad/v1/groups` shows it.
+        #[schema(value_type = String, pattern = "^[0-9A-Za-z._-]+$", min_length = 1, max_length = 64)]
+        "group" => group: Option<String> = string,
+    }
 }
 
 impl From<HomeClaim> for HomeItem {
@@ -212,16 +207,11 @@ impl ObjectLocation {
     params(IdPath),
     responses((status = 200, description = "The object's location", body = ObjectLocation), BadInput, Unready)
 )]
-pub async fn location(request: RestRequest) -> Response {
-    request
-        .respond_or_serve_object(async |call, request| {
-            let location: Result<_, ApiError> =
-                async { Ok(call.locate(&request.id()?).await?) }.await;
-            let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
-            let may_be_object = location.as_ref().is_ok_and(is_absent);
-            (location.map(|it| response::ok(&ObjectLocation::of(it, call.access()))), may_be_object)
-        })
-        .await
+pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
+    let location: Result<_, ApiError> = async { Ok(call.locate(&request.id()?).await?) }.await;
+    let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
+    let may_be_object = location.as_ref().is_ok_and(is_absent);
+    (location.map(|it| response::ok(&ObjectLocation::of(it, call.access()))), may_be_object)
 }
 
 /// Transfers an object to another group.
@@ -233,21 +223,16 @@ pub async fn location(request: RestRequest) -> Response {
     params(IdPath), request_body = NewHome,
     responses((status = 204, description = "The group is now the object's home"), BadInput, MediaType, Missing, Unready)
 )]
-pub async fn move_home(request: RestRequest) -> Response {
-    request.respond(async |call, request| transfer_home(call, request).await).await
-}
-
-async fn transfer_home(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn move_home(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
     let body = request.body()?;
-    let members = Members::read(&body)?;
-    let group = members.text("group")?.ok_or_else(|| {
+    let group = NewHome::read(&Members::read(&body)?)?.group.ok_or_else(|| {
         ApiError::invalid("group", "group is missing; write {\"group\": \"NAME\"}")
     })?;
-    if !is_group_name(group) {
+    if !is_group_name(&group) {
         let detail = format!(
             "group is {:?}, which is not a valid group name; GET /nomad/v1/groups lists them",
-            shorten(group)
+            shorten(&group)
         );
         return Err(ApiError::invalid("group", detail));
     }

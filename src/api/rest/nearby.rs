@@ -4,17 +4,14 @@
 //! first media type. The GeoJSON page is among the document's schemas.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use utoipa::IntoParams;
-use warp::reply::Response;
 
 use super::{
     area_json::{self, AskedArea},
     coordinates,
-    json::shorten,
+    fields::parameters,
     openapi_parts::{BadInput, MediaType, Missing, ReadModeHeader, TooLarge, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
     spatial_page::{FeatureCollection, GEOJSON, PlacePage},
 };
 use crate::{
@@ -25,35 +22,80 @@ use crate::{
 };
 use nomad_proto::spatial::area::Shape;
 
-pub static NEARBY: RestRoute = RestRoute::get(&["GET /nomad/v1/nearby"]).with_query(&[
-    "x", "y", "lon", "lat", "around", "radius", "limit", "prefix", "minZ", "maxZ", "value",
-    "cursor", "partial", "count", "format",
-]);
-pub static WITHIN: RestRoute = RestRoute::new(
-    "GET, HEAD, POST",
-    &["GET /nomad/v1/within", "POST /nomad/v1/within"],
-    BodyKind::Area,
-)
-.with_query(&[
-    "bbox", "geofence", "limit", "prefix", "minZ", "maxZ", "value", "cursor", "partial", "count",
-    "format",
-]);
-
 /// States whether the result is complete.
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
 
-/// The form of a query's result.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-struct ResultQuery {
-    /// Return the number of objects instead of the objects; default false. Not with `limit` or
-    /// `value`.
-    count: Option<bool>,
-    /// `geojson` returns a `FeatureCollection`. Default: `json`, unless `Accept` prefers
-    /// `application/geo+json`.
-    #[param(pattern = "^(json|geojson)$")]
-    format: Option<String>,
+parameters! {
+    /// The point of `nearby`.
+    pub struct NearQuery in Query {
+        /// The x of the point.
+        "x" => x: Option<f64> = query_float,
+        /// The y of the point.
+        "y" => y: Option<f64> = query_float,
+        /// Another name of x.
+        "lon" => lon: Option<f64> = query_alias,
+        /// Another name of y.
+        "lat" => lat: Option<f64> = query_alias,
+        /// The id of an object whose position is the point, and which is left out. The cursor retains the point.
+        "around" => around: Option<String> = query,
+        /// Maximum distance from the point; on Earth, in metres.
+        #[param(minimum = 0)]
+        "radius" => radius: Option<f64> = query_float,
+    }
+}
+
+parameters! {
+    /// The area of `within`, unless that is in the body.
+    pub struct AreaQuery in Query {
+        /// minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX.
+        #[param(example = "0,0,0.5,0.5")]
+        "bbox" => bbox: Option<String> = query,
+        /// The id of an object whose value is a GeoJSON shape.
+        "geofence" => geofence: Option<String> = query,
+    }
+}
+
+parameters! {
+    /// What queries and watches select from their area.
+    pub struct FilterQuery in Query {
+        /// Only ids with this prefix.
+        "prefix" => prefix: Option<String> = query,
+        /// Minimum height.
+        "minZ" => min_z: Option<f64> = query_float,
+        /// Maximum height.
+        "maxZ" => max_z: Option<f64> = query_float,
+        /// Include the values, in a watch those of up to 16 KiB; default false.
+        "value" => value: Option<bool> = query_flag,
+    }
+}
+
+parameters! {
+    /// The form of a query's result.
+    pub struct PageQuery in Query {
+        /// Maximum objects per page; default 100, at most limits.pageSize.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        "limit" => limit: Option<usize> = query_page_size,
+        /// The `next` of the previous page.
+        "cursor" => cursor: Option<String> = query,
+        /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,
+        /// refuse in safe mode.
+        #[param(value_type = Option<String>, pattern = "^(allow|refuse)$")]
+        "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
+        /// Return the number of objects instead of the objects; default false. Not with `limit` or
+        /// `value`.
+        "count" => count: Option<bool> = query_flag,
+        /// `geojson` returns a `FeatureCollection`. Default: `json`, unless `Accept` prefers
+        /// `application/geo+json`.
+        #[param(value_type = Option<String>, pattern = "^(json|geojson)$")]
+        "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
+    }
+}
+
+impl RestRequest {
+    /// Parses `lon` or `lat`. Beside `x` and `y` they are ignored, whatever they hold.
+    fn query_alias(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
+        if self.has_query("x") && self.has_query("y") { Ok(None) } else { self.query_float(name) }
+    }
 }
 
 /// Finds the objects near a point or another object, nearest first.
@@ -63,39 +105,21 @@ struct ResultQuery {
 /// object that does not move meanwhile appears exactly once.
 #[utoipa::path(
     get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
-    params(
-        ReadModeHeader,
-        ("x" = Option<f64>, Query, description = "The x of the point"),
-        ("y" = Option<f64>, Query, description = "The y of the point"),
-        ("radius" = Option<f64>, Query, description = "Maximum distance from the point; on Earth, in metres", minimum = 0),
-        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
-        ("minZ" = Option<f64>, Query, description = "Minimum height"),
-        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
-        ("value" = Option<bool>, Query, description = "Include the values; default false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
-        ("partial" = Option<String>, Query, description = "If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode, refuse in safe mode", pattern = "^(allow|refuse)$"),
-        ("lon" = Option<f64>, Query, description = "Another name of x"),
-        ("lat" = Option<f64>, Query, description = "Another name of y"),
-        ("around" = Option<String>, Query, description = "The id of an object whose position is the point, and which is left out. The cursor retains the point"),
-        ResultQuery,
-    ),
+    params(ReadModeHeader, NearQuery, FilterQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         BadInput, Missing, Unready
     )
 )]
-pub async fn nearby(request: RestRequest) -> Response {
-    request.respond(async |call, request| run_query(call, request, near(request)?).await).await
+pub async fn nearby(call: &mut Call, request: &RestRequest) -> RestResult {
+    run_query(call, request, near(request)?).await
 }
 
 fn near(request: &RestRequest) -> Result<Search, ApiError> {
-    let radius = request.query_float("radius")?;
-    let search = match request.query("around")? {
-        None => {
-            Search::Near { point: coordinates::read(|name| request.query_float(name))?, radius }
-        }
-        Some(_) if coordinates::POINT_MEMBERS.iter().any(|name| request.has_query(name)) => {
+    let NearQuery { x, y, lon, lat, around, radius } = NearQuery::read(request)?;
+    let search = match around {
+        None => Search::Near { point: coordinates::point((x, y), (lon, lat))?, radius },
+        Some(_) if x.or(y).or(lon).or(lat).is_some() => {
             return Err(ApiError::invalid("around", "around and a point are both given; give one"));
         }
         Some(id) => Search::Around { id: area::id("around", &id)?, radius },
@@ -113,94 +137,54 @@ fn near(request: &RestRequest) -> Result<Search, ApiError> {
 /// Give `bbox` or `geofence`.
 #[utoipa::path(
     get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
-    params(
-        ReadModeHeader,
-        ("bbox" = Option<String>, Query, description = "minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX", example = "0,0,0.5,0.5"),
-        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
-        ("minZ" = Option<f64>, Query, description = "Minimum height"),
-        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
-        ("value" = Option<bool>, Query, description = "Include the values; default false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
-        ("partial" = Option<String>, Query, description = "As in nearby", pattern = "^(allow|refuse)$"),
-        ("geofence" = Option<String>, Query, description = "The id of an object whose value is a GeoJSON shape"),
-        ResultQuery,
-    ),
+    params(ReadModeHeader, AreaQuery, FilterQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         BadInput, Missing, Unready
     )
 )]
-#[expect(dead_code, reason = "OpenAPI only: `within` handles both methods")]
-pub fn within_box() {}
+pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
+    within(call, request).await
+}
 
 /// Finds the objects in a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by
 /// id.
 #[utoipa::path(
     post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
-    params(
-        ReadModeHeader,
-        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
-        ("minZ" = Option<f64>, Query, description = "Minimum height"),
-        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
-        ("value" = Option<bool>, Query, description = "Include the values; default false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
-        ("partial" = Option<String>, Query, description = "As in nearby", pattern = "^(allow|refuse)$"),
-        ResultQuery,
-    ),
+    params(ReadModeHeader, FilterQuery, PageQuery),
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         BadInput, Missing, TooLarge, MediaType, Unready
     )
 )]
-pub async fn within(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| {
-            run_query(call, request, Search::Within(shape(request)?)).await
-        })
-        .await
+pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
+    run_query(call, request, Search::Within(shape(request)?)).await
 }
 
 fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
     let is_post = *request.method() == Method::POST;
-    match request.query("geofence")? {
-        Some(_) if is_post || request.has_query("bbox") => {
+    let AreaQuery { bbox, geofence } = AreaQuery::read(request)?;
+    match geofence {
+        Some(_) if is_post || bbox.is_some() => {
             let other = if is_post { "a body" } else { "bbox" };
             let detail = format!("geofence and {other} are both given; a query has one area");
             Err(ApiError::invalid("geofence", detail))
         }
         Some(id) => Ok(Shape::Geofence(id)),
         None if is_post => area_json::parse(&request.body()?),
-        None => bbox(request),
+        None => rectangle(&bbox.unwrap_or_default()),
     }
 }
 
-fn bbox(request: &RestRequest) -> Result<Shape, ApiError> {
-    let text = request.query("bbox")?.unwrap_or_default();
+fn rectangle(text: &str) -> Result<Shape, ApiError> {
     let numbers: Result<Vec<f64>, _> = text.split(',').map(|part| part.trim().parse()).collect();
     let corners = numbers.ok().and_then(|numbers| <[f64; 4]>::try_from(numbers).ok());
     corners.map(area_json::rectangle).ok_or_else(|| {
-        let text = shorten(&text);
+        let text = super::json::shorten(text);
         let detail = format!("bbox is {text:?}, but must be four numbers: minX,minY,maxX,maxY");
         ApiError::invalid("bbox", detail)
     })
-}
-
-/// Parses a parameter that is one of two words, and returns whether it is the first.
-fn is_first(
-    request: &RestRequest,
-    name: &'static str,
-    [first, second]: [&str; 2],
-) -> Result<Option<bool>, ApiError> {
-    match request.query(name)? {
-        Some(text) if text != first && text != second => {
-            let detail = format!("{name} is {:?}, but must be {first} or {second}", shorten(&text));
-            Err(ApiError::invalid(name, detail))
-        }
-        text => Ok(text.map(|text| text == first)),
-    }
 }
 
 /// Returns whether `Accept` names GeoJSON, and gives JSON no higher weight.
@@ -219,18 +203,18 @@ fn prefers_geojson(headers: &HeaderMap) -> bool {
 }
 
 async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> RestResult {
-    let page_size_max = request.backend().config.limits.page_size as u64;
-    let is_geojson = is_first(request, "format", ["geojson", "json"])?
-        .unwrap_or_else(|| prefers_geojson(request.headers()));
+    let FilterQuery { prefix, min_z, max_z, value } = FilterQuery::read(request)?;
+    let PageQuery { limit, cursor, partial, count, is_geojson } = PageQuery::read(request)?;
+    let is_geojson = is_geojson.unwrap_or_else(|| prefers_geojson(request.headers()));
     let params = SpatialParams {
         search,
-        prefix: request.query("prefix")?.unwrap_or_default(),
-        heights: (request.query_float("minZ")?, request.query_float("maxZ")?),
-        limit: request.query_number("limit", 1..=page_size_max)?.map(|limit| limit as usize),
-        cursor: request.query("cursor")?.unwrap_or_default(),
-        with_values: request.query_flag("value")?.unwrap_or_default(),
-        is_count: request.query_flag("count")?.unwrap_or_default(),
-        partial: is_first(request, "partial", ["allow", "refuse"])?,
+        prefix: prefix.unwrap_or_default(),
+        heights: (min_z, max_z),
+        limit,
+        cursor: cursor.unwrap_or_default(),
+        with_values: value.unwrap_or_default(),
+        is_count: count.unwrap_or_default(),
+        partial,
     };
     let found = spatial::find(call, params, request.retrieval_mode()?).await?;
     let mut response = match is_geojson {

@@ -3,7 +3,6 @@
 use std::{borrow::Cow, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use utoipa::{
     PartialSchema, ToSchema,
@@ -13,7 +12,7 @@ use utoipa::{
     },
 };
 
-use super::{coordinates, json::Members};
+use super::{coordinates, fields::members, json::Members};
 use crate::error::ApiError;
 use nomad_core::model::{
     change::Content,
@@ -131,32 +130,63 @@ impl RestObject {
 
     /// Like [`read`](Self::read), from parsed members.
     pub fn of(members: &Members<'_>) -> Result<Self, ApiError> {
-        let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
-        let seconds = |name| members.unsigned(name).map(|n| (n > 0).then_some(UnixSecs(n)));
-        let creation_time = seconds("creationTime")?;
-        let expires_at = seconds("ttl")?.map(Expiry::from);
-        // Validated like the other times, but set by the node.
-        seconds("lastModified")?;
-        let value = Bytes::from(members.base64("value")?);
-        let content_type = content_type(members.text("contentType")?)?;
-        let version = members.text("version")?.filter(|text| !text.is_empty());
-        let version = version.map(str::parse).transpose()?;
-        let spot = match members.object("position")? {
-            Some(point) => Some(read_spot(point, members.base64("positionDetail")?)?),
-            None if members.text("positionDetail")?.is_some() => {
-                let detail = "positionDetail goes with a position; give position too";
-                return Err(ApiError::invalid("positionDetail", detail));
-            }
-            None => None,
-        };
-        let content = Content { value, creation_time, expires_at, content_type, spot };
+        let NewObject {
+            id,
+            creation_time,
+            ttl,
+            value,
+            version,
+            content_type,
+            position,
+            position_detail,
+            ..
+        } = NewObject::read(members)?;
+        let spot = position.map(|spot| Spot { detail: position_detail.into(), ..spot });
+        let expires_at = ttl.map(Expiry::from);
+        let content =
+            Content { value: value.into(), creation_time, expires_at, content_type, spot };
         Ok(Self { id, content, version })
+    }
+}
+
+/// The members that objects and operations have in common.
+impl Members<'_> {
+    pub fn id(&self, name: &'static str) -> Result<ObjectId, ApiError> {
+        Ok(ObjectId::parse(self.text(name)?.unwrap_or_default())?)
+    }
+
+    /// Empty means none.
+    pub fn version(&self, name: &'static str) -> Result<Option<Version>, ApiError> {
+        Ok(self.text(name)?.filter(|text| !text.is_empty()).map(str::parse).transpose()?)
+    }
+
+    /// 0 means none.
+    fn time(&self, name: &'static str) -> Result<Option<UnixSecs>, ApiError> {
+        self.unsigned(name).map(|secs| (secs > 0).then_some(UnixSecs(secs)))
+    }
+
+    fn content_type(&self, name: &'static str) -> Result<Option<Arc<str>>, ApiError> {
+        content_type(self.text(name)?)
+    }
+
+    fn spot(&self, name: &'static str) -> Result<Option<Spot>, ApiError> {
+        self.object(name)?.map(|point| read_spot(point, Vec::new())).transpose()
+    }
+
+    fn detail(&self, name: &'static str) -> Result<Vec<u8>, ApiError> {
+        if self.object("position")?.is_none() && self.text(name)?.is_some() {
+            return Err(ApiError::invalid(
+                name,
+                format!("{name} goes with a position; give position too"),
+            ));
+        }
+        self.base64(name)
     }
 }
 
 /// Parses a point with its height. The service checks that it is inside the world.
 pub fn read_spot(point: &Members<'_>, detail: Vec<u8>) -> Result<Spot, ApiError> {
-    let at = coordinates::read(|name| point.float(name))?;
+    let at = coordinates::read(point)?;
     Ok(Spot { at, z: point.float("z")?, detail: detail.into() })
 }
 
@@ -167,51 +197,56 @@ pub fn content_type(given: Option<&str>) -> Result<Option<Arc<str>>, ApiError> {
         .map_err(|error| ApiError::invalid("contentType", error.to_string()))
 }
 
-// Schema for the OpenAPI document only; `RestObject::read` does the parsing.
-/// An object to store.
-#[derive(Debug, ToSchema)]
-#[schema(
-    rename_all = "camelCase",
-    example = json!({ "id": "item:99", "ttl": 0, "value": "eyJ4IjoxfQ==" })
-)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewObject {
-    /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
+members! {
+    /// An object to store.
     #[schema(
-        min_length = 1,
-        max_length = 1024,
-        example = "item:99",
-        pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"
+        example = json!({ "id": "item:99", "ttl": 0, "value": "eyJ4IjoxfQ==" })
     )]
-    id: String,
-    /// Creation time, in Unix seconds; 0 or absent = now. An update preserves the stored time.
-    creation_time: Option<Integer>,
-    /// Expiry time, in Unix seconds, which must be in the future; 0 or absent = never.
-    ttl: Option<Integer>,
-    /// Accepted but ignored: the node sets it.
-    last_modified: Option<Integer>,
-    /// The value in padded standard base64; absent = empty.
-    #[schema(
-        nullable, format = Byte, example = "eyJ4IjoxfQ==",
-        pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"
-    )]
-    value: Option<String>,
-    /// In an update: replace this version only. Copy it from a `version` or an `ETag`.
-    #[schema(nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
-    version: Option<String>,
-    /// The media type of the value.
-    #[schema(
-        nullable,
-        max_length = 255,
-        pattern = r"^[\x20-\x7e]*$",
-        example = "application/json"
-    )]
-    content_type: Option<String>,
-    /// The position; if absent, an existing object retains its position.
-    position: Option<NewPoint>,
-    /// A payload attached to the position: at most 64 bytes, in standard base64.
-    #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
-    position_detail: Option<String>,
+    pub struct NewObject {
+        /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
+        #[schema(
+            min_length = 1,
+            max_length = 1024,
+            example = "item:99",
+            pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"
+        )]
+        #[schema(value_type = String)]
+        "id" => id: ObjectId = id,
+        /// Creation time, in Unix seconds; 0 or absent = now. An update preserves the stored time.
+        #[schema(value_type = Option<Integer>)]
+        "creationTime" => creation_time: Option<UnixSecs> = time,
+        /// Expiry time, in Unix seconds, which must be in the future; 0 or absent = never.
+        #[schema(value_type = Option<Integer>)]
+        "ttl" => ttl: Option<UnixSecs> = time,
+        /// Accepted but ignored: the node sets it.
+        #[schema(value_type = Option<Integer>)]
+        "lastModified" => _last_modified: Option<UnixSecs> = time,
+        /// The value in padded standard base64; absent = empty.
+        #[schema(
+            nullable, format = Byte, example = "eyJ4IjoxfQ==",
+            pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"
+        )]
+        #[schema(value_type = Option<String>)]
+        "value" => value: Vec<u8> = base64,
+        /// In an update: replace this version only. Copy it from a `version` or an `ETag`.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+        /// The media type of the value.
+        #[schema(
+            nullable,
+            max_length = 255,
+            pattern = r"^[\x20-\x7e]*$",
+            example = "application/json"
+        )]
+        #[schema(value_type = Option<String>)]
+        "contentType" => content_type: Option<Arc<str>> = content_type,
+        /// The position; if absent, an existing object retains its position.
+        #[schema(value_type = Option<NewPoint>)]
+        "position" => position: Option<Spot> = spot,
+        /// A payload attached to the position: at most 64 bytes, in standard base64.
+        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        "positionDetail" => position_detail: Vec<u8> = detail,
+    }
 }
 
 /// A position to set.
@@ -266,6 +301,7 @@ impl ToSchema for Integer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
 
     fn refused(body: &str) -> ApiError {
         RestObject::read(body.as_bytes()).unwrap_err()

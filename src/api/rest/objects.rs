@@ -18,14 +18,14 @@ use super::{
     json,
     object_json::{self, RawBytes},
     openapi_parts::{
-        BadInput, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, Missing, PreconditionFailed,
-        RangeNotSatisfiable, ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
+        BadInput, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, KeyHeaders, Missing,
+        PreconditionFailed, RangeNotSatisfiable, ReadModeHeader, RequestIdReused, TooLarge,
+        WriteModeHeader,
     },
     preconditions::{Preconditions, precondition_failed},
     range::{self, ResolvedRange},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -38,19 +38,6 @@ use nomad_core::model::{
     time::{Expiry, UnixSecs},
 };
 use nomad_service::ServiceError;
-
-pub static OBJECT: RestRoute = RestRoute::new(
-    "GET, HEAD, PUT, PATCH, DELETE",
-    &[
-        "GET /nomad/v1/objects/{id}",
-        "HEAD /nomad/v1/objects/{id}",
-        "PUT /nomad/v1/objects/{id}",
-        "PATCH /nomad/v1/objects/{id}",
-        "DELETE /nomad/v1/objects/{id}",
-    ],
-    BodyKind::Raw,
-)
-.except_suffixes(&["/location", "/home", "/position"]);
 
 /// Expiry time, in Unix seconds.
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
@@ -67,17 +54,12 @@ const SEGMENT: &AsciiSet =
 /// Maximum `Nomad-Ttl`. The minimum is 1.
 const TTL_SECS_MAX: u64 = 4_000_000_000;
 
-/// Dispatches the methods of an object's URL.
-pub async fn object(request: RestRequest) -> Response {
-    request.respond(async |call, request| dispatch(call, request).await).await
-}
-
+/// Serves a request for an object whose id ends like a sub-resource.
 pub async fn dispatch(call: &mut Call, request: &RestRequest) -> RestResult {
     match *request.method() {
-        // Boxed, so that they do not enlarge the future of every read.
-        Method::PUT => Box::pin(put(call, request)).await,
-        Method::PATCH => Box::pin(edits::patch(call, request)).await,
-        Method::DELETE => Box::pin(delete(call, request)).await,
+        Method::PUT => put(call, request).await,
+        Method::PATCH => edits::patch(call, request).await,
+        Method::DELETE => delete(call, request).await,
         _ => get(call, request).await,
     }
 }
@@ -169,8 +151,9 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 412, description = "A precondition failed"),
     )
 )]
-#[expect(dead_code, reason = "OpenAPI only: `get` handles both methods")]
-pub fn head() {}
+pub async fn head(call: &mut Call, request: &RestRequest) -> RestResult {
+    get(call, request).await
+}
 
 fn tags(request: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
     Tags::read(request.headers(), name)
@@ -333,7 +316,7 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}", operation_id = "putObject", tag = "objects",
     params(
-        IdPath, WriteHeaders, IfMatch, IfNoneMatch, ExpiryHeaders,
+        IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders,
         ("Nomad-Creation-Time" = Option<u64>, Header, description = "The creation time of a new object, in Unix seconds; 0 = now"),
         ("Nomad-Position" = Option<String>, Header, example = "0.5,0.25",
          pattern = r"^-?[0-9.]+,-?[0-9.]+(,-?[0-9.]+)?$",
@@ -414,7 +397,7 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
 /// Deletes an object.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
-    params(IdPath, WriteHeaders, IfMatch, IfNoneMatch),
+    params(IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch),
     responses((status = 204, description = "The object was deleted"), BadInput, Missing, PreconditionFailed, RequestIdReused)
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {

@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::{
-    Modify, OpenApi,
+    OpenApi,
     openapi::{
         OpenApi as Document, Ref, RefOr,
         content::ContentBuilder,
@@ -15,21 +15,14 @@ use utoipa::{
         security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme},
     },
 };
-use warp::reply::Response;
 
 use super::{
-    actors, adopt, adoption_report, batch, compat, conflicts, edits, groups, leave, listing,
-    location, log_level, nearby, objects, pipeline, positions, repair,
-    request::RestRequest,
+    request::{RestRequest, RestResult},
     response::{self, Problem},
-    route::RestRoute,
-    security, settings,
+    routes::{API, Operations},
     spatial_page::FeatureCollection,
-    status, trace, transaction, watch, world,
 };
-use crate::access::table::{self, Need};
-
-pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
+use crate::access::need::Need;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -42,26 +35,7 @@ pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
             `Nomad-Timeout` lowers the time for a request, in milliseconds. Every error is a problem document \
             (RFC 9457)."
     ),
-    paths(
-        objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
-        edits::increment, edits::patch, edits::touch, transaction::transaction,
-        location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
-        nearby::nearby, nearby::within_box, nearby::within, watch::watch, watch::watch_area,
-        pipeline::pipeline,
-        conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
-        conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt, adoption_report::adoption,
-        compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,
-        status::storage_health, listing::peer_ledger, listing::object_ledger,
-        compat::fast_put, compat::safe_put, compat::fast_get, compat::parallel_get, compat::safe_get,
-        compat::overlay_put, compat::overlay_get,
-        settings::storage, settings::retrieval, settings::migration, settings::replication_factor,
-        status::status, groups::groups, groups::group, leave::leave, log_level::get, log_level::set, repair::repair,
-        world::world, world::density, world::get_position, world::set_position, status::healthz, status::readyz, status::metrics,
-        actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
-        security::whoami, security::revoke, security::list, document,
-    ),
     components(schemas(Problem, FeatureCollection)),
-    modifiers(&DefaultErrorResponse, &Permissions),
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "node", description = "Status and administration of the node"),
@@ -75,69 +49,41 @@ pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
 )]
 struct Api;
 
-/// Adds the default error response to every operation.
-struct DefaultErrorResponse;
-
-impl Modify for DefaultErrorResponse {
-    fn modify(&self, document: &mut Document) {
-        let text = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 if the outcome is unknown, 500 for an \
-            internal error";
-        let response = problem(text);
-        for item in document.paths.paths.values_mut() {
-            let operations = [
-                &mut item.get,
-                &mut item.put,
-                &mut item.post,
-                &mut item.delete,
-                &mut item.head,
-                &mut item.patch,
-            ];
-            for operation in operations.into_iter().flatten() {
-                operation.responses.responses.insert("default".into(), response.clone());
-            }
-        }
-    }
-}
-
 fn problem(description: &str) -> RefOr<ResponseDescription> {
     let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
     let response = ResponseBuilder::new().description(description);
     RefOr::T(response.content("application/problem+json", content).build())
 }
 
-/// Adds the bearer scheme, and to each operation what the access table requires of it.
-struct Permissions;
-
-impl Modify for Permissions {
-    fn modify(&self, document: &mut Document) {
-        let scheme = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT");
-        let text = "A token from `nomad token create`, or from the configured identity provider. \
-            A node that does not enforce security needs none.";
-        let scheme = SecurityScheme::Http(scheme.description(Some(text)).build());
-        document.components.get_or_insert_default().add_security_scheme("bearer", scheme);
-        for (path, item) in &mut document.paths.paths {
-            let operations = [
-                &mut item.get,
-                &mut item.put,
-                &mut item.post,
-                &mut item.delete,
-                &mut item.head,
-                &mut item.patch,
-            ];
-            for (method, operation) in
-                ["GET", "PUT", "POST", "DELETE", "HEAD", "PATCH"].iter().zip(operations)
-            {
-                let denial = table::need(&format!("{method} {path}")).and_then(denial);
-                let Some((operation, denial)) = operation.as_mut().zip(denial) else { continue };
-                // The empty requirement makes the token optional.
-                let bearer = SecurityRequirement::new::<_, _, &str>("bearer", []);
-                operation.security = Some(vec![bearer, SecurityRequirement::default()]);
-                let responses = &mut operation.responses.responses;
-                let unauthenticated = "The credential is missing, invalid, expired or revoked";
-                responses.insert("401".into(), problem(unauthenticated));
-                responses.insert("403".into(), problem(&denial));
-            }
-        }
+/// Adds the bearer scheme, and to each operation its other errors and what the route table requires of it.
+fn add_errors_and_needs(document: &mut Document) {
+    let scheme = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT");
+    let text = "A token from `nomad token create`, or from the configured identity provider. \
+        A node that does not enforce security needs none.";
+    let scheme = SecurityScheme::Http(scheme.description(Some(text)).build());
+    document.components.get_or_insert_default().add_security_scheme("bearer", scheme);
+    for endpoint in API.iter().flat_map(|route| route.endpoints) {
+        let (method, path) = endpoint.call.split_once(' ').unwrap_or_default();
+        let operation = document.paths.paths.get_mut(path).and_then(|item| match method {
+            "GET" => item.get.as_mut(),
+            "HEAD" => item.head.as_mut(),
+            "PUT" => item.put.as_mut(),
+            "POST" => item.post.as_mut(),
+            "PATCH" => item.patch.as_mut(),
+            _ => item.delete.as_mut(),
+        });
+        let Some(operation) = operation else { continue };
+        let responses = &mut operation.responses.responses;
+        let other = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 if the outcome is unknown, 500 for an \
+            internal error";
+        responses.insert("default".into(), problem(other));
+        let Some(denial) = denial(endpoint.need) else { continue };
+        let unauthenticated = "The credential is missing, invalid, expired or revoked";
+        responses.insert("401".into(), problem(unauthenticated));
+        responses.insert("403".into(), problem(&denial));
+        // The empty requirement makes the token optional.
+        let bearer = SecurityRequirement::new::<_, _, &str>("bearer", []);
+        operation.security = Some(vec![bearer, SecurityRequirement::default()]);
     }
 }
 
@@ -160,7 +106,9 @@ const GENERATED: &str = include_str!("openapi.json");
 
 /// Generates the OpenAPI document from the handlers. A running node never calls this.
 pub fn generate() -> Value {
-    serde_json::to_value(Api::openapi()).unwrap_or_default()
+    let mut document = Api::openapi().merge_from(Operations::openapi());
+    add_errors_and_needs(&mut document);
+    serde_json::to_value(document).unwrap_or_default()
 }
 
 /// Returns the document; `page_size` is the node's `limits.pageSize`.
@@ -180,7 +128,7 @@ pub fn json(page_size: usize) -> Value {
             if let Some(kind) = schema.get("type").and_then(|kind| kind.get(0)).cloned() {
                 schema.insert("type".into(), kind);
             }
-            if is_limit && path == listing::OBJECTS.path() {
+            if is_limit && path == "/nomad/v1/objects" {
                 schema.insert("maximum".into(), page_size.into());
             }
         }
@@ -193,9 +141,9 @@ pub fn json(page_size: usize) -> Value {
     get, path = "/nomad/openapi.json", operation_id = "openapi", tag = "node",
     responses((status = 200, description = "The document", body = Object))
 )]
-pub async fn document(request: RestRequest) -> Response {
+pub async fn document(request: &RestRequest) -> RestResult {
     let document = json(request.backend().config.limits.page_size);
-    request.respond_untraced(Ok(response::ok(&OrderedDocument::of(&document))))
+    Ok(response::ok(&OrderedDocument::of(&document)))
 }
 
 /// The document with the most used paths first. The API page shows them in this order.
@@ -239,7 +187,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::rest::tests::DOCUMENTED;
 
     #[test]
     fn openapi_file_matches_handlers() {
@@ -263,7 +210,7 @@ mod tests {
             methods.map(move |method| format!("{} {path}", method.to_uppercase()))
         });
         let described: BTreeSet<_> = described.collect();
-        let calls = DOCUMENTED.iter().flat_map(|route| route.calls).map(|call| (*call).to_owned());
+        let calls = API.iter().flat_map(|route| route.endpoints).map(|it| it.call.to_owned());
         assert_eq!(described, calls.collect());
         assert_eq!(document["openapi"], "3.1.0");
     }
@@ -271,18 +218,19 @@ mod tests {
     #[test]
     fn document_query_parameters_match_route_table() {
         let document = json(1000);
-        for route in DOCUMENTED {
-            let operations = document["paths"][route.path()].as_object().unwrap().values();
+        for route in API {
+            let (_, path) = route.endpoints[0].call.split_once(' ').unwrap();
+            let operations = document["paths"][path].as_object().unwrap().values();
             let parameters =
                 operations.filter_map(|operation| operation["parameters"].as_array()).flatten();
             let described: BTreeSet<_> = parameters
                 .filter(|parameter| parameter["in"] == "query")
                 .map(|parameter| parameter["name"].as_str().unwrap())
                 .collect();
-            let taken = BTreeSet::from_iter(route.query.unwrap_or_default().iter().copied());
+            let taken = BTreeSet::from_iter(route.query.unwrap_or_default().concat());
             // The query parameters for older clients are documented in prose only.
-            let is_older = route.path().starts_with("/nomad/config/");
-            assert!(described == taken || is_older && described.is_empty(), "{}", route.path());
+            let is_older = path.starts_with("/nomad/config/");
+            assert!(described == taken || is_older && described.is_empty(), "{}", path);
         }
     }
 

@@ -29,19 +29,26 @@ pub struct ReadModeHeader {
     mode: Option<String>,
 }
 
-/// The mode and idempotency key of a write.
+/// The mode of a write.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct WriteHeaders {
+pub struct WriteModeHeader {
     /// The write mode for this request: respond once durable on this node (`fast`) or on a quorum
     /// (`safe`); defaults to the node's setting, and to `safe` for a conditional write under
     /// `/nomad/v1`.
     #[param(rename = "Nomad-Mode", pattern = "^(fast|safe)$")]
     mode: Option<String>,
+}
+
+/// The idempotency key of a write.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
+pub struct KeyHeaders {
     /// Idempotency key: the write is executed once, however often it is retried. 32 lower-case hex
     /// digits, not all 0; use the same key for each retry and a new one for each write. If absent,
-    /// the node generates one.
+    /// the node generates one. A live move is applied each time that it is sent.
     #[param(
         rename = "Nomad-Request-Id",
         min_length = 32,
@@ -56,49 +63,16 @@ pub struct WriteHeaders {
     resend: Option<String>,
 }
 
-/// The idempotency key of an increment, a patch, a touch or a transaction, which is always safe.
+/// The mode of a move.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct EditHeaders {
-    /// Idempotency key, as for other writes. Without it, a retried increment counts twice.
-    #[param(
-        rename = "Nomad-Request-Id",
-        min_length = 32,
-        max_length = 32,
-        pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
-    )]
-    request_id: Option<String>,
-    /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
-    /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
-    /// the object may have forgotten its key.
-    #[param(rename = "Nomad-Resend", pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
-    resend: Option<String>,
-}
-
-/// The mode and idempotency key of a move.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct MoveHeaders {
+pub struct MoveModeHeader {
     /// The write mode for this request: respond from this node's memory (`live`), or once durable on
     /// this node (`fast`) or on a quorum (`safe`); defaults to the node's setting. A live move takes
     /// no expiry.
     #[param(rename = "Nomad-Mode", pattern = "^(fast|safe|live)$")]
     mode: Option<String>,
-    /// Idempotency key, as for other writes. A live move is applied each time that it is sent.
-    #[param(
-        rename = "Nomad-Request-Id",
-        min_length = 32,
-        max_length = 32,
-        pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
-    )]
-    request_id: Option<String>,
-    /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
-    /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
-    /// the object may have forgotten its key.
-    #[param(rename = "Nomad-Resend", pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
-    resend: Option<String>,
 }
 
 /// The precondition of a write.

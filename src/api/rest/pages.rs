@@ -10,10 +10,10 @@ use http::{HeaderValue, header};
 use sha2::{Digest as _, Sha256};
 use warp::reply::Response;
 
-use super::{request::RestRequest, route::RestRoute, swagger};
-
-pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
-pub static MAP: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
+use super::{
+    request::{RestRequest, RestResult},
+    swagger,
+};
 
 const HTML: &str = "text/html; charset=utf-8";
 const ROOT_PAGE: &str = include_str!("root.html");
@@ -51,25 +51,22 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Serves the entry page to a browser, and redirects any other client to the Swagger UI.
-pub async fn root(request: RestRequest) -> Response {
+pub async fn root(request: &RestRequest) -> RestResult {
     let accepted = request.headers().get(header::ACCEPT).and_then(|it| it.to_str().ok());
     let mut response = match accepted.is_some_and(|types| types.contains("text/html")) {
-        true => {
-            let page = serve(ROOT_PAGE.to_owned(), HTML, &policy(ROOT_PAGE, "'none'"));
-            request.respond_untraced(Ok(page))
-        }
-        false => swagger::to_swagger(request).await,
+        true => serve(ROOT_PAGE.to_owned(), HTML, &policy(ROOT_PAGE, "'none'")),
+        false => swagger::to_swagger(request).await?,
     };
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
-    response
+    Ok(response)
 }
 
 /// Serves the map. It may connect to this node only, or in the demo to any of its nodes.
-pub async fn map(request: RestRequest) -> Response {
-    let origins = demo_origins(&request);
+pub async fn map(request: &RestRequest) -> RestResult {
+    let origins = demo_origins(request);
     let page = MAP_PAGE.replacen("{demo}", &origins, 1);
     let policy = policy(&page, &connect_sources(&origins));
-    request.respond_untraced(Ok(serve(page, HTML, &policy)))
+    Ok(serve(page, HTML, &policy))
 }
 
 /// Returns the origins of the demo's nodes, separated by spaces; none outside the demo.

@@ -7,25 +7,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::{json, value::RawValue};
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
-use warp::{Filter as _, reply::Response};
 
 use super::{
-    Routes,
     batch::{self, ShownResult},
     openapi_parts::{BadInput, Forbidden},
-    request::{RestContext, RestRequest},
-    route::{self, RestRoute},
+    request::{RestRequest, RestResult},
     websocket,
 };
 use crate::{
-    access::bearer::Fallback,
+    backend::Call,
     error::ApiError,
     pipeline::{Key, Operation, Pipeline, RequestMessage, Results, Tag},
-    server::session::{SessionContext, UpgradedSocket},
+    server::session::UpgradedSocket,
 };
 use nomad_service::{BATCH_MAX, Frontend};
-
-pub static PIPELINE: RestRoute = RestRoute::get(&["GET /nomad/v1/pipeline"]);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -61,18 +56,6 @@ struct ResultJson<'a> {
     result: ShownResult<'a>,
 }
 
-pub fn route(shared: &RestContext) -> Routes {
-    let shared = shared.clone();
-    route::match_path(&PIPELINE)
-        .and(route::match_method(&PIPELINE))
-        .and(route::query())
-        .and(warp::ext::optional::<SessionContext>())
-        .then(move |path, head, query: String, context| {
-            pipeline(RestRequest::new(shared.clone(), path, head, query), context)
-        })
-        .boxed()
-}
-
 /// Opens a WebSocket for many concurrent operations.
 ///
 /// A message is `{"operations":[{"tag":1,"operation":..}]}`, with the operations of a batch. Each
@@ -82,24 +65,17 @@ pub fn route(shared: &RestContext) -> Routes {
     get, path = "/nomad/v1/pipeline", operation_id = "pipeline", tag = "objects",
     responses((status = 101, description = "A WebSocket"), BadInput, Forbidden)
 )]
-pub async fn pipeline(mut request: RestRequest, context: Option<SessionContext>) -> Response {
-    if let Err(refusal) = request.admit(&PIPELINE, Fallback::Subprotocol).await {
-        return *refusal;
+pub async fn pipeline(call: &mut Call, request: &RestRequest) -> RestResult {
+    if !websocket::is_requested(request.headers()) {
+        let detail = "this path takes only a WebSocket; without one, use /nomad/v1/batch";
+        return Err(ApiError::invalid("Upgrade", detail));
     }
-    request
-        .respond(async move |call, request| {
-            if !websocket::is_requested(request.headers()) {
-                let detail = "this path takes only a WebSocket; without one, use /nomad/v1/batch";
-                return Err(ApiError::invalid("Upgrade", detail));
-            }
-            let response = websocket::handshake(request, "nomad.pipeline.v1")?;
-            let (context, mode) = (SessionContext::require(context)?, request.storage_mode()?);
-            let pipeline = Pipeline::new(call, Frontend::Rest, context.clone(), mode)?;
-            let ping_interval = websocket::ping_interval(request);
-            context.upgrade(move |socket| serve(socket, pipeline, ping_interval))?;
-            Ok(response)
-        })
-        .await
+    let response = websocket::handshake(request, "nomad.pipeline.v1")?;
+    let (context, mode) = (request.session()?, request.storage_mode()?);
+    let pipeline = Pipeline::new(call, Frontend::Rest, context.clone(), mode)?;
+    let ping_interval = websocket::ping_interval(request);
+    context.upgrade(move |socket| serve(socket, pipeline, ping_interval))?;
+    Ok(response)
 }
 
 async fn serve(socket: UpgradedSocket, pipeline: Pipeline, ping_interval: Duration) {

@@ -4,24 +4,24 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
     body::{self, is_ndjson},
     compat::missing,
+    fields::parameters,
     json::{Members, array},
     object_json::{AsText, PointJson, read_spot},
     objects::{new_expiry, set_location, set_position_version},
     openapi_parts::{
-        BadInput, ExpiryHeaders, IdPath, MediaType, Missing, MoveHeaders, ReadModeHeader,
-        RequestIdReused, TooLarge, WriteHeaders,
+        BadInput, ExpiryHeaders, IdPath, KeyHeaders, MediaType, Missing, MoveModeHeader,
+        ReadModeHeader, RequestIdReused, TooLarge, WriteModeHeader,
     },
-    request::{RestRequest, RestResult},
+    request::{MaybeObject, RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -31,38 +31,24 @@ use crate::{
 };
 use nomad_core::model::{
     change::{Change, Written},
-    object::{ObjectId, Tier, Version},
+    object::{Tier, Version},
     position::Spot,
     time::Expiry,
 };
 use nomad_service::BatchOperation;
-
-pub static POSITION: RestRoute = RestRoute::new(
-    "GET, HEAD, PUT, DELETE",
-    &[
-        "GET /nomad/v1/objects/{id}/position",
-        "PUT /nomad/v1/objects/{id}/position",
-        "DELETE /nomad/v1/objects/{id}/position",
-    ],
-    BodyKind::SmallOrRaw,
-)
-.with_query(&["upsert"]);
-pub static POSITIONS: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch).with_query(&["upsert"]);
 
 /// The members of a move in bulk. A single move has no id.
 const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "positionVersion"];
 
 const WARNING: HeaderName = HeaderName::from_static("nomad-warning");
 
-/// Whether a move may create its object.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-struct UpsertQuery {
-    /// Create a missing object, with an empty value; default false. That is a safe write in any
-    /// mode, and needs the grant `write`.
-    upsert: Option<bool>,
+parameters! {
+    /// Whether a move may create its object.
+    pub struct UpsertQuery in Query {
+        /// Create a missing object, with an empty value; default false. That is a safe write in any
+        /// mode, and needs the grant `write`.
+        "upsert" => upsert: Option<bool> = query_flag,
+    }
 }
 
 /// The position of an object.
@@ -144,27 +130,16 @@ pub struct MoveResult<'a> {
     warnings: Vec<String>,
 }
 
-/// Dispatches the methods of an object's position.
-pub async fn position(request: RestRequest) -> Response {
-    request
-        .respond_or_serve_object(async |call, request| {
-            let result = match *request.method() {
-                Method::PUT => put(call, request).await,
-                _ if request.has_query("upsert") => {
-                    let detail = "upsert applies only to PUT; omit it";
-                    return (Err(ApiError::invalid("query", detail)), false);
-                }
-                Method::DELETE => delete(call, request).await,
-                _ => get(call, request).await,
-            };
-            let is_misfit = |error: &ApiError| {
-                use ErrorCode::{InvalidArgument, NotFound, TooLarge, UnsupportedMediaType};
-                matches!(error.code, InvalidArgument | NotFound | TooLarge | UnsupportedMediaType)
-            };
-            let may_be_object = result.as_ref().is_err_and(is_misfit);
-            (result, may_be_object)
-        })
-        .await
+/// A request that does not fit a position may be for an object whose id ends in `/position`.
+fn or_object(result: RestResult) -> MaybeObject {
+    use ErrorCode::{InvalidArgument, NotFound, TooLarge, UnsupportedMediaType};
+    let code = result.as_ref().err().map(|error| error.code);
+    (result, matches!(code, Some(InvalidArgument | NotFound | TooLarge | UnsupportedMediaType)))
+}
+
+fn upsert_refusal(request: &RestRequest) -> Option<MaybeObject> {
+    let error = || ApiError::invalid("query", "upsert applies only to PUT; omit it");
+    request.has_query("upsert").then(|| (Err(error()), false))
 }
 
 /// Returns an object's position.
@@ -173,7 +148,14 @@ pub async fn position(request: RestRequest) -> Response {
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "The position", body = PositionDocument), BadInput, Missing)
 )]
-pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn get(call: &mut Call, request: &RestRequest) -> MaybeObject {
+    if let Some(refusal) = upsert_refusal(request) {
+        return refusal;
+    }
+    or_object(show(call, request).await)
+}
+
+async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.retrieval_mode()?);
     let object = call.get_with_position(&id, mode).await?.ok_or_else(|| missing(&id))?;
     let nowhere = || {
@@ -195,7 +177,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 /// of the same value, which gives it a new `ETag`.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
-    params(IdPath, MoveHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
+    params(IdPath, MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
@@ -203,7 +185,11 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
         BadInput, Missing, MediaType, TooLarge, RequestIdReused
     )
 )]
-pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
+    or_object(move_one(call, request).await)
+}
+
+async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = body::small(request.headers(), request.body())?;
     let members = Members::read(&body)?;
     let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
@@ -218,11 +204,14 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Removes an object's position. The object itself is not deleted.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}/position", operation_id = "deletePosition", tag = "objects",
-    params(IdPath, WriteHeaders),
+    params(IdPath, WriteModeHeader, KeyHeaders),
     responses((status = 204, description = "The position was removed"), BadInput, Missing, RequestIdReused)
 )]
-pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
-    apply_move(call, request, None).await
+pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
+    if let Some(refusal) = upsert_refusal(request) {
+        return refusal;
+    }
+    or_object(apply_move(call, request, None).await)
 }
 
 fn read(members: &Members<'_>) -> Result<Spot, ApiError> {
@@ -239,7 +228,7 @@ fn is_live(request: &RestRequest) -> Result<bool, ApiError> {
 }
 
 fn is_upsert(request: &RestRequest) -> Result<bool, ApiError> {
-    Ok(request.query_flag("upsert")?.unwrap_or_default())
+    Ok(UpsertQuery::read(request)?.upsert.unwrap_or_default())
 }
 
 fn with_live_durability(mut response: Response) -> Response {
@@ -282,38 +271,13 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
-    params(MoveHeaders, ExpiryHeaders, UpsertQuery), request_body = Vec<NewMove>,
+    params(MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
         BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn positions(request: RestRequest) -> Response {
-    request.respond(async |call, request| move_many(call, request).await).await
-}
-
-/// Parses a move, and returns it with its warnings.
-fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError> {
-    let warnings = members.check_names(&MOVE_MEMBERS)?;
-    let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
-    Ok(((id, read(members)?), warnings))
-}
-
-fn read_operation(
-    members: &Members<'_>,
-    expiry: Option<Option<Expiry>>,
-    is_upsert: bool,
-) -> Result<WarnedItem, ApiError> {
-    let ((id, spot), warnings) = read_move(members)?;
-    let operation = match expiry {
-        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
-        Some(expires_at) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
-        None => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
-    };
-    Ok(((id, operation), warnings))
-}
-
-async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     if is_live(request)? {
         return move_many_live(call, request).await;
     }
@@ -332,6 +296,27 @@ async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
         detail: result.error.as_ref().map(|error| &*error.detail),
     });
     Ok(results_response(shown, use_ndjson))
+}
+
+/// Parses a move, and returns it with its warnings.
+fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError> {
+    let warnings = members.check_names(&MOVE_MEMBERS)?;
+    let id = members.id("id")?;
+    Ok(((id, read(members)?), warnings))
+}
+
+fn read_operation(
+    members: &Members<'_>,
+    expiry: Option<Option<Expiry>>,
+    is_upsert: bool,
+) -> Result<WarnedItem, ApiError> {
+    let ((id, spot), warnings) = read_move(members)?;
+    let operation = match expiry {
+        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
+        Some(expires_at) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
+        None => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
+    };
+    Ok(((id, operation), warnings))
 }
 
 async fn move_many_live(call: &mut Call, request: &RestRequest) -> RestResult {

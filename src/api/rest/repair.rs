@@ -3,16 +3,13 @@
 use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     openapi_parts::Unready,
-    request::RestRequest,
+    request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
-
-pub static REPAIR: RestRoute = RestRoute::post(&["POST /nomad/v1/repair"], BodyKind::Nothing);
+use crate::backend::Call;
 
 /// Confirms that repair has started.
 #[derive(Debug, Serialize, ToSchema)]
@@ -30,11 +27,7 @@ pub struct RepairBegun {
     post, path = "/nomad/v1/repair", operation_id = "repair", tag = "node",
     responses((status = 202, description = "Repair has started", body = RepairBegun), Unready)
 )]
-pub async fn repair(request: RestRequest) -> Response {
-    request
-        .respond(async |call, _| {
-            let members = call.sweep().await?;
-            Ok(response::json(StatusCode::ACCEPTED, &RepairBegun { members }))
-        })
-        .await
+pub async fn repair(call: &mut Call, _: &RestRequest) -> RestResult {
+    let members = call.sweep().await?;
+    Ok(response::json(StatusCode::ACCEPTED, &RepairBegun { members }))
 }

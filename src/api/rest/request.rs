@@ -1,6 +1,6 @@
 //! The request as a handler sees it: typed accessors, and completion of the response.
 
-use std::{borrow::Cow, str::FromStr, sync::Arc};
+use std::{borrow::Cow, fmt::Display, str::FromStr, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use futures::Stream;
@@ -16,13 +16,14 @@ use super::{
     body,
     json::{decimal, shorten},
     objects, response,
-    route::{BodyKind, MatchedPath, RequestHead, RestRoute},
+    route::{Endpoint, MatchedPath, Route},
 };
 use crate::{
     access::{self, Caller, bearer::Fallback},
     backend::{Backend, Call, set_placement_headers},
     error::{ApiError, ErrorCode},
     request_id,
+    server::{session::SessionContext, transport::Transport},
 };
 use nomad_core::{
     group::{ModeError, RetrievalMode, StorageMode},
@@ -34,6 +35,17 @@ use nomad_core::{
 use nomad_service::{DurabilityGuarantee, DurabilityScope, Frontend};
 
 const MODE: HeaderName = HeaderName::from_static("nomad-mode");
+
+/// The parts of a request that precede its body. It has no `Debug`, which would show a token.
+pub struct RequestHead {
+    pub endpoint: &'static Endpoint,
+    pub method: Method,
+    pub headers: HeaderMap,
+    /// `None` on an open node.
+    pub transport: Option<Transport>,
+    /// `None` unless the route is a session's.
+    pub session: Option<SessionContext>,
+}
 
 /// A routed request with its buffered body.
 pub struct RestRequest {
@@ -76,6 +88,9 @@ impl RestState {
 
 pub type RestResult = Result<Response, ApiError>;
 
+/// The result for a sub-resource, and whether the whole path may be the id of an object instead.
+pub type MaybeObject = (RestResult, bool);
+
 impl RestRequest {
     /// Creates a request whose body has not been read.
     pub fn new(
@@ -89,16 +104,15 @@ impl RestRequest {
     }
 
     /// Checks the credential, the permission and then the query. The error is the response.
-    pub async fn admit(
-        &mut self,
-        route: &RestRoute,
-        fallback: Fallback,
-    ) -> Result<(), Box<Response>> {
-        let RequestHead { call, headers, transport, .. } = &self.head;
+    pub async fn admit(&mut self, route: &Route, fallback: Fallback) -> Result<(), Box<Response>> {
+        let RequestHead {
+            endpoint: &Endpoint { call, need, .. }, ref headers, ref transport, ..
+        } = self.head;
         let mut admitted = Ok(());
         if let Some(guard) = &self.shared.backend.guard {
             let (transport, is_peer_listener) = (transport.as_ref(), false);
-            let head = access::RequestHead { call, headers, transport, fallback, is_peer_listener };
+            let head =
+                access::RequestHead { call, need, headers, transport, fallback, is_peer_listener };
             admitted = guard.authorize(head).await.map(|caller| self.caller = Some(caller));
         }
         admitted.and_then(|()| route.check_query(&self.query)).map_err(|error| {
@@ -115,30 +129,28 @@ impl RestRequest {
 
     /// Begins the call, then reads the body. In this order, a client that disconnects midway is
     /// still recorded, and the record includes the upload time.
-    pub async fn read<S, B>(&mut self, kind: BodyKind, parts: S)
-    where
-        S: Stream<Item = Result<B, warp::Error>> + Unpin,
-        B: Buf,
-    {
-        let mut call = self.begin();
-        let max_bytes = self.backend().config.node.storage.max_object_bytes;
-        self.body = body::collect(kind, &self.head.headers, max_bytes, parts).await;
-        call.restart_deadline();
-        self.pending_call = Some(call);
-    }
-
-    /// Like [`read`](Self::read), for a session, whose body the listener does not limit in time.
-    pub async fn read_for_session<S, B>(&mut self, kind: BodyKind, parts: S)
+    pub async fn read<S, B>(&mut self, route: &Route, parts: S)
     where
         S: Stream<Item = Result<B, warp::Error>> + Unpin,
         B: Buf,
     {
         let (mut call, config) = (self.begin(), &self.shared.backend.config);
         let (max_bytes, limit) = (config.node.storage.max_object_bytes, config.limits.body_timeout);
-        let collected = timeout(limit, body::collect(kind, &self.head.headers, max_bytes, parts));
-        self.body = collected.await.unwrap_or_else(|_| Err(ApiError::body_timeout(limit)));
+        let collected = body::collect(route.body, &self.head.headers, max_bytes, parts);
+        self.body = match route.session {
+            None => collected.await,
+            // The listener does not limit the time for a session's body.
+            Some(_) => timeout(limit, collected)
+                .await
+                .unwrap_or_else(|_| Err(ApiError::body_timeout(limit))),
+        };
         call.restart_deadline();
         self.pending_call = Some(call);
+    }
+
+    /// Returns the connection, for a response that outlasts the request.
+    pub fn session(&self) -> Result<SessionContext, ApiError> {
+        SessionContext::require(self.head.session.clone())
     }
 
     pub fn backend(&self) -> &Arc<Backend> {
@@ -181,7 +193,7 @@ impl RestRequest {
         let is_https = is_tls || header("x-forwarded-proto") == Some("https");
         let scheme = if is_https { "https" } else { "http" };
         let origin = header("host").map(|host| format!("{scheme}://{host}")).unwrap_or_default();
-        let path = self.head.call.split_once(' ').unwrap_or_default().1;
+        let path = self.head.endpoint.call.split_once(' ').unwrap_or_default().1;
         let others =
             self.query.split('&').filter(|it| !it.is_empty() && !it.starts_with("cursor="));
         let others: String = others.flat_map(|parameter| [parameter, "&"]).collect();
@@ -245,11 +257,8 @@ impl RestRequest {
 
     /// Returns a query parameter that is a finite number, if present.
     pub fn query_float(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
-        let Some(text) = self.query(name)? else { return Ok(None) };
-        let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
-        number.map(Some).ok_or_else(|| {
-            ApiError::invalid(name, format!("{name} is {:?}, but must be a number", shorten(&text)))
-        })
+        let parse = |text: &str| text.trim().parse().ok().filter(|number: &f64| number.is_finite());
+        self.query_parsed(name, "a number", parse)
     }
 
     /// Returns an integer query parameter, if present. It must be within `range`.
@@ -258,23 +267,56 @@ impl RestRequest {
         name: &'static str,
         range: std::ops::RangeInclusive<u64>,
     ) -> Result<Option<u64>, ApiError> {
+        let parse = |text: &str| u64::try_from(decimal(text)?).ok().filter(|it| range.contains(it));
+        self.query_parsed(
+            name,
+            format_args!("an integer from {} to {}", range.start(), range.end()),
+            parse,
+        )
+    }
+
+    /// Returns a page size of at most `max`, if present.
+    pub fn query_limit(&self, name: &'static str, max: usize) -> Result<Option<usize>, ApiError> {
+        Ok(self.query_number(name, 1..=max as u64)?.map(|limit| limit as usize))
+    }
+
+    /// Returns a page size of at most `limits.pageSize`, if present.
+    pub fn query_page_size(&self, name: &'static str) -> Result<Option<usize>, ApiError> {
+        self.query_limit(name, self.backend().config.limits.page_size)
+    }
+
+    /// Returns the text of a cursor. An empty one stands for the first page.
+    pub fn query_cursor(&self, name: &'static str) -> Result<Option<String>, ApiError> {
+        Ok(self.query(name)?.filter(|text| !text.is_empty()))
+    }
+
+    /// Parses a query parameter, if present. `form` describes a valid value.
+    pub fn query_parsed<T>(
+        &self,
+        name: &'static str,
+        form: impl Display,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, ApiError> {
         let Some(text) = self.query(name)? else { return Ok(None) };
-        let number = decimal(&text).and_then(|number| u64::try_from(number).ok());
-        number.filter(|number| range.contains(number)).map(Some).ok_or_else(|| {
-            let (text, first, last) = (shorten(&text), range.start(), range.end());
-            let detail =
-                format!("{name} is {text:?}, but must be an integer from {first} to {last}");
-            ApiError::invalid(name, detail)
+        parse(&text).map(Some).ok_or_else(|| {
+            ApiError::invalid(name, format!("{name} is {:?}, but must be {form}", shorten(&text)))
         })
+    }
+
+    /// Parses a query parameter that is one of two words, and returns whether it is the first.
+    pub fn query_choice(
+        &self,
+        name: &'static str,
+        first: &str,
+        second: &str,
+    ) -> Result<Option<bool>, ApiError> {
+        let parse = |text: &str| (text == first || text == second).then_some(text == first);
+        self.query_parsed(name, format_args!("{first} or {second}"), parse)
     }
 
     /// Returns a boolean query parameter, if present.
     pub fn query_flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
-        let Some(text) = self.query(name)? else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| {
-            let detail = format!("{name} is {:?}, but must be true or false", shorten(&text));
-            ApiError::invalid(name, detail)
-        })
+        self.query_choice(name, "true", "false")
     }
 
     /// Returns a header, if present. It must be unique and ASCII.
@@ -315,7 +357,8 @@ impl RestRequest {
         }
         let trace = request_id::trace(&self.head.headers);
         let timeout = super::header_check::timeout(&self.head.headers).unwrap_or_default();
-        let mut call = Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, timeout);
+        let mut call =
+            Call::begin(self.backend(), Frontend::Rest, self.head.endpoint.call, trace, timeout);
         call.set_caller(self.caller.clone());
         if let Some((age, previous)) = request_id::resend(&self.head.headers) {
             call.set_resend(age, previous);
@@ -345,7 +388,7 @@ impl RestRequest {
     /// that does, then that object is served.
     pub async fn respond_or_serve_object(
         mut self,
-        work: impl AsyncFnOnce(&mut Call, &Self) -> (RestResult, bool),
+        work: impl AsyncFnOnce(&mut Call, &Self) -> MaybeObject,
     ) -> Response {
         let mut call = self.begin();
         if call.has_idempotency_key() {

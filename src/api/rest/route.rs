@@ -1,15 +1,16 @@
-//! Route definitions (methods, body kind, query parameters) and the warp filters that match them.
-//!
-//! A test checks the paths of the OpenAPI document against these routes.
+//! A row of the [route table](super::routes): how it matches a request, and what it accepts.
 
-use std::{convert::Infallible, future, ops::Range};
+use std::ops::Range;
 
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method};
-use warp::{Filter, Rejection, path::FullPath, reject};
+use warp::{path::FullPath, reply::Response};
 
-use super::json::shorten;
-use crate::{access::table, error::ApiError, request_id, server::transport::Transport};
-use nomad_core::model::trace::TraceContext;
+use super::{json::shorten, request::RestRequest};
+use crate::{
+    access::{bearer::Fallback, need::Need},
+    error::ApiError,
+};
 
 /// The body that a path reads on `PUT`, `POST` and `PATCH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,69 +37,110 @@ impl BodyKind {
 }
 
 /// One path with all its methods.
-#[derive(Debug)]
-pub struct RestRoute {
-    /// The calls, each as `METHOD path`. All have the same path, with at most one `{parameter}`.
-    pub calls: &'static [&'static str],
-    /// The value of the `Allow` header. GET implies HEAD.
+pub struct Route {
+    /// The path up to its `{parameter}`, of which it has at most one.
+    before: &'static str,
+    /// The rest; `None` without a parameter.
+    after: Option<&'static str>,
+    pub endpoints: &'static [Endpoint],
+    /// The value of the `Allow` header.
     pub allow: &'static str,
     pub body: BodyKind,
     /// Parameter values that belong to other routes.
-    pub except_values: &'static [&'static str],
+    except_values: &'static [&'static str],
     /// Suffixes of the raw parameter that belong to other routes.
-    pub except_suffixes: &'static [&'static str],
-    /// The allowed query parameters; `None` accepts and ignores any.
-    pub query: Option<&'static [&'static str]>,
+    except_suffixes: &'static [&'static str],
+    /// The lists of the allowed query parameters; `None` accepts and ignores any.
+    pub query: Option<&'static [&'static [&'static str]]>,
+    /// Set if the response outlasts the request. It returns where a browser may have put its token.
+    pub session: Option<fn(&Method, &HeaderMap) -> Fallback>,
+}
+
+/// One method of a path.
+pub struct Endpoint {
+    pub method: &'static str,
+    /// `METHOD path`: its name in traces, metrics and idempotency keys.
+    pub call: &'static str,
+    pub need: Need,
+    pub handler: fn(RestRequest) -> BoxFuture<'static, Response>,
 }
 
 /// Headers that clients may wrongly send as query parameters, for suggestions.
 const HEADER_NAMES: [&str; 5] =
     ["Nomad-Mode", "Nomad-Ttl", "Nomad-Expires", "Nomad-Position", "Nomad-Request-Id"];
 
-impl RestRoute {
-    /// Defines a route with several methods.
-    pub const fn new(allow: &'static str, calls: &'static [&'static str], body: BodyKind) -> Self {
-        Self { calls, allow, body, except_values: &[], except_suffixes: &[], query: Some(&[]) }
+/// Splits a text around the first `mark`.
+const fn split_once(text: &str, mark: u8) -> Option<(&str, &str)> {
+    let (mut at, mut rest) = (0, text.as_bytes());
+    while let [first, tail @ ..] = rest {
+        if *first == mark {
+            return Some((text.split_at(at).0, text.split_at(at + 1).1));
+        }
+        (at, rest) = (at + 1, tail);
+    }
+    None
+}
+
+impl Route {
+    /// Defines a route that takes no body and no query.
+    pub const fn new(
+        path: &'static str,
+        allow: &'static str,
+        endpoints: &'static [Endpoint],
+    ) -> Self {
+        let (before, after) = match (split_once(path, b'{'), split_once(path, b'}')) {
+            (Some((before, _)), Some((_, after))) => (before, Some(after)),
+            _ => (path, None),
+        };
+        Self {
+            before,
+            after,
+            endpoints,
+            allow,
+            body: BodyKind::Nothing,
+            except_values: &[],
+            except_suffixes: &[],
+            query: Some(&[]),
+            session: None,
+        }
     }
 
-    /// Defines a route for GET and HEAD.
-    pub const fn get(calls: &'static [&'static str]) -> Self {
-        Self::new("GET, HEAD", calls, BodyKind::Nothing)
+    pub const fn body(self, body: BodyKind) -> Self {
+        Self { body, ..self }
     }
 
-    /// Defines a route for POST.
-    pub const fn post(calls: &'static [&'static str], body: BodyKind) -> Self {
-        Self::new("POST", calls, body)
-    }
-
-    /// Excludes parameter values that belong to other routes.
     pub const fn except_values(self, except_values: &'static [&'static str]) -> Self {
         Self { except_values, ..self }
     }
 
-    /// Excludes suffixes that belong to other routes. An id can still have one if its slash is
-    /// encoded.
+    /// An id can still have such a suffix if its slash is encoded.
     pub const fn except_suffixes(self, except_suffixes: &'static [&'static str]) -> Self {
         Self { except_suffixes, ..self }
     }
 
-    /// Allows these query parameters.
-    pub const fn with_query(self, query: &'static [&'static str]) -> Self {
+    pub const fn query(self, query: &'static [&'static [&'static str]]) -> Self {
         Self { query: Some(query), ..self }
     }
 
-    /// Accepts and ignores any query, since probes and browsers add their own parameters.
-    pub const fn with_any_query(self) -> Self {
+    /// For probes and browsers, which add their own parameters.
+    pub const fn any_query(self) -> Self {
         Self { query: None, ..self }
+    }
+
+    pub const fn session(self, token_fallback: fn(&Method, &HeaderMap) -> Fallback) -> Self {
+        Self { session: Some(token_fallback), ..self }
     }
 
     /// Rejects the first unknown query parameter, with a suggestion.
     pub fn check_query(&self, query: &str) -> Result<(), ApiError> {
-        let Some(known) = self.query.filter(|_| !query.is_empty()) else { return Ok(()) };
-        let names =
+        let Some(lists) = self.query.filter(|_| !query.is_empty()) else { return Ok(()) };
+        let is_known = |name: &&str| lists.iter().any(|names| names.contains(name));
+        let mut names =
             query.split('&').map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
-        let mut unknown = names.filter(|name| !name.is_empty() && !known.contains(name));
-        let Some(unknown) = unknown.next() else { return Ok(()) };
+        let Some(unknown) = names.find(|name| !name.is_empty() && !is_known(name)) else {
+            return Ok(());
+        };
+        let known = lists.concat();
         let edit_distance = |name: &str| {
             let name = name.strip_prefix("Nomad-").unwrap_or(name);
             strsim::levenshtein(&shorten(unknown).to_ascii_lowercase(), &name.to_ascii_lowercase())
@@ -114,56 +156,29 @@ impl RestRoute {
         Err(ApiError::invalid("query", detail))
     }
 
-    /// Returns the path with its parameter in braces.
-    pub fn path(&self) -> &'static str {
-        let path = self.calls.first().and_then(|call| call.split_once(' '));
-        path.map_or("", |(_, path)| path)
+    /// Returns the range of the parameter, if the path is this route's. The path is still encoded, because an id may
+    /// contain a slash, and an empty one must get an error that names it.
+    pub fn match_path(&self, path: &str) -> Option<Range<usize>> {
+        let rest = path.strip_prefix(self.before)?;
+        let Some(after) = self.after else { return rest.is_empty().then_some(0..0) };
+        let parameter = rest.strip_suffix(after)?;
+        let is_other = self.except_values.contains(&parameter)
+            || self.except_suffixes.iter().any(|end| parameter.ends_with(end));
+        (!is_other).then(|| self.before.len()..self.before.len() + parameter.len())
     }
 
-    /// Returns whether `path` is this route's. Only for routes without a parameter.
-    pub fn matches_path(&self, path: &str) -> bool {
-        let call = self.calls.first().and_then(|call| call.strip_suffix(path));
-        call.is_some_and(|method| method.ends_with(' '))
-    }
-
-    /// Returns the call for `method`, if it is allowed.
-    pub fn call(&self, method: &Method) -> Option<&'static str> {
-        let find = |method: &str| {
-            let is_it =
-                |call: &&&str| call.strip_prefix(method).is_some_and(|rest| rest.starts_with(' '));
-            self.calls.iter().find(is_it).copied()
-        };
-        find(method.as_str()).or_else(|| (method == Method::HEAD).then(|| find("GET")).flatten())
+    /// Returns the endpoint for a method. GET implies HEAD.
+    pub fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
+        let find = |method: &str| self.endpoints.iter().find(|it| it.method == method);
+        find(method.as_str()).or_else(|| find("GET").filter(|_| method == Method::HEAD))
     }
 }
-
-/// Rejection: the path matches but the method does not.
-#[derive(Debug)]
-pub struct MethodNotAllowed {
-    pub method: Method,
-    /// The allowed methods.
-    pub allow: &'static str,
-    /// The trace context from the request's headers.
-    pub trace: Option<TraceContext>,
-}
-
-impl reject::Reject for MethodNotAllowed {}
-
-/// Rejection: no route matches the path.
-#[derive(Debug)]
-pub struct UnknownPath {
-    pub path: String,
-    /// The trace context from the request's headers.
-    pub trace: Option<TraceContext>,
-}
-
-impl reject::Reject for UnknownPath {}
 
 /// A matched path and the byte range of its parameter.
 #[derive(Debug)]
 pub struct MatchedPath {
-    path: FullPath,
-    parameter: Range<usize>,
+    pub path: FullPath,
+    pub parameter: Range<usize>,
 }
 
 impl MatchedPath {
@@ -183,102 +198,24 @@ impl MatchedPath {
     }
 }
 
-/// Matches a route's path. Uses the raw path, because a segment may contain an encoded slash and an
-/// empty parameter must get a specific error rather than a 404.
-pub fn match_path(
-    route: &'static RestRoute,
-) -> impl Filter<Extract = (MatchedPath,), Error = Rejection> + Clone {
-    let (before, after) = match route.path().split_once('{') {
-        None => (route.path(), None),
-        Some((before, rest)) => (before, Some(rest.split_once('}').map_or("", |(_, after)| after))),
-    };
-    let parameter_range = move |path: &str| {
-        let rest = path.strip_prefix(before)?;
-        let Some(after) = after else { return rest.is_empty().then_some(0..0) };
-        let parameter = rest.strip_suffix(after)?;
-        let range = before.len()..before.len() + parameter.len();
-        let is_other = route.except_values.contains(&parameter)
-            || route.except_suffixes.iter().any(|end| parameter.ends_with(end));
-        (!is_other).then_some(range)
-    };
-    warp::path::full().and_then(move |path: FullPath| {
-        future::ready(match parameter_range(path.as_str()) {
-            Some(parameter) => Ok(MatchedPath { path, parameter }),
-            None => Err(reject::not_found()),
-        })
-    })
-}
-
-/// The parts of a request that precede its body. It has no `Debug`, which would show a token.
-pub struct RequestHead {
-    /// The matched entry of [`RestRoute::calls`].
-    pub call: &'static str,
-    pub method: Method,
-    pub headers: HeaderMap,
-    /// `None` on an open node.
-    pub transport: Option<Transport>,
-}
-
-/// Matches a route's methods. Must follow [`match_path`].
-pub fn match_method(
-    route: &'static RestRoute,
-) -> impl Filter<Extract = (RequestHead,), Error = Rejection> + Clone {
-    for call in route.calls {
-        debug_assert!(table::need(call).is_some(), "{call} has no row in the access table");
-    }
-    warp::method().and(warp::header::headers_cloned()).and(warp::ext::optional()).and_then(
-        move |method: Method, headers: HeaderMap, transport: Option<Transport>| {
-            future::ready(match route.call(&method) {
-                Some(call) => Ok(RequestHead { call, method, headers, transport }),
-                None => {
-                    let trace = request_id::trace(&headers);
-                    let refused = MethodNotAllowed { method, allow: route.allow, trace };
-                    Err(reject::custom(refused))
-                }
-            })
-        },
-    )
-}
-
-/// Rejects any request with [`UnknownPath`].
-pub fn unknown() -> impl Filter<Extract = (warp::reply::Response,), Error = Rejection> + Clone {
-    warp::path::full().and(warp::header::headers_cloned()).and_then(
-        |path: FullPath, headers: HeaderMap| {
-            let trace = request_id::trace(&headers);
-            let unknown = UnknownPath { path: path.as_str().to_owned(), trace };
-            future::ready(Err(reject::custom(unknown)))
-        },
-    )
-}
-
-/// The raw query string. The edge passes it in the request's extensions, because warp's own filter
-/// creates an error for every request without a query.
-#[derive(Debug, Clone)]
-pub struct RawQuery(pub String);
-
-/// Extracts the query string; empty if there is none.
-pub fn query() -> impl Filter<Extract = (String,), Error = Infallible> + Clone {
-    warp::ext::optional().map(|query: Option<RawQuery>| query.map_or_else(String::new, |raw| raw.0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn unknown_query_parameter_is_rejected_with_suggestion() {
-        let route = RestRoute::get(&["GET /a"]).with_query(&["prefix", "limit"]);
+        let route = Route::new("/a", "", &[]).query(&[&["prefix"], &["limit"]]);
         for known in ["", "limit=1", "prefix=a&limit=2", "limit", "&limit=1&"] {
             assert_eq!(route.check_query(known), Ok(()), "{known}");
         }
-        let detail = |route: &RestRoute, query| route.check_query(query).unwrap_err().detail;
+        let detail = |route: &Route, query| route.check_query(query).unwrap_err().detail;
         assert!(detail(&route, "prefix=a&limmit=1").contains("did you mean limit?"));
         assert!(detail(&route, "modee=safe").contains("did you mean the header Nomad-Mode?"));
         assert!(detail(&route, "somethingelse=1").contains("there are prefix, limit"));
         assert!(
-            detail(&RestRoute::get(&["GET /a"]), "somethingelse").contains("there are none here")
+            detail(&Route::new("/a", "", &[]), "somethingelse").contains("there are none here")
         );
         assert!(detail(&route, &"x".repeat(9_000)).len() < 400);
-        assert_eq!(route.with_any_query().check_query("cache=7"), Ok(()));
+        assert_eq!(route.any_query().check_query("cache=7"), Ok(()));
     }
 }

@@ -1,17 +1,15 @@
 //! Endpoints for credentials: the caller's own, and revocations.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use http::Method;
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::{members, parameters},
     json::{Members, shorten},
     openapi_parts::{BadInput, MediaType, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -20,16 +18,20 @@ use crate::{
 use nomad_core::{access::Grant, model::time::UnixMs, revocation::Revoked};
 use nomad_security::token::rfc3339;
 
-pub static WHOAMI: RestRoute = RestRoute::get(&["GET /nomad/v1/whoami"]);
-pub static REVOCATIONS: RestRoute = RestRoute::new(
-    "GET, HEAD, POST",
-    &["GET /nomad/v1/revocations", "POST /nomad/v1/revocations"],
-    BodyKind::Small,
-)
-.with_query(&["limit", "cursor"]);
-
 /// Default and maximum page size.
-const PAGE_MAX: u64 = 1_000;
+const PAGE_MAX: usize = 1_000;
+
+parameters! {
+    /// A page of the revocations.
+    pub struct PageQuery in Query {
+        /// Maximum entries per page; default 1000.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        "limit" => limit: Option<usize> = query_limit(PAGE_MAX),
+        /// The `next` of the previous page.
+        #[param(pattern = "^([sn][A-Za-z0-9_-]+)?$")]
+        "cursor" => cursor: Option<String> = query_cursor,
+    }
+}
 
 /// The caller's credential.
 #[derive(Debug, Serialize, ToSchema)]
@@ -48,17 +50,17 @@ pub struct Identity<'a> {
     expires_at: Option<String>,
 }
 
-/// The name whose credentials to revoke. Give one member.
-#[derive(Debug, ToSchema)]
-#[schema(example = json!({ "subject": "player-1" }))]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewRevocation {
-    /// The subject of tokens and client certificates.
-    #[schema(nullable, min_length = 1, max_length = 256)]
-    subject: Option<String>,
-    /// The common name of node certificates.
-    #[schema(nullable, min_length = 1, max_length = 256)]
-    node: Option<String>,
+members! {
+    /// The name whose credentials to revoke. Give one member.
+    #[schema(example = json!({ "subject": "player-1" }))]
+    pub struct NewRevocation {
+        /// The subject of tokens and client certificates.
+        #[schema(nullable, min_length = 1, max_length = 256)]
+        "subject" => subject: Option<String> = string,
+        /// The common name of node certificates.
+        #[schema(nullable, min_length = 1, max_length = 256)]
+        "node" => node: Option<String> = string,
+    }
 }
 
 /// A stored revocation.
@@ -111,13 +113,9 @@ impl<'a> RevocationItem<'a> {
     get, path = "/nomad/v1/whoami", operation_id = "whoami", tag = "security",
     responses((status = 200, description = "The credential", body = Identity))
 )]
-pub async fn whoami(request: RestRequest) -> Response {
-    request.respond(async |call, _| Ok(identity(call))).await
-}
-
-fn identity(call: &Call) -> Response {
+pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
     let everything = [Grant::Admin.to_string()];
-    response::ok(&match call.caller().and_then(|caller| caller.credential()) {
+    Ok(response::ok(&match call.caller().and_then(|caller| caller.credential()) {
         Some(credential) => Identity {
             subject: Some(credential.access().subject()),
             credential: credential.kind(),
@@ -132,17 +130,7 @@ fn identity(call: &Call) -> Response {
             unknown_roles: &[],
             expires_at: None,
         },
-    })
-}
-
-/// Dispatches by method.
-pub async fn revocations(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| match *request.method() {
-            Method::POST => revoke(call, request).await,
-            _ => list(request),
-        })
-        .await
+    }))
 }
 
 /// Revokes the credentials that a subject or a node has been issued until now.
@@ -159,10 +147,10 @@ pub async fn revocations(request: RestRequest) -> Response {
 )]
 pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
-    let members = Members::read(&body)?;
-    let revoked = match (members.text("subject")?, members.text("node")?) {
-        (Some(subject), None) => Revoked::Subject(subject.to_owned()),
-        (None, Some(node)) => Revoked::Node(node.to_owned()),
+    let NewRevocation { subject, node } = NewRevocation::read(&Members::read(&body)?)?;
+    let revoked = match (subject, node) {
+        (Some(subject), None) => Revoked::Subject(subject),
+        (None, Some(node)) => Revoked::Node(node),
         _ => {
             let detail = r#"give either {"subject": "NAME"} or {"node": "NAME"}"#;
             return Err(ApiError::invalid("subject", detail));
@@ -181,19 +169,15 @@ pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Lists the revocations that this node knows.
 #[utoipa::path(
     get, path = "/nomad/v1/revocations", operation_id = "listRevocations", tag = "security",
-    params(
-        ("limit" = Option<u32>, Query, description = "Maximum entries per page; default 1000", minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", pattern = "^([sn][A-Za-z0-9_-]+)?$"),
-    ),
+    params(PageQuery),
     responses((status = 200, description = "A page", body = RevocationPage), BadInput)
 )]
-pub fn list(request: &RestRequest) -> RestResult {
-    let limit = request.query_number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_MAX) as usize;
-    let after = request.query("cursor")?.filter(|text| !text.is_empty());
-    let after = after.map(|text| read_cursor(&text)).transpose()?;
+pub async fn list(_: &mut Call, request: &RestRequest) -> RestResult {
+    let PageQuery { limit, cursor } = PageQuery::read(request)?;
+    let after = cursor.map(|text| read_cursor(&text)).transpose()?;
     let all = request.backend().service.revocations().borrow().clone();
     let mut rest = all.iter().filter(|(revoked, _)| after.as_ref().is_none_or(|it| *revoked > it));
-    let page: Vec<_> = rest.by_ref().take(limit).collect();
+    let page: Vec<_> = rest.by_ref().take(limit.unwrap_or(PAGE_MAX)).collect();
     let next = rest.next().and(page.last()).map(|(last, _)| write_cursor(last));
     Ok(response::ok(&RevocationPage { items: page.iter().map(RevocationItem::of).collect(), next }))
 }

@@ -2,29 +2,16 @@
 
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
+    fields::members,
     json::{Members, decimal, shorten},
     openapi_parts::{BadInput, MediaType},
-    request::RestRequest,
+    request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
-use crate::error::ApiError;
+use crate::{backend::Call, error::ApiError};
 use nomad_core::group::SettingChange;
-
-pub static STORAGE: RestRoute =
-    RestRoute::post(&["POST /nomad/config/storage"], BodyKind::Small).with_query(&["storageMode"]);
-pub static RETRIEVAL: RestRoute =
-    RestRoute::post(&["POST /nomad/config/retrieval"], BodyKind::Small)
-        .with_query(&["retrievalMode"]);
-pub static MIGRATION: RestRoute =
-    RestRoute::post(&["POST /nomad/config/groups/migration"], BodyKind::Small)
-        .with_query(&["enabled"]);
-pub static REPLICATION_FACTOR: RestRoute =
-    RestRoute::post(&["POST /nomad/config/groups/replication-factor"], BodyKind::Small)
-        .with_query(&["rf"]);
 
 /// The default write mode.
 #[derive(Debug, Serialize, ToSchema)]
@@ -58,22 +45,22 @@ pub struct ReplicationFactor {
     replication_factor: u32,
 }
 
-/// A write mode.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewStorageMode {
-    /// `fast` or `safe`.
-    #[schema(pattern = "^(fast|safe)$", example = "safe")]
-    mode: String,
+members! {
+    /// A write mode.
+    pub struct NewStorageMode {
+        /// `fast` or `safe`.
+        #[schema(value_type = String, pattern = "^(fast|safe)$", example = "safe")]
+        "mode" => mode: Option<String> = string,
+    }
 }
 
-/// A read mode.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewRetrievalMode {
-    /// `fast`, `safe` or `parallel`.
-    #[schema(pattern = "^(fast|safe|parallel)$", example = "parallel")]
-    mode: String,
+members! {
+    /// A read mode.
+    pub struct NewRetrievalMode {
+        /// `fast`, `safe` or `parallel`.
+        #[schema(value_type = String, pattern = "^(fast|safe|parallel)$", example = "parallel")]
+        "mode" => mode: Option<String> = string,
+    }
 }
 
 /// Sets the default write mode.
@@ -84,11 +71,10 @@ pub struct NewRetrievalMode {
     request_body = NewStorageMode,
     responses((status = 200, description = "The new mode", body = StorageModeSet), BadInput, MediaType)
 )]
-pub async fn storage(request: RestRequest) -> Response {
-    set(request, |request| {
-        Ok(SettingChange::StorageMode(mode_text(request, "storageMode")?.parse()?))
-    })
-    .await
+pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
+    let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
+    let mode = value(request, "mode", "storageMode", in_body, |text| Some(text.to_owned()))?;
+    set(call, SettingChange::StorageMode(mode.parse()?)).await
 }
 
 /// Sets the default read mode.
@@ -99,11 +85,10 @@ pub async fn storage(request: RestRequest) -> Response {
     request_body = NewRetrievalMode,
     responses((status = 200, description = "The new mode", body = RetrievalModeSet), BadInput, MediaType)
 )]
-pub async fn retrieval(request: RestRequest) -> Response {
-    set(request, |request| {
-        Ok(SettingChange::RetrievalMode(mode_text(request, "retrievalMode")?.parse()?))
-    })
-    .await
+pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
+    let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
+    let mode = value(request, "mode", "retrievalMode", in_body, |text| Some(text.to_owned()))?;
+    set(call, SettingChange::RetrievalMode(mode.parse()?)).await
 }
 
 /// Sets whether nodes migrate to the group of their cell.
@@ -114,18 +99,15 @@ pub async fn retrieval(request: RestRequest) -> Response {
     request_body = Migration,
     responses((status = 200, description = "The new setting", body = Migration), BadInput, MediaType)
 )]
-pub async fn migration(request: RestRequest) -> Response {
-    let read = |request: &RestRequest| {
-        let on = value(
-            request,
-            "migration",
-            "enabled",
-            |members, name| members.flag(name),
-            |text| text.parse().ok(),
-        )?;
-        Ok(SettingChange::Migration(on))
-    };
-    set(request, read).await
+pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
+    let on = value(
+        request,
+        "migration",
+        "enabled",
+        |members, name| members.flag(name),
+        |text| text.parse().ok(),
+    )?;
+    set(call, SettingChange::Migration(on)).await
 }
 
 /// Sets the replication factor of the whole group.
@@ -139,50 +121,26 @@ pub async fn migration(request: RestRequest) -> Response {
     request_body = ReplicationFactor,
     responses((status = 200, description = "The new setting", body = ReplicationFactor), BadInput, MediaType)
 )]
-pub async fn replication_factor(request: RestRequest) -> Response {
-    let read = |request: &RestRequest| {
-        let factor = value(
-            request,
-            "replicationFactor",
-            "rf",
-            |members, name| members.number(name),
-            decimal,
-        )?;
-        Ok(SettingChange::ReplicationFactor(factor))
-    };
-    set(request, read).await
+pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
+    let factor =
+        value(request, "replicationFactor", "rf", |members, name| members.number(name), decimal)?;
+    set(call, SettingChange::ReplicationFactor(factor)).await
 }
 
-async fn set(
-    request: RestRequest,
-    read: impl FnOnce(&RestRequest) -> Result<SettingChange, ApiError> + Send,
-) -> Response {
-    request
-        .respond(async |call, request| {
-            let change = read(request)?;
-            let settings = call.set(change).await?;
-            Ok(match change {
-                SettingChange::StorageMode(_) => {
-                    response::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
-                }
-                SettingChange::RetrievalMode(_) => response::ok(&RetrievalModeSet {
-                    retrieval_mode: settings.retrieval_mode.as_str(),
-                }),
-                SettingChange::Migration(_) => {
-                    response::ok(&Migration { migration: settings.migration })
-                }
-                SettingChange::ReplicationFactor(_) => response::ok(&ReplicationFactor {
-                    replication_factor: settings.replication_factor,
-                }),
-            })
-        })
-        .await
-}
-
-fn mode_text(request: &RestRequest, parameter: &'static str) -> Result<String, ApiError> {
-    let in_body =
-        |members: &Members<'_>, name| members.text(name).map(|text| text.map(str::to_owned));
-    value(request, "mode", parameter, in_body, |text| Some(text.to_owned()))
+async fn set(call: &mut Call, change: SettingChange) -> RestResult {
+    let settings = call.set(change).await?;
+    Ok(match change {
+        SettingChange::StorageMode(_) => {
+            response::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
+        }
+        SettingChange::RetrievalMode(_) => {
+            response::ok(&RetrievalModeSet { retrieval_mode: settings.retrieval_mode.as_str() })
+        }
+        SettingChange::Migration(_) => response::ok(&Migration { migration: settings.migration }),
+        SettingChange::ReplicationFactor(_) => {
+            response::ok(&ReplicationFactor { replication_factor: settings.replication_factor })
+        }
+    })
 }
 
 /// Reads the setting's value from either a body member or a query parameter, but not both.

@@ -5,19 +5,17 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
-use super::{openapi_parts::Unready, request::RestRequest, response, route::RestRoute};
+use super::{
+    openapi_parts::Unready,
+    request::{RestRequest, RestResult},
+    response,
+};
 use crate::{
+    backend::Call,
     error::{ApiError, ErrorCode},
     status::NodeStatus,
 };
 use nomad_core::model::node_id::NodeId;
-
-pub static STORAGE_HEALTH: RestRoute =
-    RestRoute::get(&["GET /nomad/storage/get/health"]).with_any_query();
-pub static STATUS: RestRoute = RestRoute::get(&["GET /nomad/v1/status"]);
-pub static HEALTHZ: RestRoute = RestRoute::get(&["GET /healthz"]).with_any_query();
-pub static READYZ: RestRoute = RestRoute::get(&["GET /readyz"]).with_any_query();
-pub static METRICS: RestRoute = RestRoute::get(&["GET /metrics"]).with_any_query();
 
 /// The response to a liveness probe.
 #[derive(Debug, Serialize, ToSchema)]
@@ -41,8 +39,8 @@ pub struct Ready {
     get, path = "/nomad/storage/get/health", operation_id = "storageHealth", tag = "storage",
     responses((status = 200, description = "The node is alive", body = Health))
 )]
-pub async fn storage_health(request: RestRequest) -> Response {
-    request.respond(async |_, request| Ok(health(request))).await
+pub async fn storage_health(_: &mut Call, request: &RestRequest) -> RestResult {
+    Ok(health(request))
 }
 
 /// Liveness probe: succeeds while the process is running.
@@ -50,8 +48,8 @@ pub async fn storage_health(request: RestRequest) -> Response {
     get, path = "/healthz", operation_id = "healthz", tag = "node",
     responses((status = 200, description = "The node is alive", body = Health))
 )]
-pub async fn healthz(request: RestRequest) -> Response {
-    request.respond_untraced(Ok(health(&request)))
+pub async fn healthz(request: &RestRequest) -> RestResult {
+    Ok(health(request))
 }
 
 fn health(request: &RestRequest) -> Response {
@@ -73,12 +71,11 @@ pub fn alive(node: NodeId) -> Response {
     get, path = "/readyz", operation_id = "readyz", tag = "node",
     responses((status = 200, description = "The node is ready", body = Ready), Unready)
 )]
-pub async fn readyz(request: RestRequest) -> Response {
-    let result = match request.backend().unready_reason() {
+pub async fn readyz(request: &RestRequest) -> RestResult {
+    match request.backend().unready_reason() {
         None => Ok(response::ok(&Ready { ready: true })),
         Some(reason) => Err(ApiError::new(ErrorCode::Unavailable, reason)),
-    };
-    request.respond_untraced(result)
+    }
 }
 
 /// Returns the status of this node.
@@ -86,8 +83,8 @@ pub async fn readyz(request: RestRequest) -> Response {
     get, path = "/nomad/v1/status", operation_id = "status", tag = "node",
     responses((status = 200, description = "The node", body = NodeStatus))
 )]
-pub async fn status(request: RestRequest) -> Response {
-    request.respond(async |_, request| Ok(response::ok(&request.backend().status()))).await
+pub async fn status(_: &mut Call, request: &RestRequest) -> RestResult {
+    Ok(response::ok(&request.backend().status()))
 }
 
 /// Returns the node's metrics for Prometheus.
@@ -96,9 +93,9 @@ pub async fn status(request: RestRequest) -> Response {
     responses((status = 200, description = "The metrics", body = String,
                content_type = "application/openmetrics-text"))
 )]
-pub async fn metrics(request: RestRequest) -> Response {
+pub async fn metrics(request: &RestRequest) -> RestResult {
     let mut response = Response::new(request.backend().metrics.encode().into());
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    request.respond_untraced(Ok(response))
+    Ok(response)
 }

@@ -14,23 +14,11 @@ use super::{
     json::shorten,
     request::{RestRequest, RestResult},
     response,
-    route::RestRoute,
 };
 use crate::error::{ApiError, ErrorCode};
 
-pub static SWAGGER: RestRoute = RestRoute::get(&["GET /swagger/{file}"]).with_any_query();
-pub static SWAGGER_UI: RestRoute =
-    RestRoute::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
-pub static SWAGGER_BARE: RestRoute = RestRoute::get(&["GET /swagger"]).with_any_query();
-pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"]).with_any_query();
-
 /// Serves a file of the Swagger UI.
-pub async fn swagger(request: RestRequest) -> Response {
-    let result = file(&request);
-    request.respond_untraced(result)
-}
-
-fn file(request: &RestRequest) -> RestResult {
+pub async fn swagger(request: &RestRequest) -> RestResult {
     static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
         Arc::new(Config::from("/nomad/openapi.json").validator_url("none").deep_linking(true))
     });
@@ -67,9 +55,9 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
 }
 
 /// Redirects to the Swagger UI.
-pub async fn to_swagger(request: RestRequest) -> Response {
+pub async fn to_swagger(_: &RestRequest) -> RestResult {
     let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
     let page = HeaderValue::from_static("/swagger/index.html");
     response.headers_mut().insert(header::LOCATION, page);
-    request.respond_untraced(Ok(response))
+    Ok(response)
 }

@@ -5,19 +5,19 @@ use std::{borrow::Borrow, convert::Infallible, iter, pin::pin, sync::Arc, time::
 
 use http::{StatusCode, header};
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
-use warp::{Reply as _, reply::Response};
+use utoipa::ToSchema;
+use warp::Reply as _;
 
 use super::{
+    fields::{members, parameters},
     json::{Members, shorten},
     openapi_parts::{BadInput, Forbidden, MediaType, Missing, PreconditionFailed},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     access::lease::Lease,
-    backend::NodePhase,
+    backend::{Call, NodePhase},
     error::{ApiError, ErrorCode},
 };
 use nomad_core::model::trace::{SpanId, TraceId};
@@ -25,14 +25,6 @@ use nomad_runtime::{
     TraceRecorder,
     trace_recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord},
 };
-
-pub static TRACE: RestRoute = RestRoute::new(
-    "GET, HEAD, POST, DELETE",
-    &["GET /nomad/debug/trace", "POST /nomad/debug/trace", "DELETE /nomad/debug/trace"],
-    BodyKind::Small,
-)
-.with_query(&["object", "request", "actor", "own", "after", "limit", "wait"]);
-pub static CAPTURE: RestRoute = RestRoute::get(&["GET /nomad/debug/trace/capture"]);
 
 /// Default steps per response.
 const STEPS_DEFAULT: usize = 200;
@@ -106,51 +98,50 @@ pub struct Capture {
     steps: Vec<Step>,
 }
 
-/// The limit and filter of a capture.
-#[derive(Debug, ToSchema)]
-#[schema(example = json!({ "limit": 100 }))]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewCapture {
-    /// Number of steps after which the capture ends.
-    #[schema(minimum = 1, maximum = 10_000, example = 100)]
-    limit: u32,
-    /// Only steps about this object.
-    #[schema(nullable)]
-    object: Option<String>,
-    /// Only steps of this request.
-    #[schema(nullable, pattern = "^[0-9a-f]{32}$")]
-    request: Option<String>,
-    /// Only steps from or to this actor.
-    #[schema(nullable)]
-    actor: Option<String>,
-    /// Include the node's background activity; default true.
-    #[schema(nullable)]
-    own: Option<bool>,
+members! {
+    /// The limit and filter of a capture.
+    #[schema(example = json!({ "limit": 100 }))]
+    pub struct NewCapture {
+        /// Number of steps after which the capture ends.
+        #[schema(value_type = u32, minimum = 1, maximum = 10_000, example = 100)]
+        "limit" => limit: Option<i64> = number,
+        /// Only steps about this object.
+        #[schema(nullable)]
+        "object" => object: Option<String> = string,
+        /// Only steps of this request.
+        #[schema(nullable, pattern = "^[0-9a-f]{32}$")]
+        "request" => request: Option<String> = string,
+        /// Only steps from or to this actor.
+        #[schema(nullable)]
+        "actor" => actor: Option<String> = string,
+        /// Include the node's background activity; default true.
+        #[schema(nullable)]
+        "own" => own: Option<bool> = flag,
+    }
 }
 
-/// Filter for recorded steps.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct TraceParams {
-    /// Only requests that touched this object, with all their steps.
-    object: Option<String>,
-    /// Only this request.
-    #[param(pattern = "^[0-9a-f]{32}$")]
-    request: Option<String>,
-    /// Only steps from or to this actor.
-    actor: Option<String>,
-    /// Include the node's background activity, such as ticks; default true.
-    own: Option<bool>,
-    /// Only steps with a greater `seq`.
-    #[param(minimum = 0, maximum = 9_223_372_036_854_775_807_u64)]
-    after: Option<u64>,
-    /// Maximum steps to return, keeping the newest; default 200.
-    #[param(minimum = 1, maximum = 10_000)]
-    limit: Option<u32>,
-    /// Long poll: seconds to wait for a step if there is none yet.
-    #[param(minimum = 0, maximum = 30)]
-    wait: Option<u32>,
+parameters! {
+    /// Filter for recorded steps.
+    pub struct TraceQuery in Query {
+        /// Only requests that touched this object, with all their steps.
+        "object" => object: Option<String> = query,
+        /// Only this request.
+        #[param(pattern = "^[0-9a-f]{32}$")]
+        "request" => request: Option<String> = query,
+        /// Only steps from or to this actor.
+        "actor" => actor: Option<String> = query,
+        /// Include the node's background activity, such as ticks; default true.
+        "own" => own: Option<bool> = query_flag,
+        /// Only steps with a greater `seq`.
+        #[param(minimum = 0, maximum = 9_223_372_036_854_775_807_u64)]
+        "after" => after: Option<u64> = query_number(0..=i64::MAX.unsigned_abs()),
+        /// Maximum steps to return, keeping the newest; default 200.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 10_000)]
+        "limit" => limit: Option<usize> = query_limit(STEPS_MAX),
+        /// Long poll: seconds to wait for a step if there is none yet.
+        #[param(value_type = Option<u32>, minimum = 0, maximum = 30)]
+        "wait" => wait: Option<u64> = query_number(0..=WAIT_SECS_MAX),
+    }
 }
 
 impl Step {
@@ -174,84 +165,19 @@ impl Step {
     }
 }
 
-/// Dispatches by method.
-pub async fn trace(request: RestRequest) -> Response {
-    match request.method().as_str() {
-        "POST" => start(request).await,
-        "DELETE" => stop(request).await,
-        _ => find(request).await,
-    }
-}
-
 /// Returns recorded trace steps, optionally waiting for the next one.
 #[utoipa::path(
     get, path = "/nomad/debug/trace", operation_id = "trace", tag = "debug",
-    params(TraceParams),
+    params(TraceQuery),
     responses((status = 200, description = "The steps", body = Steps), BadInput)
 )]
-pub async fn find(request: RestRequest) -> Response {
-    // Not recorded: that would wake every follower, including this one.
-    let result = steps(&request).await;
-    request.respond_untraced(result)
-}
-
-/// Starts capturing the next steps with the content of their messages, replacing any completed
-/// capture.
-///
-/// Only one capture runs at a time. Requires `debug.allowCapture`.
-#[utoipa::path(
-    post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
-    request_body = NewCapture,
-    responses((status = 202, description = "The capture has started", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
-)]
-pub async fn start(request: RestRequest) -> Response {
-    request.respond(async |_, request| begin_capture(request)).await
-}
-
-/// Stops the capture and discards its steps.
-#[utoipa::path(
-    delete, path = "/nomad/debug/trace", operation_id = "stopCapture", tag = "debug",
-    responses((status = 204, description = "The capture was discarded"))
-)]
-pub async fn stop(request: RestRequest) -> Response {
-    request
-        .respond(async |_, request| {
-            request.backend().service.system.recorder.stop_capture();
-            Ok(response::empty(StatusCode::NO_CONTENT))
-        })
-        .await
-}
-
-/// Returns the captured steps.
-#[utoipa::path(
-    get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
-    responses((status = 200, description = "The capture", body = Capture), Missing)
-)]
-pub async fn capture(request: RestRequest) -> Response {
+pub async fn find(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;
-    let result = recorder.captured().map_or_else(
-        || {
-            let detail = "there is no capture; start one with POST /nomad/debug/trace";
-            Err(ApiError::new(ErrorCode::NotFound, detail))
-        },
-        |(CaptureState { limit, captured }, records)| {
-            let head = format!(r#"{{"limit":{limit},"kept":{captured},"steps":["#);
-            send(&request, head, records, "]}".to_owned())
-        },
-    );
-    request.respond_untraced(result)
-}
-
-async fn steps(request: &RestRequest) -> RestResult {
-    let recorder = &request.backend().service.system.recorder;
-    let trace = request.query("request")?.map(|text| trace_id(&text)).transpose()?;
-    let after = request.query_number("after", 0..=i64::MAX.unsigned_abs())?;
-    let (object, actor) = (request.query("object")?, request.query("actor")?);
-    let clients_only = !request.query_flag("own")?.unwrap_or(true);
-    let filter = TraceFilter { object, trace, actor, after, from_client: clients_only };
-    let limit = request.query_number("limit", 1..=STEPS_MAX as u64)?;
-    let limit = limit.map_or(STEPS_DEFAULT, |limit| limit as usize);
-    let wait = request.query_number("wait", 0..=WAIT_SECS_MAX)?.unwrap_or_default();
+    let TraceQuery { object, request: id, actor, own, after, limit, wait } =
+        TraceQuery::read(request)?;
+    let trace = id.as_deref().map(trace_id).transpose()?;
+    let filter = TraceFilter { object, trace, actor, after, from_client: own == Some(false) };
+    let (limit, wait) = (limit.unwrap_or(STEPS_DEFAULT), wait.unwrap_or_default());
     let _permit = if wait > 0 { Some(request.acquire_long_poll()?) } else { None };
     let lease = request.caller().filter(|_| wait > 0).map(|caller| caller.open_lease(|| {}, || 0));
     let lease = lease.transpose()?.flatten();
@@ -286,6 +212,71 @@ async fn steps(request: &RestRequest) -> RestResult {
     send(request, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
 }
 
+/// Starts capturing the next steps with the content of their messages, replacing any completed
+/// capture.
+///
+/// Only one capture runs at a time. Requires `debug.allowCapture`.
+#[utoipa::path(
+    post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
+    request_body = NewCapture,
+    responses((status = 202, description = "The capture has started", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
+)]
+pub async fn start(_: &mut Call, request: &RestRequest) -> RestResult {
+    if !request.backend().config.debug.allow_capture {
+        let detail = "capturing messages is disabled; start the node with debug.allowCapture: true";
+        return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
+    }
+    let body = request.body()?;
+    let NewCapture { limit: given, object, request: id, actor, own } =
+        NewCapture::read(&Members::read(&body)?)?;
+    let limit = given.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.filter(|limit| (1..=CAPTURE_MAX).contains(limit)).ok_or_else(|| {
+        let given = given.map_or_else(|| "missing".to_owned(), |limit| limit.to_string());
+        let detail = format!("limit is {given}, but must be an integer from 1 to {CAPTURE_MAX}");
+        ApiError::invalid("limit", detail)
+    })?;
+    let trace = id.as_deref().map(trace_id).transpose()?;
+    let filter = TraceFilter { object, trace, actor, after: None, from_client: own == Some(false) };
+    let begun = request.backend().service.system.recorder.start_capture(filter, limit);
+    begun.map_err(|CaptureState { limit, captured }| {
+        let detail = format!(
+            "a capture is under way, with {captured} of {limit} steps; end it with DELETE /nomad/debug/trace, or wait"
+        );
+        ApiError::new(ErrorCode::FailedPrecondition, detail)
+    })?;
+    let capture = Capture { limit, kept: 0, steps: Vec::new() };
+    Ok(response::json(StatusCode::ACCEPTED, &capture))
+}
+
+/// Stops the capture and discards its steps.
+#[utoipa::path(
+    delete, path = "/nomad/debug/trace", operation_id = "stopCapture", tag = "debug",
+    responses((status = 204, description = "The capture was discarded"))
+)]
+pub async fn stop(_: &mut Call, request: &RestRequest) -> RestResult {
+    request.backend().service.system.recorder.stop_capture();
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Returns the captured steps.
+#[utoipa::path(
+    get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
+    responses((status = 200, description = "The capture", body = Capture), Missing)
+)]
+pub async fn capture(request: &RestRequest) -> RestResult {
+    let recorder = &request.backend().service.system.recorder;
+    recorder.captured().map_or_else(
+        || {
+            let detail = "there is no capture; start one with POST /nomad/debug/trace";
+            Err(ApiError::new(ErrorCode::NotFound, detail))
+        },
+        |(CaptureState { limit, captured }, records)| {
+            let head = format!(r#"{{"limit":{limit},"kept":{captured},"steps":["#);
+            send(request, head, records, "]}".to_owned())
+        },
+    )
+}
+
 /// Streams the records between `head` and `tail`. They are serialized lazily, so a response needs
 /// little more memory than the records.
 fn send<R>(request: &RestRequest, head: String, records: Vec<R>, tail: String) -> RestResult
@@ -312,36 +303,6 @@ where
     let mut response = warp::reply::stream(parts).into_response();
     response.headers_mut().insert(header::CONTENT_TYPE, response::JSON);
     Ok(response)
-}
-
-fn begin_capture(request: &RestRequest) -> RestResult {
-    if !request.backend().config.debug.allow_capture {
-        let detail = "capturing messages is disabled; start the node with debug.allowCapture: true";
-        return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
-    }
-    let body = request.body()?;
-    let members = Members::read(&body)?;
-    let given = members.number("limit")?;
-    let limit = given.and_then(|limit| usize::try_from(limit).ok());
-    let limit = limit.filter(|limit| (1..=CAPTURE_MAX).contains(limit)).ok_or_else(|| {
-        let given = given.map_or_else(|| "missing".to_owned(), |limit| limit.to_string());
-        let detail = format!("limit is {given}, but must be an integer from 1 to {CAPTURE_MAX}");
-        ApiError::invalid("limit", detail)
-    })?;
-    let text = |name| members.text(name).map(|text| text.map(str::to_owned));
-    let trace = text("request")?.map(|text| trace_id(&text)).transpose()?;
-    let (object, actor) = (text("object")?, text("actor")?);
-    let clients_only = !members.flag("own")?.unwrap_or(true);
-    let filter = TraceFilter { object, trace, actor, after: None, from_client: clients_only };
-    let begun = request.backend().service.system.recorder.start_capture(filter, limit);
-    begun.map_err(|CaptureState { limit, captured }| {
-        let detail = format!(
-            "a capture is under way, with {captured} of {limit} steps; end it with DELETE /nomad/debug/trace, or wait"
-        );
-        ApiError::new(ErrorCode::FailedPrecondition, detail)
-    })?;
-    let capture = Capture { limit, kept: 0, steps: Vec::new() };
-    Ok(response::json(StatusCode::ACCEPTED, &capture))
 }
 
 fn trace_id(text: &str) -> Result<TraceId, ApiError> {

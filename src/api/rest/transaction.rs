@@ -7,20 +7,19 @@ use utoipa::{
     PartialSchema, ToSchema,
     openapi::{AllOfBuilder, Ref, RefOr, schema::Schema},
 };
-use warp::reply::Response;
 
 use super::{
     batch::{self, NewPut, OldObject, PUT_MEMBERS, ShownResult},
     batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
     coordinates::POINT_MEMBERS,
+    fields::members,
     json::Members,
     openapi_parts::{
-        BadInput, EditHeaders, EditRefused, MediaType, Missing, PreconditionFailed,
-        RequestIdReused, TooLarge,
+        BadInput, EditRefused, KeyHeaders, MediaType, Missing, PreconditionFailed, RequestIdReused,
+        TooLarge,
     },
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -36,39 +35,48 @@ use nomad_core::{
     transaction::{OPERATIONS_MAX, Operation},
 };
 
-pub static TRANSACTION: RestRoute =
-    RestRoute::post(&["POST /nomad/v1/transaction"], BodyKind::Object);
-
-/// The conditions that every operation takes besides `version`.
-const EXISTENCE: [&str; 2] = ["mustExist", "mustNotExist"];
-
 /// Maximum characters of a parser's message, which may quote the body.
 const REASON_CHARS_MAX: usize = 200;
 
-#[derive(Deserialize)]
+/// Up to 64 operations.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Document<'a> {
+#[schema(example = json!({ "operations": [
+    { "increment": { "id": "gold:ada", "by": -30, "min": 0 } },
+    { "put": { "id": "sword:7", "value": "YWRh", "mustNotExist": true } }
+] }))]
+struct NewTransaction<'a> {
+    /// The operations to execute.
     #[serde(borrow, deserialize_with = "batch::operations::<_, _, OPERATIONS_MAX>")]
+    #[schema(value_type = Vec<TransactionOperation>, min_items = 1, max_items = 64)]
     operations: Vec<&'a RawValue>,
 }
 
-/// An operation whose members are not yet validated.
-#[derive(Deserialize)]
+/// One operation of a transaction.
+#[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum RawOperation<'a> {
+enum TransactionOperation<'a> {
+    /// Reads an object.
     #[serde(borrow)]
+    #[schema(value_type = TransactionRead)]
     Get(Members<'a>),
-    #[serde(borrow)]
+    /// Only checks a condition.
+    #[schema(value_type = TransactionRead)]
     Check(Members<'a>),
-    #[serde(borrow)]
+    /// Creates or replaces an object.
+    #[schema(value_type = TransactionPut)]
     Put(Members<'a>),
-    #[serde(borrow)]
+    /// Deletes an object. Without a condition, it may be absent.
+    #[schema(value_type = TransactionDelete)]
     Delete(Members<'a>),
-    #[serde(borrow)]
+    /// Adds to an integer.
+    #[schema(value_type = TransactionIncrement)]
     Increment(Members<'a>),
-    #[serde(borrow)]
+    /// Applies a JSON merge patch.
+    #[schema(value_type = TransactionPatch)]
     Patch(&'a RawValue),
-    #[serde(borrow)]
+    /// Sets or removes an object's expiry.
+    #[schema(value_type = TransactionTouch)]
     Touch(Members<'a>),
 }
 
@@ -79,38 +87,40 @@ fn read_operation(text: &RawValue) -> Result<TransactionItem, ApiError> {
         malformed(&error, advice)
     })?;
     let (item, members) = match operation {
-        RawOperation::Get(members) => (read_condition(&members, Operation::Get)?, members),
-        RawOperation::Check(members) => (read_condition(&members, Operation::Check)?, members),
-        RawOperation::Put(members) => {
-            members.refuse_unknown(&[&PUT_MEMBERS[..], &EXISTENCE].concat())?;
+        TransactionOperation::Get(members) => (read_condition(&members, Operation::Get)?, members),
+        TransactionOperation::Check(members) => {
+            (read_condition(&members, Operation::Check)?, members)
+        }
+        TransactionOperation::Put(members) => {
+            members.refuse_unknown(&[&PUT_MEMBERS[..], Existence::NAMES].concat())?;
             if let Some(point) = members.object("position")? {
                 point.refuse_unknown(&POINT_MEMBERS)?;
             }
             (from_batch(batch::read_put(&members)?)?, members)
         }
-        RawOperation::Delete(members) => {
+        TransactionOperation::Delete(members) => {
             let (id, version) = read_target(&members)?;
             (from_batch(crate::batch::delete(id, version))?, members)
         }
-        RawOperation::Increment(members) => {
+        TransactionOperation::Increment(members) => {
             (from_batch(batch_edits::increment(&members, &["mustNotExist"])?)?, members)
         }
-        RawOperation::Patch(text) => {
-            let item = from_batch(batch_edits::patch(text, &EXISTENCE)?)?;
+        TransactionOperation::Patch(text) => {
+            let item = from_batch(batch_edits::patch(text, Existence::NAMES)?)?;
             (item, Members::read(text.get().as_bytes())?)
         }
-        RawOperation::Touch(members) => {
-            (from_batch(batch_edits::touch(&members, &EXISTENCE)?)?, members)
+        TransactionOperation::Touch(members) => {
+            (from_batch(batch_edits::touch(&members, Existence::NAMES)?)?, members)
         }
     };
-    let flag = |name| members.flag(name).map(Option::unwrap_or_default);
-    transaction::with_existence(item, flag("mustExist")?, flag("mustNotExist")?)
+    let Existence { must_exist, must_not_exist } = Existence::read(&members)?;
+    transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
 }
 
 /// Parses an operation that has only an id and a condition.
 fn read_target(members: &Members<'_>) -> Result<(ObjectId, Option<Version>), ApiError> {
-    members.refuse_unknown(&[["id", "version"], EXISTENCE].concat())?;
-    Ok((batch::read_id(members)?, batch::read_version(members)?))
+    members.refuse_unknown(&[ReadObject::NAMES, Existence::NAMES].concat())?;
+    ReadObject::read(members).map(|ReadObject { id, version }| (id, version))
 }
 
 fn read_condition(
@@ -144,62 +154,26 @@ pub struct CommittedTransaction<'a> {
     replayed: bool,
 }
 
-// Schemas for the OpenAPI document only; `read_operation` does the parsing.
-/// Up to 64 operations.
-#[derive(ToSchema)]
-#[schema(example = json!({ "operations": [
-    { "increment": { "id": "gold:ada", "by": -30, "min": 0 } },
-    { "put": { "id": "sword:7", "value": "YWRh", "mustNotExist": true } }
-] }))]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewTransaction {
-    /// The operations to execute.
-    #[schema(min_items = 1, max_items = 64)]
-    operations: Vec<TransactionOperation>,
+members! {
+    /// A condition on an object's existence.
+    pub struct Existence {
+        /// Commit only if the object exists; default false.
+        "mustExist" => must_exist: Option<bool> = flag,
+        /// Commit only if the object does not exist; default false.
+        "mustNotExist" => must_not_exist: Option<bool> = flag,
+    }
 }
 
-/// One operation of a transaction.
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub enum TransactionOperation {
-    /// Reads an object.
-    Get(TransactionRead),
-    /// Only checks a condition.
-    Check(TransactionRead),
-    /// Creates or replaces an object.
-    Put(TransactionPut),
-    /// Deletes an object. Without a condition, it may be absent.
-    Delete(TransactionDelete),
-    /// Adds to an integer.
-    Increment(TransactionIncrement),
-    /// Applies a JSON merge patch.
-    Patch(TransactionPatch),
-    /// Sets or removes an object's expiry.
-    Touch(TransactionTouch),
-}
-
-/// A condition on an object's existence.
-#[derive(ToSchema)]
-#[schema(rename_all = "camelCase")]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct Existence {
-    /// Commit only if the object exists; default false.
-    must_exist: Option<bool>,
-    /// Commit only if the object does not exist; default false.
-    must_not_exist: Option<bool>,
-}
-
-/// An object to read or to check.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct ReadObject {
-    /// The object's id.
-    #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-    id: String,
-    /// Commit only if the object has this version.
-    #[schema(nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
-    version: Option<String>,
+members! {
+    /// An object to read or to check.
+    pub struct ReadObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// Commit only if the object has this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+    }
 }
 
 /// Defines each schema as another one with the members of [`Existence`].
@@ -239,19 +213,15 @@ with_existence! {
 /// names it in `operation`, and nothing was changed. A transaction is always safe.
 #[utoipa::path(
     post, path = "/nomad/v1/transaction", operation_id = "transaction", tag = "objects",
-    params(EditHeaders), request_body = NewTransaction,
+    params(KeyHeaders), request_body = NewTransaction,
     responses(
         (status = 200, description = "The transaction was committed", body = CommittedTransaction),
         BadInput, Missing, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn transaction(request: RestRequest) -> Response {
-    request.respond(execute).await
-}
-
-async fn execute(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
-    let document: Document<'_> = serde_json::from_slice(&body).map_err(|error| {
+    let document: NewTransaction<'_> = serde_json::from_slice(&body).map_err(|error| {
         let advice = format!(
             "Send {{\"operations\":[..]}} with 1 to {OPERATIONS_MAX} of them, and nothing else: \
              a transaction is always safe"

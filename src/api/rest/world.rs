@@ -2,15 +2,14 @@
 
 use serde::Serialize;
 use utoipa::ToSchema;
-use warp::reply::Response;
 
 use super::{
     coordinates,
+    fields::parameters,
     json::Members,
     openapi_parts::{BadInput, MediaType, Unready},
     request::{RestRequest, RestResult},
     response,
-    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -20,14 +19,14 @@ use crate::{
 };
 use nomad_core::{group::control::ControlRequest, home::GroupName, spatial::Density};
 
-pub static WORLD: RestRoute = RestRoute::get(&["GET /nomad/v1/world"]);
-pub static DENSITY: RestRoute =
-    RestRoute::get(&["GET /nomad/v1/world/density"]).with_query(&["cells"]);
-pub static POSITION: RestRoute = RestRoute::new(
-    "GET, HEAD, PUT",
-    &["GET /nomad/v1/position", "PUT /nomad/v1/position"],
-    BodyKind::Small,
-);
+parameters! {
+    /// The grid of a density.
+    pub struct DensityQuery in Query {
+        /// Grid squares along each side of the world: 1, 2, 4, 8, 16, 32 or 64; default 64.
+        #[param(value_type = Option<u16>, minimum = 1, maximum = 64)]
+        "cells" => cells: Option<u64> = query_number(1..=64),
+    }
+}
 
 /// Object counts on a grid. They are exact at rest, and approximate while objects move or if there
 /// are very many.
@@ -61,45 +60,31 @@ pub struct GroupDensity {
     get, path = "/nomad/v1/world", operation_id = "world", tag = "node",
     responses((status = 200, description = "The world", body = WorldStatus))
 )]
-pub async fn world(request: RestRequest) -> Response {
-    request.respond(async |call, _| Ok(response::ok(&world_status(call).await))).await
+pub async fn world(call: &mut Call, _: &RestRequest) -> RestResult {
+    Ok(response::ok(&world_status(call).await))
 }
 
 /// Counts objects by position on a grid, for maps.
 #[utoipa::path(
     get, path = "/nomad/v1/world/density", operation_id = "worldDensity", tag = "node",
-    params(
-        ("cells" = Option<u16>, Query, description = "Grid squares along each side of the world: 1, 2, 4, 8, 16, 32 or 64; default 64", minimum = 1, maximum = 64)
-    ),
+    params(DensityQuery),
     responses((status = 200, description = "Object counts per square", body = DensityStatus), BadInput, Unready)
 )]
-pub async fn density(request: RestRequest) -> Response {
-    request
-        .respond(async |call, request| {
-            let side = request.query_number("cells", 1..=64)?.unwrap_or(64);
-            if !side.is_power_of_two() {
-                let detail = format!("cells is {side}, but must be 1, 2, 4, 8, 16, 32 or 64");
-                return Err(ApiError::invalid("cells", detail));
-            }
-            let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
-            let counted = call.densities().await?;
-            let group = |(group, density): (&GroupName, &Density)| GroupDensity {
-                group: group.as_ref().to_owned(),
-                objects: density.total(),
-                squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
-            };
-            let groups = counted.iter().map(group).collect();
-            Ok(response::ok(&DensityStatus { cells: side, page_size, groups }))
-        })
-        .await
-}
-
-/// Dispatches by method.
-pub async fn position(request: RestRequest) -> Response {
-    match request.method().as_str() {
-        "PUT" => set_position(request).await,
-        _ => get_position(request).await,
+pub async fn density(call: &mut Call, request: &RestRequest) -> RestResult {
+    let side = DensityQuery::read(request)?.cells.unwrap_or(64);
+    if !side.is_power_of_two() {
+        let detail = format!("cells is {side}, but must be 1, 2, 4, 8, 16, 32 or 64");
+        return Err(ApiError::invalid("cells", detail));
     }
+    let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
+    let counted = call.densities().await?;
+    let group = |(group, density): (&GroupName, &Density)| GroupDensity {
+        group: group.as_ref().to_owned(),
+        objects: density.total(),
+        squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
+    };
+    let groups = counted.iter().map(group).collect();
+    Ok(response::ok(&DensityStatus { cells: side, page_size, groups }))
 }
 
 /// Returns this node's position.
@@ -107,13 +92,9 @@ pub async fn position(request: RestRequest) -> Response {
     get, path = "/nomad/v1/position", operation_id = "nodePosition", tag = "node",
     responses((status = 200, description = "The node's position", body = PositionStatus))
 )]
-pub async fn get_position(request: RestRequest) -> Response {
-    request
-        .respond(async |call, _| {
-            let here = call.backend().service.view.load().this.position;
-            Ok(response::ok(&PositionStatus::of(here)))
-        })
-        .await
+pub async fn get_position(call: &mut Call, _: &RestRequest) -> RestResult {
+    let here = call.backend().service.view.load().this.position;
+    Ok(response::ok(&PositionStatus::of(here)))
 }
 
 /// Sets this node's position. A restart resets it to the configured one.
@@ -124,14 +105,10 @@ pub async fn get_position(request: RestRequest) -> Response {
     request_body = PositionStatus,
     responses((status = 200, description = "The new position", body = PositionStatus), BadInput, MediaType, Unready)
 )]
-pub async fn set_position(request: RestRequest) -> Response {
-    request.respond(async |call, request| update_position(call, request).await).await
-}
-
-async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
+pub async fn set_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let members = Members::read(&body)?;
-    let at = coordinates::read(|name| members.float(name))?;
+    let at = coordinates::read(&members)?;
     let view = call.backend().service.view.load_full();
     let position = view.world.position(at.x, at.y)?;
     let peer = view.this.node.to_string();

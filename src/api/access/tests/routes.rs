@@ -1,6 +1,6 @@
-//! Walks every row of the table with every kind of credential.
+//! Walks every row of the route tables with every kind of credential.
 
-use std::{convert::Infallible, task::Poll};
+use std::{collections::BTreeSet, convert::Infallible, task::Poll};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -10,7 +10,11 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::{Fixture, HOUR, Sender, is_for_nodes, token_at};
-use crate::access::table::{Need, TABLE};
+use crate::{
+    access::need::Need,
+    grpc::route::{PEER, STORAGE},
+    rest,
+};
 use nomad_config::SecurityMode;
 use nomad_proto::{
     groupstorage::{
@@ -32,7 +36,10 @@ enum Outcome {
 use Outcome::{Admitted, Denied, Unauthenticated};
 
 fn rows() -> impl Iterator<Item = (Need, &'static str)> {
-    TABLE.iter().flat_map(|(need, calls)| calls.iter().map(|call| (*need, *call)))
+    let rpcs = STORAGE.iter().chain(PEER).map(|route| (route.need, route.path));
+    // Both listeners serve health and reflection.
+    let mut seen = BTreeSet::new();
+    rest::calls().chain(rpcs).filter(move |(_, call)| seen.insert(*call))
 }
 
 fn is_open(need: Need) -> bool {

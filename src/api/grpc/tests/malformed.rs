@@ -85,7 +85,7 @@ async fn unary_calls_reject_malformed_bodies() {
         // A field whose length exceeds the message.
         b"\0\0\0\0\x02\x0a\x09",
     ];
-    for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
+    for (edge, routes) in [(&storage, STORAGE), (&peer, PEER)] {
         let is_decoded_first = |it: &&Route| !is_reflection(it) && !is_link(it) && !is_session(it);
         for route in routes.iter().filter(is_decoded_first) {
             for body in bodies {
@@ -168,7 +168,7 @@ proptest! {
             let (storage, peer) = edges(&node);
             let mut body = if framed { vec![0, 0, 0, 0, message.len() as u8] } else { vec![] };
             body.extend(&message);
-            for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
+            for (edge, routes) in [(&storage, STORAGE), (&peer, PEER)] {
                 let unary = |route: &&Route| !is_reflection(route) && !is_link(route) && !is_session(route) && !route.path.ends_with("Watch");
                 for route in routes.iter().filter(unary) {
                     let result = send(edge, route.path, &[], body.clone().into()).await.1;

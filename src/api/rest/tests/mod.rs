@@ -29,73 +29,9 @@ use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::Value;
 
-use super::{
-    RestEdge, actors, compat, edge, leave, listing, openapi, route::RestRoute, settings, status,
-    trace,
-};
+use super::{RestEdge, edge, route::Endpoint, routes::API};
 use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
-
-/// The routes that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RestRoute; 57] = [
-    &compat::GET,
-    &super::objects::OBJECT,
-    &compat::PUT,
-    &compat::UPDATE,
-    &compat::DELETE,
-    &compat::FAST_PUT,
-    &compat::SAFE_PUT,
-    &compat::FAST_GET,
-    &compat::PARALLEL_GET,
-    &compat::SAFE_GET,
-    &compat::OVERLAY_PUT,
-    &compat::OVERLAY_GET,
-    &listing::OBJECTS,
-    &super::batch::BATCH,
-    &super::transaction::TRANSACTION,
-    &super::edits::INCREMENT,
-    &super::edits::TOUCH,
-    &super::location::LOCATION,
-    &super::location::HOME,
-    &super::positions::POSITION,
-    &super::positions::POSITIONS,
-    &super::nearby::NEARBY,
-    &super::nearby::WITHIN,
-    &super::watch::WATCH,
-    &super::pipeline::PIPELINE,
-    &super::conflicts::CONFLICTS,
-    &super::conflicts::CONFLICT,
-    &super::conflicts::LOST,
-    &super::conflicts::LOST_ONE,
-    &super::adopt::ADOPT,
-    &super::adoption_report::ADOPTION,
-    &listing::PEER_LEDGER,
-    &listing::OBJECT_LEDGER,
-    &super::log_level::LOG_LEVEL,
-    &super::repair::REPAIR,
-    &super::world::WORLD,
-    &super::world::DENSITY,
-    &super::world::POSITION,
-    &settings::STORAGE,
-    &settings::RETRIEVAL,
-    &settings::MIGRATION,
-    &settings::REPLICATION_FACTOR,
-    &status::STORAGE_HEALTH,
-    &status::STATUS,
-    &super::groups::GROUPS,
-    &super::groups::GROUP,
-    &super::security::WHOAMI,
-    &super::security::REVOCATIONS,
-    &leave::LEAVE,
-    &status::HEALTHZ,
-    &status::READYZ,
-    &status::METRICS,
-    &actors::ACTORS,
-    &actors::KILL,
-    &trace::TRACE,
-    &trace::CAPTURE,
-    &openapi::OPENAPI,
-];
 
 /// A fully buffered response.
 struct TestResponse {
@@ -196,10 +132,10 @@ impl Client {
 #[tokio::test]
 async fn documented_calls_are_routed_and_other_methods_405() {
     let client = Client::start().await;
-    for route in DOCUMENTED {
-        let path = route.path().replace("{id}", "some%2Fid").replace("{name}", "some");
-        for call in route.calls {
-            let method = call.split_once(' ').unwrap().0;
+    for route in API {
+        let (_, path) = route.endpoints[0].call.split_once(' ').unwrap();
+        let path = path.replace("{id}", "some%2Fid").replace("{name}", "some");
+        for &Endpoint { method, call, .. } in route.endpoints {
             let response = client.send(&format!("{method} {path}"), &[], "").await;
             let detail = response.json()["detail"].to_string();
             let routed = response.status != 405 && !detail.contains("there is no path");
@@ -210,7 +146,7 @@ async fn documented_calls_are_routed_and_other_methods_405() {
         let (status, _, detail) = refused.problem();
         assert!(status == 405 && detail.contains("TRACE"), "{path}: {status} {detail}");
         assert_eq!(refused.header("allow"), route.allow);
-        let allows = |method: &str| route.call(&Method::from_bytes(method.as_bytes()).unwrap());
+        let allows = |method: &str| route.endpoint(&Method::from_bytes(method.as_bytes()).unwrap());
         for method in route.allow.split(", ") {
             assert!(allows(method).is_some(), "{method} {path}");
         }
@@ -253,10 +189,10 @@ async fn health_and_debug_paths_are_exempt_from_admission() {
 
 #[test]
 fn head_falls_back_to_get_route() {
-    let route = RestRoute::get(&["GET /a/{id}"]);
-    assert_eq!(route.call(&Method::HEAD), Some("GET /a/{id}"));
-    assert_eq!(route.call(&Method::from_bytes(b"GE").unwrap()), None);
-    assert_eq!(route.path(), "/a/{id}");
+    let route = API.iter().find(|route| route.match_path("/healthz").is_some()).unwrap();
+    let call = |method: &Method| route.endpoint(method).map(|endpoint| endpoint.call);
+    assert_eq!(call(&Method::HEAD), Some("GET /healthz"));
+    assert_eq!(call(&Method::from_bytes(b"GE").unwrap()), None);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use serde_json::json;
 
-use super::{super::listing, Client};
+use super::Client;
 use crate::test_backend::{NODE, NOW};
 use nomad_actors::local_store::LocalStoreMsg;
 use nomad_config::Config;
@@ -433,17 +433,17 @@ async fn listings_are_paginated() {
             "{query}"
         );
     }
-    let peers = client.get(&format!("{}?limit=4", listing::PEER_LEDGER.path())).await;
+    let peers = client.get("/nomad/storage/get/peer-ledger?limit=4").await;
     assert_eq!(peers.json()[NODE].as_array().unwrap().len(), 4);
     let next = peers.header("nomad-next-cursor");
-    let rest = client.get(&format!("{}?cursor={next}", listing::PEER_LEDGER.path())).await;
+    let rest = client.get(&format!("/nomad/storage/get/peer-ledger?cursor={next}")).await;
     assert_eq!(rest.header("nomad-next-cursor"), "");
     let both = [peers.json(), rest.json()].map(|page| page[NODE].as_array().unwrap().clone());
     let mut ids: Vec<_> = both.iter().flatten().map(|e| e["id"].as_str().unwrap()).collect();
     ids.sort_unstable();
     assert_eq!(ids, ["p/0", "p/1", "p/2", "p/3", "p/4", "q"]);
     assert!(both.iter().flatten().all(|entry| entry["ttl"] == 0));
-    let objects = client.get(listing::OBJECT_LEDGER.path()).await.json();
+    let objects = client.get("/nomad/storage/get/object-ledger").await.json();
     assert_eq!(objects["q"], json!([{ "id": NODE, "ttl": 0 }]));
     assert_eq!(objects.as_object().unwrap().len(), 6);
     client.node.stop().await;

@@ -6,89 +6,36 @@ mod query;
 pub(super) mod sse;
 mod websocket;
 
-use bytes::Buf;
-use futures::Stream;
-use http::{HeaderValue, Method, header};
-use warp::{Filter as _, reply::Response};
+use http::{HeaderMap, Method};
 
-use self::{
-    json_response::EventJson,
-    query::{OptionsQuery, SelectorQuery},
-};
+use self::json_response::EventJson;
+pub use self::query::{OptionsQuery, SelectorQuery};
 use super::{
-    Routes,
     area_json::AskedArea,
+    nearby::FilterQuery,
     openapi_parts::{BadInput, Forbidden, MediaType, Missing, TooLarge, Unready},
-    request::{RestContext, RestRequest},
-    route::{self, BodyKind, RestRoute},
+    request::{RestRequest, RestResult},
     websocket::is_requested as is_websocket_requested,
 };
-use crate::{access::bearer::Fallback, area, server::session::SessionContext};
+use crate::{access::bearer::Fallback, area, backend::Call};
 use nomad_proto::spatial::area::Shape;
 
-pub static WATCH: RestRoute = RestRoute::new(
-    "GET, HEAD, POST",
-    &["GET /nomad/v1/watch", "POST /nomad/v1/watch"],
-    BodyKind::Area,
-)
-.with_query(&[
-    "id", "bbox", "circle", "polygon", "around", "radius", "geofence", "prefix", "minZ", "maxZ",
-    "value", "snapshot", "token", "maxHz", "margin", "dwellMs", "kinds", "rings", "versions",
-]);
+pub const PATH: &str = "/nomad/v1/watch";
 
-/// Builds the route. Unlike the others, its handler needs the connection.
-pub fn route(shared: &RestContext) -> Routes {
-    let shared = shared.clone();
-    route::match_path(&WATCH)
-        .and(route::match_method(&WATCH))
-        .and(route::query())
-        .and(warp::ext::optional::<SessionContext>())
-        .and(warp::body::stream())
-        .then(move |path, head, query: String, context, parts| {
-            admit(RestRequest::new(shared.clone(), path, head, query), context, parts)
-        })
-        .boxed()
-}
-
-async fn admit<S, B>(
-    mut request: RestRequest,
-    context: Option<SessionContext>,
-    parts: S,
-) -> Response
-where
-    S: Stream<Item = Result<B, warp::Error>> + Unpin,
-    B: Buf,
-{
-    let is_post = *request.method() == Method::POST;
-    let is_websocket = is_websocket_requested(request.headers());
-    let fallback = match (is_post, is_websocket) {
-        (true, _) => Fallback::None,
-        (false, true) => Fallback::Subprotocol,
-        (false, false) => Fallback::Cookie,
-    };
-    let accepts_cookie = !is_post && !is_websocket && request.backend().guard.is_some();
-    let mut response = match request.admit(&WATCH, fallback).await {
-        Ok(()) => {
-            if is_post {
-                request.read_for_session(WATCH.body, parts).await;
-            }
-            watch(request, context).await
-        }
-        Err(refusal) => *refusal,
-    };
-    if accepts_cookie {
-        // Without it, a page of a listed origin cannot read the response to its cookie.
-        let allowed = HeaderValue::from_static("true");
-        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, allowed);
+/// Returns where a browser may have put its token.
+pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
+    match *method {
+        Method::POST => Fallback::None,
+        _ if is_websocket_requested(headers) => Fallback::Subprotocol,
+        _ => Fallback::Cookie,
     }
-    response
 }
 
 /// Watches ids, a prefix or an area.
 ///
 /// The response is an endless stream of server-sent events: a snapshot, `snapshotEnd`, then changes.
 /// Swagger UI cannot show it; use `curl -N` or an `EventSource`. Give one of `id`, `bbox`, `circle`,
-/// `polygon`, `geofence` and `around`, or only `prefix`.
+/// `polygon`, `geofence` and `around`, or only `prefix`, which may be empty.
 ///
 /// With `Upgrade: websocket` (subprotocol `nomad.watch.v1`), the connection takes any number of
 /// watches and live moves, as the messages of the gRPC method `Watch` in JSON or protobuf. The
@@ -100,6 +47,7 @@ where
     get, path = "/nomad/v1/watch", operation_id = "watch", tag = "objects",
     params(
         SelectorQuery,
+        FilterQuery,
         OptionsQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "Like `token`, which it overrides"),
     ),
@@ -109,22 +57,18 @@ where
         BadInput, Forbidden, Missing, Unready
     )
 )]
-pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Response {
-    request
-        .respond(async move |call, request| {
-            let start = query::start(request)?;
-            let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
-            if let Some(Shape::Geofence(id)) = shape {
-                // A browser stops reconnecting after a refusal, but not after an `error` event.
-                call.geofence(&area::id("geofence", id)?, None).await?;
-            }
-            if is_websocket_requested(request.headers()) {
-                return websocket::accept(request, context, start).await;
-            }
-            let start = start.ok_or_else(query::no_selector_error)?;
-            sse::respond(request, call.request_id(), context, start).await
-        })
-        .await
+pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
+    let start = query::start(request)?;
+    let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
+    if let Some(Shape::Geofence(id)) = shape {
+        // A browser stops reconnecting after a refusal, but not after an `error` event.
+        call.geofence(&area::id("geofence", id)?, None).await?;
+    }
+    if is_websocket_requested(request.headers()) {
+        return websocket::accept(request, start).await;
+    }
+    let start = start.ok_or_else(query::no_selector_error)?;
+    sse::respond(request, call.request_id(), start).await
 }
 
 /// Watches an area that is too large for a URL, such as a GeoJSON shape.
@@ -132,11 +76,12 @@ pub async fn watch(request: RestRequest, context: Option<SessionContext>) -> Res
 /// The response is the same endless stream of server-sent events as for GET.
 #[utoipa::path(
     post, path = "/nomad/v1/watch", operation_id = "watchArea", tag = "objects",
-    params(OptionsQuery), request_body = AskedArea,
+    params(FilterQuery, OptionsQuery), request_body = AskedArea,
     responses(
         (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
         BadInput, Forbidden, Missing, TooLarge, MediaType, Unready
     )
 )]
-#[expect(dead_code, reason = "OpenAPI only: `watch` handles both methods")]
-pub fn watch_area() {}
+pub async fn watch_area(call: &mut Call, request: &RestRequest) -> RestResult {
+    watch(call, request).await
+}

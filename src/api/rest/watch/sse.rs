@@ -13,7 +13,6 @@ use warp::{Reply as _, reply::Response};
 use super::json_response::{EVENT_BYTES, EventJson};
 use crate::{
     rest::request::{RestRequest, RestResult},
-    server::session::SessionContext,
     watch::{self, EventView, Responses},
 };
 use nomad_core::{model::trace::TraceId, watch::ResumeToken};
@@ -33,13 +32,8 @@ const RETRY_JITTER_MS: u128 = 2_000;
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// Starts the watch and responds with its events.
-pub async fn respond(
-    request: &RestRequest,
-    request_id: TraceId,
-    context: Option<SessionContext>,
-    start: Start,
-) -> RestResult {
-    let context = SessionContext::require(context)?;
+pub async fn respond(request: &RestRequest, request_id: TraceId, start: Start) -> RestResult {
+    let context = request.session()?;
     let (handler, responses) =
         watch::open(request.backend(), Frontend::Rest, context, request.caller())?;
     let is_first = start.token.is_empty();
@@ -71,7 +65,7 @@ fn retry_field(request_id: TraceId, min_ms: u128) -> String {
 pub fn is_event_source<B>(request: &Request<B>) -> bool {
     let has = |name, value| request.headers().get(name).is_some_and(|given| given == value);
     *request.method() == Method::GET
-        && super::WATCH.matches_path(request.uri().path())
+        && request.uri().path() == super::PATH
         && has(header::ACCEPT, EVENT_STREAM)
         && has(header::CACHE_CONTROL, "no-cache")
 }

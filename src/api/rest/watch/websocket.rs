@@ -16,20 +16,16 @@ use crate::{
         request::{RestRequest, RestResult},
         websocket::{self, Reader},
     },
-    server::session::{SessionContext, UpgradedSocket},
+    server::session::UpgradedSocket,
     watch::{self, RequestHandler, Responses},
 };
 use nomad_proto::spatial::{Start, WatchRequest};
 use nomad_service::Frontend;
 
 /// Validates the handshake, starts the watch of the URL if there is one, and switches protocols.
-pub async fn accept(
-    request: &RestRequest,
-    context: Option<SessionContext>,
-    start: Option<Start>,
-) -> RestResult {
+pub async fn accept(request: &RestRequest, start: Option<Start>) -> RestResult {
     let response = websocket::handshake(request, "nomad.watch.v1")?;
-    let context = SessionContext::require(context)?;
+    let context = request.session()?;
     let (handler, responses) =
         watch::open(request.backend(), Frontend::Rest, context.clone(), request.caller())?;
     if let Some(start) = start {

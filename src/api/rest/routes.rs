@@ -1,0 +1,231 @@
+//! The route table: each path with its body and query, and each of its methods with the grant that it needs and
+//! its handler. The router, the access check and the OpenAPI document all follow from it.
+//!
+//! The first row that has a request's path and method serves it, and the most frequent ones come first.
+
+use futures::FutureExt as _;
+use utoipa::OpenApi;
+
+use super::{
+    actors, adopt, adoption_report, batch, compat, conflicts, demo, edits, groups, leave, listing,
+    location, log_level,
+    nearby::{self, FilterQuery},
+    objects, openapi, pipeline, positions, repair,
+    route::{
+        BodyKind::{Area, Batch, Object, Raw, Small, SmallOrRaw},
+        Endpoint, Route,
+    },
+    security, settings, status, trace, transaction, watch, world,
+};
+#[cfg(feature = "web")]
+use super::{pages, swagger};
+use crate::access::{
+    bearer::Fallback,
+    need::{
+        DELETE, MOVE,
+        Need::{Admin, AdminChange, Credential, Metrics, Probe, Public},
+        OPERATE, READ, READ_OR_MOVE, WRITE,
+    },
+};
+
+/// Defines a table. A row is a path, options of its [`Route`], and its methods. With `describes`, that type gets the
+/// OpenAPI operations of the handlers.
+macro_rules! routes {
+    ($(#[$meta:meta])* $table:ident $(describes $document:ident)?: $(
+        $path:literal $(.$option:ident($($argument:expr)?))* {
+            $($method:ident: $need:ident => $module:ident::$handler:ident $(as $kind:ident)?),+ $(,)?
+        }
+    )+) => {
+        $(#[$meta])*
+        pub static $table: &[Route] = &[$(
+            Route::new($path, concat!($(allow!($method)),+).split_at(2).1, &[$(Endpoint {
+                method: stringify!($method),
+                call: concat!(stringify!($method), " ", $path),
+                need: $need,
+                handler: handler!($module::$handler $(as $kind)?),
+            }),+])$(.$option($($argument)?))*
+        ),+];
+
+        operations!($($document)?: $($($module::$handler)+)+);
+    };
+}
+
+macro_rules! operations {
+    (: $($ignored:tt)+) => {};
+    ($document:ident: $($module:ident::$handler:ident)+) => {
+        #[derive(OpenApi)]
+        #[openapi(paths($($module::$handler),+))]
+        pub struct $document;
+    };
+}
+
+/// What a method adds to `Allow`.
+macro_rules! allow {
+    (GET) => {
+        ", GET, HEAD"
+    };
+    (HEAD) => {
+        ""
+    };
+    ($method:ident) => {
+        concat!(", ", stringify!($method))
+    };
+}
+
+/// A handler gets the call and the request. One that is `untraced` gets only the request, and leaves no record, so
+/// that monitoring does not show up in traces. A `sub_resource` also says whether the path may be an object's id.
+macro_rules! handler {
+    ($module:ident::$handler:ident) => {
+        |request| request.respond($module::$handler).boxed()
+    };
+    ($module:ident::$handler:ident as untraced) => {
+        |request| async move { request.respond_untraced($module::$handler(&request).await) }.boxed()
+    };
+    ($module:ident::$handler:ident as sub_resource) => {
+        |request| request.respond_or_serve_object($module::$handler).boxed()
+    };
+}
+
+routes! {
+    API describes Operations:
+
+    "/nomad/v1/objects/{id}".body(Raw).except_suffixes(&["/location", "/home", "/position"]) {
+        GET: READ => objects::get,
+        HEAD: READ => objects::head,
+        PUT: WRITE => objects::put,
+        PATCH: WRITE => edits::patch,
+        DELETE: DELETE => objects::delete,
+    }
+    "/nomad/storage/get/{id}".except_values(&["health", "peer-ledger", "object-ledger"]) { GET: READ => compat::get }
+    "/nomad/v1/objects/{id}/increment".body(Small) { POST: WRITE => edits::increment }
+    "/nomad/v1/objects/{id}/touch" { POST: WRITE => edits::touch }
+    "/nomad/v1/objects".query(&[listing::ListQuery::NAMES]) { GET: READ => listing::objects }
+    "/nomad/v1/batch".body(Batch) { POST: OPERATE => batch::batch }
+    "/nomad/v1/transaction".body(Object) { POST: OPERATE => transaction::transaction }
+    "/nomad/v1/objects/{id}/location" { GET: READ => location::location as sub_resource }
+    "/nomad/v1/objects/{id}/home".body(Small) { POST: AdminChange => location::move_home }
+    "/nomad/v1/objects/{id}/position".body(SmallOrRaw).query(&[positions::UpsertQuery::NAMES]) {
+        GET: READ => positions::get as sub_resource,
+        PUT: MOVE => positions::put as sub_resource,
+        DELETE: MOVE => positions::delete as sub_resource,
+    }
+    "/nomad/v1/positions".body(Batch).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => positions::positions }
+    "/nomad/v1/nearby".query(&[nearby::NearQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+        GET: READ => nearby::nearby,
+    }
+    "/nomad/v1/within".body(Area)
+        .query(&[nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+        GET: READ => nearby::within_box,
+        POST: READ => nearby::within,
+    }
+    "/nomad/v1/watch".body(Area).session(watch::token_fallback)
+        .query(&[watch::SelectorQuery::NAMES, FilterQuery::NAMES, watch::OptionsQuery::NAMES]) {
+        GET: READ_OR_MOVE => watch::watch,
+        POST: READ => watch::watch_area,
+    }
+    "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE => pipeline::pipeline }
+    "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
+    "/nomad/v1/conflicts/{key}" {
+        GET: READ => conflicts::get_conflict,
+        DELETE: DELETE => conflicts::delete_conflict,
+    }
+    "/nomad/v1/lost".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::lost }
+    "/nomad/v1/lost/{key}" {
+        GET: READ => conflicts::get,
+        DELETE: DELETE => conflicts::delete,
+    }
+
+    // They count all objects and writes, so they need a grant.
+    "/nomad/v1/status" { GET: Metrics => status::status }
+    "/metrics".any_query() { GET: Metrics => status::metrics as untraced }
+
+    // A client needs these to find a node. The density is empty unless the caller may read everything.
+    "/nomad/v1/groups" { GET: Credential => groups::groups }
+    "/nomad/v1/groups/{name}".except_suffixes(&["/adopt", "/adoption"]) { GET: Credential => groups::group }
+    "/nomad/v1/world" { GET: Credential => world::world }
+    "/nomad/v1/world/density".query(&[world::DensityQuery::NAMES]) { GET: Credential => world::density }
+    "/nomad/v1/position".body(Small) {
+        GET: Credential => world::get_position,
+        PUT: AdminChange => world::set_position,
+    }
+    "/nomad/v1/whoami" { GET: Credential => security::whoami }
+
+    // Administration.
+    "/nomad/v1/groups/{group}/adopt".query(&[adopt::AdoptQuery::NAMES]) { POST: AdminChange => adopt::adopt }
+    "/nomad/v1/groups/{group}/adoption".query(&[adoption_report::PageQuery::NAMES]) {
+        GET: Admin => adoption_report::adoption,
+    }
+    "/nomad/v1/leave" { POST: AdminChange => leave::leave }
+    "/nomad/v1/log-level".body(Small) {
+        GET: Admin => log_level::get,
+        PUT: AdminChange => log_level::set,
+    }
+    "/nomad/v1/repair" { POST: AdminChange => repair::repair }
+    "/nomad/v1/revocations".body(Small).query(&[security::PageQuery::NAMES]) {
+        GET: Admin => security::list,
+        POST: AdminChange => security::revoke,
+    }
+    "/nomad/config/storage".body(Small).query(&[&["storageMode"]]) { POST: AdminChange => settings::storage }
+    "/nomad/config/retrieval".body(Small).query(&[&["retrievalMode"]]) { POST: AdminChange => settings::retrieval }
+    "/nomad/config/groups/migration".body(Small).query(&[&["enabled"]]) { POST: AdminChange => settings::migration }
+    "/nomad/config/groups/replication-factor".body(Small).query(&[&["rf"]]) {
+        POST: AdminChange => settings::replication_factor,
+    }
+    "/nomad/debug/trace".body(Small).query(&[trace::TraceQuery::NAMES]) {
+        GET: Admin => trace::find as untraced,
+        POST: AdminChange => trace::start,
+        DELETE: AdminChange => trace::stop,
+    }
+    "/nomad/debug/trace/capture" { GET: Admin => trace::capture as untraced }
+    "/nomad/debug/actors" { GET: Admin => actors::actors as untraced }
+    "/nomad/debug/actors/{name}/kill" { POST: AdminChange => actors::kill }
+    "/healthz".any_query() { GET: Probe => status::healthz as untraced }
+    "/readyz".any_query() { GET: Probe => status::readyz as untraced }
+    "/nomad/openapi.json" { GET: Public => openapi::document as untraced }
+
+    // The older JSON paths.
+    "/nomad/storage/put".body(Object) { POST: WRITE => compat::put }
+    "/nomad/storage/update".body(Object) {
+        PUT: WRITE => compat::update,
+        POST: WRITE => compat::update_by_post,
+    }
+    "/nomad/storage/delete/{id}" { DELETE: DELETE => compat::delete }
+    "/nomad/storage/get/health".any_query() { GET: Public => status::storage_health }
+    "/nomad/storage/get/peer-ledger".query(&[listing::LedgerQuery::NAMES]) { GET: READ => listing::peer_ledger }
+    "/nomad/storage/get/object-ledger".query(&[listing::LedgerQuery::NAMES]) { GET: READ => listing::object_ledger }
+    "/nomad/group-storage/fast-put".body(Object) { POST: WRITE => compat::fast_put }
+    "/nomad/group-storage/safe-put".body(Object) { POST: WRITE => compat::safe_put }
+    "/nomad/group-storage/fast-get/{id}" { GET: READ => compat::fast_get }
+    "/nomad/group-storage/parallel-get/{id}" { GET: READ => compat::parallel_get }
+    "/nomad/group-storage/safe-get/{id}" { GET: READ => compat::safe_get }
+    "/nomad/overlay-storage/put".body(Object) { POST: WRITE => compat::overlay_put }
+    "/nomad/overlay-storage/get/{id}" { GET: READ => compat::overlay_get }
+}
+
+routes! {
+    DEMO:
+
+    "/nomad/demo/nodes" { GET: Credential => demo::nodes as untraced }
+    "/nomad/demo/nodes/{name}/kill" { POST: AdminChange => demo::kill }
+    "/nomad/demo/nodes/{name}/restart" { POST: AdminChange => demo::restart }
+}
+
+routes! {
+    #[cfg(feature = "web")]
+    PAGES:
+
+    "/nomad/demo/{file}".any_query() { GET: Public => demo::file as untraced }
+    "/nomad/world".any_query() { GET: Public => pages::map as untraced }
+    "/swagger/{file}".any_query() { GET: Public => swagger::swagger as untraced }
+    "/nomad/swagger-ui/{file}".any_query() { GET: Public => swagger::swagger as untraced }
+    "/swagger".any_query() { GET: Public => swagger::to_swagger as untraced }
+    "/nomad/swagger-ui".any_query() { GET: Public => swagger::to_swagger as untraced }
+    "/".any_query() { GET: Public => pages::root as untraced }
+}
+
+#[cfg(not(feature = "web"))]
+static PAGES: &[Route] = &[];
+
+pub fn all() -> impl Iterator<Item = &'static Route> {
+    API.iter().chain(DEMO).chain(PAGES)
+}
