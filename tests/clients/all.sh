@@ -62,7 +62,7 @@ done
 nodes="$nodes $!"
 
 rest=$(field 1 REST)
-echo "== the examples of docs/use/rest.md"
+echo "== the REST examples of the manual"
 "$here/examples.sh" "$rest"
 echo "== gRPC from Python"
 "$here/python/run.sh" "$(field 1 storage)" "$(field 1 peer)"

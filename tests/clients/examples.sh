@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs the examples of docs/use/rest.md verbatim in one shell, and checks each response against its
-# trailing comment.
+# Runs the examples of docs/use/rest.md and docs/reference/compatibility.md verbatim in one shell, and
+# checks each response against its trailing comment.
 # Usage: tests/clients/examples.sh REST_HOST:PORT      (the group must not have the objects of the examples yet)
 # Needs curl.
 set -eu
@@ -30,7 +30,7 @@ curl() {
 }
 
 # A line with a remark becomes two: one captures the output, one checks it.
-examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/use/rest.md" | sed "/^\`\`\`/d; s/localhost:8080/$1/g" | awk '
+examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/use/rest.md" "$root/docs/reference/compatibility.md" | sed "/^\`\`\`/d; s/localhost:8080/$1/g" | awk '
     /^curl .* # / {
         at = match($0, / +# /)
         print "printed=$(" substr($0, 1, at - 1) ")"
@@ -40,5 +40,5 @@ examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/use/rest.md" | sed "/^\`\`\`/
     { print }')
 count=0
 eval "$examples" >/dev/null
-[ "$count" -gt 10 ] || { echo "only $count examples of docs/use/rest.md have a remark to look at" >&2; exit 1; }
-echo "ok: $count examples of docs/use/rest.md"
+[ "$count" -gt 10 ] || { echo "only $count examples have a remark to look at" >&2; exit 1; }
+echo "ok: $count REST examples of the manual"

@@ -76,6 +76,7 @@ mod outside_world;
 mod permissions;
 mod polygon_file;
 mod polygons;
+mod references;
 mod removed_outbox;
 mod replicas;
 mod replicas_lifecycle;
