@@ -4,6 +4,7 @@ import re
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -43,6 +44,60 @@ def test_python_examples_run(page, earth, capsys):
     for example in examples:
         exec(example.replace("localhost:8080", earth.address), {})
     assert len(capsys.readouterr().out.splitlines()) >= len(examples) > 0
+
+
+def run_recipe(function, group, capsys):
+    """Runs the recipe that defines `function`, checks its output, and returns that function."""
+    programs, outputs = (blocks("docs/use/recipes.md", it) for it in ["python", "text"])
+    recipes = zip(programs, outputs, strict=True)
+    [(program, expected)] = [it for it in recipes if f"def {function}(" in it[0]]
+    names = {}
+    exec(program.replace("localhost:8080", group.address), names)
+    assert capsys.readouterr().out == expected
+    return names[function]
+
+
+def race(group, call):
+    """Returns the results of `call(store, number)` for six clients that run at once."""
+
+    def run(number):
+        with Client(group.nodes[number % 3].address) as store:
+            return call(store, number)
+
+    with ThreadPoolExecutor(6) as pool:
+        return list(pool.map(run, range(6)))
+
+
+def test_lock_recipe_has_one_owner(group, capsys):
+    try_lock = run_recipe("try_lock", group, capsys)
+    assert race(group, lambda store, _: try_lock(store, "lock:race")).count(None) == 5
+
+
+def test_lease_recipe_has_one_owner_and_fences_the_former(group, capsys):
+    acquire = run_recipe("acquire", group, capsys)
+    leases = race(group, lambda store, number: acquire(store, "lease:race", str(number), 60))
+    assert [token for _, token in filter(None, leases)] == [1]
+    with Client(group.address) as store:
+        assert store.get("zone:weather").text == "rain"
+
+
+def test_counter_recipe_allows_exactly_its_limit(group, capsys):
+    allow = run_recipe("allow", group, capsys)
+    assert sum(race(group, lambda store, _: allow(store, "race", now=0, limit=4))) == 4
+
+
+def test_trade_recipe_sells_an_item_once(group, capsys):
+    buy = run_recipe("buy", group, capsys)
+    with Client(group.address) as store:
+        for number in range(6):
+            store.put(f"coins:{number}", "7")
+        store.put("sale:ring", {"seller": "smith", "price": 7})
+        results = race(group, lambda store, number: buy(store, "ring", str(number)))
+        assert sorted(results) == ["bought"] + ["not for sale"] * 5
+        winner = results.index("bought")
+        coins = [store.get(f"coins:{it}").text for it in [*range(6), "smith"]]
+        assert coins == ["0" if it == winner else "7" for it in range(7)]
+        assert store.get("owner:ring").text == str(winner)
 
 
 def test_fleet_enters_and_exits_its_geofence(earth):
