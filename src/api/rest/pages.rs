@@ -42,12 +42,13 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
         first.chain(parts.filter_map(|part| Some(part.split_once("*/")?.1))).collect();
     let is_code =
         |line: &&str| !(line.is_empty() || line.starts_with("//") || line.starts_with("import "));
-    let script: Vec<_> = code.lines().map(str::trim).filter(is_code).collect();
-    include_str!("map/index.html").replacen("{script}", &script.join("\n"), 1).replacen(
-        "{style}",
-        include_str!("map/style.css"),
-        1,
-    )
+    let lines = code.lines().map(str::trim).filter(is_code);
+    let script: Vec<_> = lines.map(|line| line.trim_start_matches("export ")).collect();
+    let style =
+        include_str!("map/style.css").replace(" { ", "{").replace("; ", ";").replace(": ", ":");
+    include_str!("map/index.html")
+        .replacen("{script}", &script.join("\n"), 1)
+        .replacen("{style}", &style, 1)
 });
 
 /// Serves the entry page to a browser, and redirects any other client to the Swagger UI.
