@@ -6,6 +6,7 @@ import logging
 import os
 import threading
 import time
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -200,6 +201,11 @@ def test_abandoned_streams_and_clients_are_released(proxy):
     assert len(proxy.open_sockets) == 2
     streams.clear()
     eventually(lambda: (gc.collect(), len(proxy.open_sockets))[1], 0)
+    view = store.view("python:a", on_change=lambda _: None)
+    closed = weakref.ref(view._stream)
+    view.close()
+    del view
+    eventually(lambda: (gc.collect(), closed())[1], None)
     del store
     eventually(lambda: (gc.collect(), thread.is_alive())[1], False)
 

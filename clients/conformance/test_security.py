@@ -67,6 +67,14 @@ def test_token_allows_more_watches_than_it_allows_sockets(driver, secure, issue)
     assert driver.shown("value") == {"a": "x"}
 
 
+def test_views_that_meet_the_rate_limit_stay_on_one_socket(driver, secure, issue):
+    grants = "read:* rate:10"
+    driver.connect(secure.address, timeoutMs=60_000, **issue(driver.prefix.rstrip(":"), grants))
+    driver.views(count=45, prefix=driver.prefix)
+    driver.view(prefix=driver.prefix)
+    assert driver.shown("value") == {}
+
+
 def test_view_outlasts_failures_of_the_token_callback(driver, secure, issue, secrets, tmp_path):
     id, subject = driver.id("a"), driver.prefix.rstrip(":")
     driver.connect(secure.address, **issue(subject))

@@ -1,5 +1,7 @@
 """Watches, views and position streams."""
 
+import signal
+
 from nodes import eventually
 
 
@@ -141,3 +143,19 @@ def test_stream_creates_objects_with_heights_and_details(client):
     assert client.get(id=low)["detail"] == "south"
     assert [it["id"] for it in client.within(area=area, prefix=client.prefix, maxZ=5)] == [low]
     assert client.increment(id=low, by=2) == 2
+
+
+def test_new_view_leaves_a_shared_socket_whose_node_hangs(together, group):
+    process = group.nodes[0].process
+
+    def scenario(client):
+        client.connect(group.address, attemptTimeoutMs=1_000, timeoutMs=25_000)
+        client.view(prefix=client.prefix)
+        yield lambda: process.send_signal(signal.SIGSTOP)
+        client.watch(ids=[client.id("a")])
+        assert client.next_event("snapshotEnd", "degraded")
+
+    try:
+        together(scenario)
+    finally:
+        process.send_signal(signal.SIGCONT)

@@ -383,6 +383,10 @@ var OPTIONS = {
   positions: ["upsert"],
   send: ["detail"]
 };
+function inheritedOptions(call) {
+  if (call === "view") return OPTIONS.watch;
+  return ["list", "within", "count"].includes(call) ? OPTIONS.nearby : [];
+}
 var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
 function check(call, options, names) {
   const known = [...new Set(names)];
@@ -397,7 +401,7 @@ function check(call, options, names) {
   }
 }
 function checkOptions(call, options) {
-  check(call, options, [...OPTIONS[call], "mode", "timeoutMs"]);
+  check(call, options, [...OPTIONS[call], ...inheritedOptions(call), "mode", "timeoutMs"]);
 }
 function checkOperations(operations) {
   if (!Array.isArray(operations)) throw new Invalid("the operations must be an array of objects such as {op, id}");
@@ -951,8 +955,8 @@ var Transport = class {
   credential;
   platform;
   attemptTimeoutMs;
-  /** The WebSocket that new watches join. */
-  hub;
+  /** The WebSockets that new watches join. */
+  hubs = [];
   #timeoutMs;
   #resendWindowMs;
   /** When the next discovery is due. */
@@ -1119,6 +1123,8 @@ var Hub = class {
   opening;
   /** Whether it takes no more channels. */
   isRetired = false;
+  /** The number of messages received. */
+  received = 0;
   #channels = /* @__PURE__ */ new Map();
   #lastNumber = 0;
   #wake = () => {
@@ -1150,6 +1156,7 @@ var Hub = class {
       for (; ; ) {
         while (this.#isPaused()) await new Promise((resolve) => this.#wake = resolve);
         const { events = [], chars = 0 } = await this.link.receive(SILENCE_MAX_MS);
+        this.received++;
         for (const event of events) {
           if (!event.watch && event.kind === "error") throw streamError(event.code, event.message);
           this.#channels.get(event.watch ?? 0)?.deliver(event, chars / events.length);
@@ -1181,10 +1188,10 @@ var Channel = class {
   };
   /** Joins the client's socket to its node, or opens one. With `isAlone`, no other channel shares it. */
   constructor(transport, scope, token, isAlone) {
-    const shared = transport.hub;
-    const fits = shared?.link.origin === transport.nodes.current && shared.link.token === token && !shared.link.isClosed && !shared.isRetired;
-    this.#hub = fits && !isAlone ? shared : new Hub(transport, token);
-    if (!isAlone) transport.hub = this.#hub;
+    transport.hubs = transport.hubs.filter((hub) => !hub.link.isClosed && !hub.isRetired);
+    const shared = transport.hubs.find(({ link }) => !isAlone && link.origin === transport.nodes.current && link.token === token);
+    this.#hub = shared ?? new Hub(transport, token);
+    if (!shared && !isAlone) transport.hubs.push(this.#hub);
     [this.origin, this.token, this.#number] = [this.#hub.link.origin, token, this.#hub.join(this)];
     this.#scope = scope.child();
     this.#scope.onClose(() => this.#hub.leave(this.#number, this.#hasStarted));
@@ -1200,6 +1207,15 @@ var Channel = class {
     if (this.#scope.isClosed || kind === "update" && !this.#hasStarted) return;
     this.#hasStarted = true;
     this.#hub.link.send(text);
+  }
+  /** Fails if a socket that was open already stays silent. It has had no handshake to prove its node alive. */
+  async checkAlive(timeoutMs) {
+    const before = this.#hub.received;
+    if (before === 0) return;
+    await this.#scope.wait(new Promise((resolve) => this.#wake = resolve), timeoutMs);
+    if (this.#hub.received !== before || this.#scope.isClosed) return;
+    this.#hub.isRetired = true;
+    throw this.fail(this.#silence(timeoutMs));
   }
   /** Returns the next events. Throws once the channel has ended, which a silence of `timeoutMs` causes. */
   async receive(timeoutMs) {
@@ -1227,7 +1243,7 @@ var Channel = class {
   close() {
     return this.fail(new Unavailable(`${this.origin}: the stream was closed`));
   }
-  /** Has later channels use another socket, since this one may be full or dead. */
+  /** Has later channels use another socket, since this one is full. */
   retire() {
     this.#hub.isRetired = true;
   }
@@ -1307,7 +1323,7 @@ var Watch = class {
       const open = (token) => this.#channel = new Channel(transport, this.#scope, token, this.#isAlone);
       for (let channel; channel = await dialer.connect(open); ) {
         try {
-          yield* this.#follow(channel, dialer);
+          yield* this.#follow(channel, dialer, transport.attemptTimeoutMs);
         } catch (error) {
           const isBookmarkRefused = error instanceof Invalid && this.#bookmark !== void 0 && !this.#isAccepted;
           channel.close();
@@ -1316,7 +1332,7 @@ var Watch = class {
           } else if (channel.hasOverflowed) {
             this.#isAlone = true;
           } else {
-            if (error instanceof Unavailable && !this.#scope.isClosed) channel.retire();
+            if (error instanceof Unavailable && error.message.includes("limits.connectionWatches")) channel.retire();
             dialer.onFailure(channel, error);
           }
           if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent({ kind: "disconnected" });
@@ -1327,10 +1343,11 @@ var Watch = class {
     }
   }
   /** Yields the events of one channel, and throws when that ends. */
-  async *#follow(channel, dialer) {
+  async *#follow(channel, dialer, attemptTimeoutMs) {
     this.#isAccepted = false;
     const isGap = this.#hasStarted && this.#bookmark === void 0;
     channel.send("start", { ...this.#start, token: this.#bookmark, ...isGap && { snapshot: true } });
+    await channel.checkAlive(Math.min(attemptTimeoutMs, dialer.startMs));
     for (; ; ) {
       for (const event of await channel.receive(dialer.startMs)) {
         if (this.#scope.isClosed) return;
@@ -1363,7 +1380,7 @@ var View = class _View {
   }
   static async open(transport, options) {
     const deadline = transport.deadline(options);
-    const view = new _View(new Watch(transport, { ...options, snapshot: true, kinds: void 0 }));
+    const view = new _View(new Watch(transport, { ...options, snapshot: true, kinds: void 0, resume: void 0 }));
     await transport.scope.wait(new Promise((resolve) => void view.#follow(resolve, options.onChange)), deadline.remainingMs + 50);
     if (view.#hasSnapshot) return view;
     view.close();

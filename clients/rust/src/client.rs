@@ -40,7 +40,7 @@ pub(crate) struct Shared {
     pub nodes: Nodes,
     pub token: Token,
     /// The socket that new watches join.
-    pub hub: Mutex<std::sync::Weak<Hub>>,
+    pub hubs: Mutex<Vec<std::sync::Weak<Hub>>>,
     /// By id, the key of the last successful write. An object that still remembers it has forgotten
     /// no later one.
     last_keys: Mutex<LruCache<String, Key>>,
@@ -56,8 +56,8 @@ pub struct Client(pub(crate) Arc<Shared>);
 impl Client {
     pub(crate) fn of(settings: Settings, nodes: Nodes, token: Token) -> Self {
         let last_keys = Mutex::new(LruCache::new(LAST_KEYS_MAX));
-        let (hub, calls) = Default::default();
-        Self(Arc::new(Shared { settings, nodes, token, hub, last_keys, calls }))
+        let (hubs, calls) = Default::default();
+        Self(Arc::new(Shared { settings, nodes, token, hubs, last_keys, calls }))
     }
 
     /// A client with the default settings. It sends nothing yet.

@@ -3,16 +3,22 @@
 use std::{
     collections::HashMap,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use serde_json::{Map, Value, json};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    runtime::{self, Handle},
+    sync::{mpsc, watch},
+    time::{sleep_until, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     Client,
     attempts::Attempt,
-    socket::{Socket, failure_of},
+    clock::after,
+    socket::{SILENCE_MAX, Socket, failure_of},
     transport::{Failure, Refusal},
     wire::WatchEvent,
 };
@@ -29,6 +35,8 @@ type Received = Result<(Vec<WatchEvent>, usize), Failure>;
 /// It closes with its last channel.
 pub(crate) struct Hub {
     attempt: Attempt,
+    /// The runtime of its task. A watch on another would stall whenever that one is idle.
+    runtime: runtime::Id,
     state: watch::Sender<State>,
     _task: AbortOnDropHandle<()>,
 }
@@ -39,6 +47,8 @@ struct State {
     last_number: u32,
     /// The messages to send, each with the number of its channel.
     unsent: Vec<(u32, String)>,
+    /// The number of messages received.
+    received: u64,
     /// Whether it takes no more channels.
     is_retired: bool,
 }
@@ -70,7 +80,12 @@ impl Hub {
                 }
             });
         });
-        Arc::new(Self { attempt, state, _task: AbortOnDropHandle::new(task) })
+        Arc::new(Self {
+            attempt,
+            runtime: Handle::current().id(),
+            state,
+            _task: AbortOnDropHandle::new(task),
+        })
     }
 
     /// Adds a channel, unless the hub is retired.
@@ -103,6 +118,7 @@ async fn serve(
     state: &watch::Sender<State>,
 ) -> Result<std::convert::Infallible, Failure> {
     let (mut socket, mut changes) = (Socket::open(client, attempt).await?, state.subscribe());
+    let mut silence_end = after(SILENCE_MAX);
     loop {
         let mut unsent = Vec::new();
         state.send_if_modified(|state| {
@@ -121,9 +137,17 @@ async fn serve(
         };
         let reply = tokio::select! {
             biased;
-            () = has_work => continue,
-            reply = socket.receive(), if !is_paused => reply?,
+            () = has_work => None,
+            reply = socket.receive(), if !is_paused => Some(reply?),
+            // Each send interrupts the socket's own wait.
+            () = sleep_until(silence_end), if !is_paused => {
+                return Err(Failure::Timeout { waited: SILENCE_MAX, is_sent: true });
+            }
         };
+        if is_paused || reply.is_some() {
+            silence_end = after(SILENCE_MAX);
+        }
+        let Some(reply) = reply else { continue };
         let event_bytes = reply.size_bytes / reply.events.len().max(1);
         let mut by_number = HashMap::<u32, Vec<_>>::new();
         for event in reply.events {
@@ -134,6 +158,7 @@ async fn serve(
             }
         }
         state.send_modify(|state| {
+            state.received += 1;
             for (number, events) in by_number {
                 state.deliver(number, events.len() * event_bytes, events);
             }
@@ -162,22 +187,43 @@ impl Channel {
     /// Joins the client's socket to the attempt's node, or opens one. With `is_alone`, no other channel
     /// shares it.
     pub fn open(client: &Client, attempt: &Attempt, is_alone: bool) -> Self {
-        let mut shared = client.0.hub.lock();
+        let mut shared = client.0.hubs.lock();
+        shared.retain(|hub| hub.strong_count() > 0);
         let fits = |hub: &Arc<Hub>| {
             hub.attempt.node.transport.url() == attempt.node.transport.url()
                 && hub.attempt.authorization == attempt.authorization
+                && hub.runtime == Handle::current().id()
         };
-        let mut hub = Weak::upgrade(&shared).filter(|hub| !is_alone && fits(hub));
+        let joined = shared
+            .iter()
+            .filter(|_| !is_alone)
+            .filter_map(Weak::upgrade)
+            .filter(fits)
+            .find_map(Hub::join);
+        if let Some(channel) = joined {
+            return channel;
+        }
         loop {
-            match hub.take().and_then(Hub::join) {
-                Some(channel) if is_alone => return channel,
-                Some(channel) => {
-                    *shared = Arc::downgrade(&channel.hub);
-                    return channel;
-                }
-                None => hub = Some(Hub::open(client, attempt)),
+            let hub = Hub::open(client, attempt);
+            shared.extend((!is_alone).then(|| Arc::downgrade(&hub)));
+            if let Some(channel) = hub.join() {
+                return channel;
             }
         }
+    }
+
+    /// Returns the first events. A socket that was open already has had no handshake to prove its node alive, so it
+    /// fails if it stays silent for `limit`.
+    pub async fn receive_first(&mut self, limit: Duration) -> Result<Vec<WatchEvent>, Failure> {
+        let before = self.hub.state.borrow().received;
+        let received = match timeout(limit, self.receive()).await {
+            Ok(received) => received,
+            Err(_) if before > 0 && self.hub.state.borrow().received == before => {
+                return Err(Failure::Timeout { waited: limit, is_sent: true });
+            }
+            Err(_) => self.receive().await,
+        };
+        received.unwrap_or_else(|| Ok(Vec::new()))
     }
 
     /// Sends `start` or `update`. A newer update replaces one that is not sent yet.

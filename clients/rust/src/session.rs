@@ -105,7 +105,9 @@ impl Session {
     /// Drops the channel, and waits until the next attempt is due.
     async fn fail(&mut self, failure: Failure) -> Result<(), Error> {
         let Some((channel, attempt)) = self.channel.take() else { return Ok(()) };
-        if !matches!(&failure, Failure::Refused(refusal) if !refusal.is_transient()) {
+        // After any other refusal the socket is sound, and a subject may have only a few.
+        if !matches!(&failure, Failure::Refused(it) if !it.detail.contains("limits.connectionWatches"))
+        {
             channel.retire();
         }
         drop(channel);
@@ -153,7 +155,7 @@ impl Session {
         let channel = Channel::open(&self.client, &attempt, self.is_alone);
         let (channel, _) = self.channel.insert((channel, attempt));
         channel.send("start", start)?;
-        let first = async { channel.receive().await.unwrap_or_else(|| Ok(Vec::new())) };
+        let first = channel.receive_first(self.client.0.settings.attempt_timeout);
         let events = within(until(deadline), first).await?;
         if let Some(failure) = events.first().and_then(failure_of) {
             return Err(failure);

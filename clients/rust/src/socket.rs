@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// A node pings every 15 s.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The size of one read. The library's default is 128 KiB per connection.
 const READ_BYTES: usize = 16 << 10;
 

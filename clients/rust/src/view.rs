@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 
@@ -35,7 +36,9 @@ impl OnChange {
     fn after(&self, event: Event, apply: impl FnOnce(Event)) {
         let Some(callback) = &self.0 else { return apply(event) };
         apply(event.clone());
-        callback(&event);
+        if catch_unwind(AssertUnwindSafe(|| callback(&event))).is_err() {
+            tracing::warn!("on_change has panicked; the view continues");
+        }
     }
 }
 

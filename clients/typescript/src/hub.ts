@@ -20,6 +20,8 @@ export class Hub {
   readonly opening: Promise<boolean>;
   /** Whether it takes no more channels. */
   isRetired = false;
+  /** The number of messages received. */
+  received = 0;
   readonly #channels = new Map<number, Channel>();
   #lastNumber = 0;
   #wake = () => {};
@@ -55,6 +57,7 @@ export class Hub {
       for (;;) {
         while (this.#isPaused()) await new Promise<void>((resolve) => this.#wake = resolve);
         const { events = [], chars = 0 } = await this.link.receive(SILENCE_MAX_MS);
+        this.received++;
         for (const event of events) {
           if (!event.watch && event.kind === "error") throw streamError(event.code, event.message);
           this.#channels.get(event.watch ?? 0)?.deliver(event, chars / events.length);
@@ -89,10 +92,10 @@ export class Channel implements Connection {
 
   /** Joins the client's socket to its node, or opens one. With `isAlone`, no other channel shares it. */
   constructor(transport: Transport, scope: Scope, token: string, isAlone: boolean) {
-    const shared = transport.hub;
-    const fits = shared?.link.origin === transport.nodes.current && shared.link.token === token && !shared.link.isClosed && !shared.isRetired;
-    this.#hub = fits && !isAlone ? shared : new Hub(transport, token);
-    if (!isAlone) transport.hub = this.#hub;
+    transport.hubs = transport.hubs.filter((hub) => !hub.link.isClosed && !hub.isRetired);
+    const shared = transport.hubs.find(({ link }) => !isAlone && link.origin === transport.nodes.current && link.token === token);
+    this.#hub = shared ?? new Hub(transport, token);
+    if (!shared && !isAlone) transport.hubs.push(this.#hub);
     [this.origin, this.token, this.#number] = [this.#hub.link.origin, token, this.#hub.join(this)];
     this.#scope = scope.child();
     this.#scope.onClose(() => this.#hub.leave(this.#number, this.#hasStarted));
@@ -110,6 +113,16 @@ export class Channel implements Connection {
     if (this.#scope.isClosed || (kind === "update" && !this.#hasStarted)) return;
     this.#hasStarted = true;
     this.#hub.link.send(text);
+  }
+
+  /** Fails if a socket that was open already stays silent. It has had no handshake to prove its node alive. */
+  async checkAlive(timeoutMs: number): Promise<void> {
+    const before = this.#hub.received;
+    if (before === 0) return;
+    await this.#scope.wait(new Promise<void>((resolve) => this.#wake = resolve), timeoutMs);
+    if (this.#hub.received !== before || this.#scope.isClosed) return;
+    this.#hub.isRetired = true;
+    throw this.fail(this.#silence(timeoutMs));
   }
 
   /** Returns the next events. Throws once the channel has ended, which a silence of `timeoutMs` causes. */
@@ -142,7 +155,7 @@ export class Channel implements Connection {
     return this.fail(new Unavailable(`${this.origin}: the stream was closed`));
   }
 
-  /** Has later channels use another socket, since this one may be full or dead. */
+  /** Has later channels use another socket, since this one is full. */
   retire(): void {
     this.#hub.isRetired = true;
   }

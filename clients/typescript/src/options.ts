@@ -34,6 +34,12 @@ const OPTIONS = {
   send: ["detail"],
 } satisfies Record<string, string[]>;
 
+/** The types of these calls' options extend each other, so one object may serve several. */
+function inheritedOptions(call: string): string[] {
+  if (call === "view") return OPTIONS.watch;
+  return ["list", "within", "count"].includes(call) ? OPTIONS.nearby : [];
+}
+
 /** The members of an operation that are arguments of the single call. */
 const ARGUMENTS: Record<string, string[] | undefined> = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
 
@@ -52,7 +58,7 @@ function check(call: string, options: unknown, names: readonly string[]): void {
 
 /** `mode` is accepted everywhere, so that calls can share an object of options. */
 export function checkOptions(call: keyof typeof OPTIONS, options: unknown): void {
-  check(call, options, [...OPTIONS[call], "mode", "timeoutMs"]);
+  check(call, options, [...OPTIONS[call], ...inheritedOptions(call), "mode", "timeoutMs"]);
 }
 
 export function checkOperations(operations: unknown): void {

@@ -74,8 +74,8 @@ export class Transport {
   readonly credential: Credential;
   readonly platform: Platform;
   readonly attemptTimeoutMs: number;
-  /** The WebSocket that new watches join. */
-  hub: Hub | undefined;
+  /** The WebSockets that new watches join. */
+  hubs: Hub[] = [];
   readonly #timeoutMs: number;
   readonly #resendWindowMs: number;
   /** When the next discovery is due. */

@@ -28,7 +28,7 @@ export class View implements Iterable<[string, Entry]> {
 
   static async open(transport: Transport, options: ViewOptions): Promise<View> {
     const deadline = transport.deadline(options);
-    const view = new View(new Watch(transport, { ...options, snapshot: true, kinds: undefined }));
+    const view = new View(new Watch(transport, { ...options, snapshot: true, kinds: undefined, resume: undefined }));
     // The watch has the same deadline and knows the cause, so it gets a moment to report first.
     await transport.scope.wait(new Promise<void>((resolve) => void view.#follow(resolve, options.onChange)), deadline.remainingMs + 50);
     if (view.#hasSnapshot) return view;

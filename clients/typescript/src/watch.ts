@@ -143,7 +143,7 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
       const open = (token: string) => this.#channel = new Channel(transport, this.#scope, token, this.#isAlone);
       for (let channel; (channel = await dialer.connect(open));) {
         try {
-          yield* this.#follow(channel, dialer);
+          yield* this.#follow(channel, dialer, transport.attemptTimeoutMs);
         } catch (error) {
           const isBookmarkRefused = error instanceof Invalid && this.#bookmark !== undefined && !this.#isAccepted;
           channel.close();
@@ -152,7 +152,8 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
           } else if (channel.hasOverflowed) {
             this.#isAlone = true;
           } else {
-            if (error instanceof Unavailable && !this.#scope.isClosed) channel.retire();
+            // After any other refusal the socket is sound, and a subject may have only a few.
+            if (error instanceof Unavailable && error.message.includes("limits.connectionWatches")) channel.retire();
             dialer.onFailure(channel, error);
           }
           if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent({ kind: "disconnected" });
@@ -164,10 +165,11 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
   }
 
   /** Yields the events of one channel, and throws when that ends. */
-  async *#follow(channel: Channel, dialer: Dialer): AsyncGenerator<WatchEvent, void> {
+  async *#follow(channel: Channel, dialer: Dialer, attemptTimeoutMs: number): AsyncGenerator<WatchEvent, void> {
     this.#isAccepted = false;
     const isGap = this.#hasStarted && this.#bookmark === undefined;
     channel.send("start", { ...this.#start, token: this.#bookmark, ...isGap && { snapshot: true } });
+    await channel.checkAlive(Math.min(attemptTimeoutMs, dialer.startMs));
     for (;;) {
       for (const event of await channel.receive(dialer.startMs)) {
         if (this.#scope.isClosed) return;

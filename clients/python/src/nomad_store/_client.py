@@ -4,6 +4,7 @@ import asyncio
 import builtins
 import inspect
 import itertools
+import math
 import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
@@ -64,6 +65,7 @@ class AsyncClient:
     bearer token, or a function that returns one, and is called again when a node refuses it.
     """
 
+    @checked
     def __init__(
         self,
         address: str | Sequence[str],
@@ -412,7 +414,10 @@ class AsyncClient:
 
         `rings` are pairs of radius and rate. `resume` is the `bookmark` of an earlier watch.
         """
-        options = {"snapshot": bool(snapshot), "kinds": [*kinds], "dwellMs": round(dwell * 1000)}
+        if not math.isfinite(dwell or 0):
+            raise Invalid(f"dwell is {dwell}, but must be a number of seconds")
+        dwell_ms = round((dwell or 0) * 1000)
+        options = {"snapshot": bool(snapshot), "kinds": [*(kinds or ())], "dwellMs": dwell_ms}
         rates = {"maxHz": max_hz, "rings": encode_rings(rings), "margin": margin}
         filters = {**_filters(prefix, min_z, max_z), "value": bool(values)}
         start = start_request(selector, filters, {**options, **rates})

@@ -13,7 +13,7 @@ from . import _wire
 from ._errors import Invalid, Unavailable, stream_error
 from ._model import to_json
 from ._stream import Socket
-from ._transport import Failure, Transport
+from ._transport import Failure, Transport, describe
 
 SILENCE_MAX_S = 30.0
 """A node sends a bookmark at least every ten seconds."""
@@ -45,6 +45,19 @@ class Channel:
             raise Invalid(f"the watch has more than {MESSAGE_BYTES_MAX} bytes; use a Fence")
         if self._failure is None:
             self.hub.send(self._number, kind, message)
+
+    async def check_alive(self, timeout: float) -> None:
+        """Fails if a socket that was open already stays silent. No handshake has tried its node."""
+        before = self.hub.received
+        if before == 0 or self._unread or self._failure is not None:
+            return
+        try:
+            async with asyncio.timeout(timeout):
+                await self._arrival.wait()
+        except TimeoutError as error:
+            if self.hub.received == before:
+                self.hub.is_retired = True
+                raise Failure(Unavailable(describe(self.hub.node, error))) from None
 
     async def receive(self) -> _wire.WatchEvent:
         """Returns the next event. Cancelling the wait loses none."""
@@ -83,6 +96,8 @@ class Hub:
         self.node, self.token = node, token
         self.is_retired = False
         """Whether it takes no more channels."""
+        self.received = 0
+        """The number of messages received."""
         self.may_read = asyncio.Event()
         self._channels: dict[int, Channel] = {}
         self._numbers = itertools.count(1)
@@ -136,6 +151,7 @@ class Hub:
                 self.may_read.clear()
                 await self.may_read.wait()
             message, size_bytes = await socket.receive(SILENCE_MAX_S)
+            self.received += 1
             events = message.get("events", [])
             for event in events:
                 number = event.get("watch") or 0
@@ -146,20 +162,23 @@ class Hub:
 
 
 class Hubs:
-    """The hub that new watches join, and those that still have channels."""
+    """The hubs that new watches join, and those that still have channels."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._shared: Hub | None = None
+        self._shared: dict[tuple[str, str | None], Hub] = {}
         self._running: set[asyncio.Task[None]] = set()
 
     def join(self, node: str, token: str | None, *, is_alone: bool) -> Channel:
-        hub = self._shared
-        if is_alone or hub is None or hub.is_retired or (hub.node, hub.token) != (node, token):
+        loop = asyncio.get_running_loop()
+        usable = (it for it in self._shared.values() if it.task.get_loop() is loop)
+        self._shared = {(it.node, it.token): it for it in usable if not it.is_retired}
+        if is_alone or (hub := self._shared.get((node, token))) is None:
             hub = Hub(self._transport, node, token)
             self._running.add(hub.task)
             hub.task.add_done_callback(self._running.discard)
-            self._shared = self._shared if is_alone else hub
+            if not is_alone:
+                self._shared[node, token] = hub
         return hub.join()
 
     async def close(self) -> None:

@@ -6,6 +6,7 @@ import math
 import threading
 import time
 
+from ._arguments import checked
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, stream_error
 from ._model import Point, RefusedMove, encode_detail, encode_point, to_json, to_utf8
 from ._stream import Dialer, Refusal, Registry, Socket, Stream, cancel, when_collected
@@ -53,6 +54,7 @@ class AsyncPositionStream(Stream):
         if not was_sending:
             loop.call_soon_threadsafe(self._ensure_task)
 
+    @checked
     async def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
         """Waits until all moves are acknowledged. Returns those refused since the last flush."""
         self._running_loop()

@@ -140,7 +140,9 @@ class AsyncView(Stream, EntryMap):
         # A view with a callback is of use without a reference to it.
         owner = self if self._has_callback else None
         self._task = task = asyncio.create_task(self._state.follow(self._watch, owner))
-        when_collected(self, self._running_loop(), task.cancel)
+        forget = when_collected(self, self._running_loop(), task.cancel)
+        # An ended task can refer to this view, through its traceback.
+        task.add_done_callback(lambda _: forget())
 
     async def _stop(self) -> None:
         await cancel(self._task)

@@ -136,6 +136,7 @@ class AsyncWatch(Stream):
             channel.send("start", start)
         except Invalid as error:
             raise Failure(error) from None
+        await channel.check_alive(min(self._transport.attempt_timeout, deadline - time.monotonic()))
         return channel
 
     def _accept(self, event: _wire.WatchEvent) -> None:
@@ -167,8 +168,8 @@ class AsyncWatch(Stream):
             if channel is not None and channel.has_overflowed:
                 self._is_alone = True
             else:
-                if channel is not None and isinstance(failure.error, Unavailable):
-                    # Its socket may be full or dead.
+                # After any other refusal the socket is sound, and a subject may have only a few.
+                if channel is not None and "limits.connectionWatches" in str(failure.error):
                     channel.hub.is_retired = True
                 self._dialer.recover(failure, deadline)
         except NomadError as error:
