@@ -20,22 +20,25 @@ pub(super) use nomad_client::transport::{Refusal as CliRefusal, encode};
 /// The lifetime of a token that the network key signs for one request. A watch then reconnects.
 const OWN_TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// How long one request waits for the subject's rate limit. At the lowest rate, a full batch takes 1,000 s.
+/// How long a request of a bulk command waits for the subject's rate limit. At the lowest rate, a full batch takes 1,000 s.
 const RATE_WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// Waits as long as a refusal for the subject's rate limit says. Returns false for any other failure.
-async fn wait_for_rate(failure: &Failure, waited: &mut Duration) -> bool {
+/// Waits as long as a refusal for the subject's rate limit says, and takes that from `left`. Returns false for
+/// any other failure, and if the wait would be longer.
+async fn wait_for_rate(failure: &Failure, left: &mut Duration) -> bool {
     static NOTICE: Once = Once::new();
     let Failure::Refused(refused) = failure else { return false };
     // An overloaded node sends 429 too, but may never recover.
     let is_rate = refused.status == StatusCode::TOO_MANY_REQUESTS
         && refused.detail.contains("operations per second");
-    let Some(delay) = refused.retry_after.filter(|_| is_rate && *waited < RATE_WAIT_MAX) else {
+    let Some(delay) =
+        refused.retry_after.filter(|delay| is_rate && !delay.is_zero() && *delay <= *left)
+    else {
         return false;
     };
     NOTICE.call_once(|| print_status(&format!("waiting: {}", one_line(&refused.detail))));
-    *waited += delay;
-    tokio::time::sleep(delay.min(RATE_WAIT_MAX)).await;
+    *left -= delay;
+    tokio::time::sleep(delay).await;
     true
 }
 
@@ -151,11 +154,11 @@ impl ApiClient {
         CliRequest { request, action }: CliRequest,
         wait: Duration,
     ) -> Result<CliResponse, CliError> {
-        let (request, mut waited) = (self.authorize(request)?, Duration::ZERO);
+        let (request, mut left) = (self.authorize(request)?, self.timeout);
         loop {
             match self.transport.send(&request, self.timeout.saturating_add(wait)).await {
                 Ok(response) => return Ok(self.response(&request, response)),
-                Err(failure) if wait_for_rate(&failure, &mut waited).await => {}
+                Err(failure) if wait_for_rate(&failure, &mut left).await => {}
                 Err(failure) => return Err(self.error(action, failure)),
             }
         }
@@ -169,14 +172,16 @@ impl ApiClient {
         retry: Retry,
         if_unknown: impl FnOnce(CliError) -> CliError,
     ) -> Result<CliResponse, CliError> {
-        let (request, mut waited) = (self.authorize(request)?, Duration::ZERO);
+        let is_bulk = retry.attempts_max == usize::MAX;
+        let (request, mut left) =
+            (self.authorize(request)?, if is_bulk { RATE_WAIT_MAX } else { self.timeout });
         loop {
             match self.transport.send_with_retry(&request, self.timeout, retry).await {
                 Ok(response) => return Ok(self.response(&request, response)),
                 Err(GaveUp { last, is_outcome_unknown: true }) => {
                     return Err(if_unknown(self.error(action, last)));
                 }
-                Err(GaveUp { last, .. }) if wait_for_rate(&last, &mut waited).await => {}
+                Err(GaveUp { last, .. }) if wait_for_rate(&last, &mut left).await => {}
                 Err(GaveUp { last, .. }) => return Err(self.error(action, last)),
             }
         }

@@ -310,6 +310,6 @@ async fn bulk_commands_wait_for_the_rate_limit_and_say_what_a_token_hides() {
     assert_mentions(&restored.stderr, limited);
 
     let token = network.token("slow", &["delete:*", "rate:1"]);
-    let delete = command(&format!("delete 1 2 3 4 --data-dir {data} --ca {}", ca.display()));
+    let delete = command(&format!("delete 1 2 3 4 --yes --data-dir {data} --ca {}", ca.display()));
     assert_mentions(&delete.env("NOMAD_TOKEN", &token).ok().await.stderr, "waiting: ");
 }

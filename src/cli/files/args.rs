@@ -80,6 +80,9 @@ pub(super) struct ReadOptions {
     /// Give the objects no position; coordinates stay in the value
     #[arg(long, conflicts_with_all = ["x", "y", "z", "position"])]
     pub no_position: bool,
+    /// Take positions only from x and y, or a Feature's Point, and not from columns such as stop_lat
+    #[arg(long, conflicts_with = "position")]
+    pub no_guess: bool,
     /// Take no column for the height
     #[arg(long, conflicts_with = "z")]
     pub no_height: bool,

@@ -36,6 +36,8 @@ pub(super) struct Sample {
     names: Vec<String>,
     /// The rows below the header.
     rows: Vec<StringRecord>,
+    /// Whether each cell has quotes, from the header on.
+    quoted: Vec<Vec<bool>>,
 }
 
 impl Sample {
@@ -50,10 +52,13 @@ impl Sample {
 
     fn of(text: &[u8], first_line: u64, dialect: Dialect, options: &ReadOptions) -> Option<Self> {
         let (mut text, mut records) = (Text::new(text, Some(UTF_8)), Records::new(dialect));
-        let mut rows = Vec::new();
+        let (mut rows, mut quoted) = (Vec::new(), Vec::new());
         // The sample may end inside a row.
         while let Ok(Some((line, fault))) = records.next(&mut text) {
-            rows.extend(fault.is_none().then(|| (first_line + line - 1, records.cells.clone())));
+            if fault.is_none() {
+                rows.push((first_line + line - 1, records.cells.clone()));
+                quoted.push(records.quoted.clone());
+            }
         }
         let given = &options.columns;
         let rank = match options.header {
@@ -70,6 +75,7 @@ impl Sample {
             Some((_, cells)) => cells.iter().map(column_name).collect(),
             None => given.iter().map(|name| name.trim().to_owned()).collect(),
         };
+        quoted.drain(..rows.iter().take_while(|row| row.0 < rank.1).count());
         let rows: Vec<_> = rows.into_iter().filter(|row| row.0 > rank.1).map(|row| row.1).collect();
         // R's `write.table` numbers the rows in a column that its header lacks.
         let is_numbered = |(number, row): (usize, &StringRecord)| {
@@ -83,7 +89,30 @@ impl Sample {
         {
             names.insert(0, String::new());
         }
-        Some(Self { dialect, line: rank.1, rank, names, rows })
+        Some(Self { dialect, line: rank.1, rank, names, rows, quoted })
+    }
+
+    /// Returns whether all cells of the header have quotes, which shows that the writer uses them.
+    pub fn is_header_quoted(&self) -> bool {
+        self.line > 0 && self.quoted.first().is_some_and(|cells| cells.iter().all(|it| *it))
+    }
+
+    /// Returns the cells below the header, each with its column and whether it has quotes.
+    fn cells<'a>(
+        &'a self,
+        columns: &'a [Column],
+    ) -> impl Iterator<Item = (&'a Column, &'a str, bool)> {
+        let rows = self.rows.iter().zip(self.quoted.iter().skip(usize::from(self.line > 0)));
+        let cells = rows.flat_map(move |(row, quoted)| columns.iter().zip(row).zip(quoted));
+        cells.map(|((column, cell), is_quoted)| (column, cell, *is_quoted))
+    }
+
+    /// Returns whether the writer may quote its text and not its numbers. Some quote all but what is missing.
+    pub fn may_quote_only_text(&self, columns: &[Column]) -> bool {
+        self.is_header_quoted()
+            && !self
+                .cells(columns)
+                .any(|(column, _, is_quoted)| is_quoted && column.role == Role::X)
     }
 
     /// The number of columns up to the last one that has a name.
@@ -155,12 +184,18 @@ impl Sample {
 
     /// The coordinates decide; if they have no fractions, the other columns do.
     pub fn decimal_mark(&self, columns: &[Column]) -> DecimalMark {
+        let is_bare_number = |(column, cell, is_quoted): (&Column, &str, bool)| {
+            !is_quoted && (column.role == Role::X || cell.replace(',', ".").parse::<f64>().is_ok())
+        };
+        let is_quoted_text =
+            self.may_quote_only_text(columns) && self.cells(columns).any(is_bare_number);
         let has = |roles: &[Role], mark: DecimalMark, is_certain: bool| {
             let sign = if mark == DecimalMark::Comma { ',' } else { '.' };
-            let cells = self.rows.iter().flat_map(|row| columns.iter().zip(row));
-            let mut cells =
-                cells.filter(|(column, _)| roles.contains(&column.role) && !column.is_text);
-            cells.any(|(_, cell)| {
+            let mut cells = self.cells(columns).filter(|(column, _, is_quoted)| {
+                let is_text = column.is_text || (is_quoted_text && *is_quoted);
+                roles.contains(&column.role) && !is_text
+            });
+            cells.any(|(_, cell, _)| {
                 // In 1,234 the comma may separate thousands.
                 let is_fraction = |(whole, part): (&str, &str)| {
                     is_certain || part.len() != 3 || whole == "0" || whole.len() > 4

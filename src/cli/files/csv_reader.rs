@@ -34,8 +34,9 @@ pub(super) struct CsvReader {
     /// The number of columns up to the last one that has a name.
     width: usize,
     mark: DecimalMark,
-    /// Whether all cells of the header have quotes, which shows that the writer uses them.
-    is_header_quoted: bool,
+    /// Whether a quote that joins rows is reported. It is not if the header or a flag shows that quotes are meant.
+    checks_quotes: bool,
+    may_quote_only_text: bool,
     warnings: Vec<String>,
 }
 
@@ -64,9 +65,19 @@ impl CsvReader {
             warnings
                 .push("numbers were read with a decimal comma; --decimal names the mark".into());
         }
-        let is_header_quoted = !records.quoted.is_empty() && records.quoted.iter().all(|it| *it);
+        let checks_quotes = options.quoting.is_none() && !sample.is_header_quoted();
+        let may_quote_only_text = sample.may_quote_only_text(&columns);
         let (kinds, width) = (vec![Kinds::default(); columns.len()], sample.width());
-        Ok(Self { records, columns, kinds, width, mark, is_header_quoted, warnings })
+        Ok(Self {
+            records,
+            columns,
+            kinds,
+            width,
+            mark,
+            checks_quotes,
+            may_quote_only_text,
+            warnings,
+        })
     }
 
     pub fn next(
@@ -75,17 +86,19 @@ impl CsvReader {
         (options, findings): (&ReadOptions, &mut Findings),
     ) -> Result<Option<(u64, Parsed)>, FileError> {
         let Some((line, fault)) = self.records.next(text)? else { return Ok(None) };
-        if fault.is_none()
-            && options.quoting.is_none()
-            && !self.is_header_quoted
-            && self.records.has_joined_rows(self.width)
-        {
+        if fault.is_none() && self.checks_quotes && self.records.has_joined_rows(self.width) {
             let reason = format!(
                 "a quote joins this row with those up to line {}; give --quoting none if quotes are \
                  text, or --quoting csv if that is one cell",
                 text.line()
             );
-            return Err(FileError::at(line, reason));
+            // Among commas, two lines are as likely to be an address.
+            if self.records.dialect.separator == b'\t' || text.line() > line + 1 {
+                return Err(FileError::at(line, reason));
+            }
+            if !self.warnings.iter().any(|it| it.contains("a quote joins")) {
+                self.warnings.push(format!("line {line}: {reason}"));
+            }
         }
         Ok(Some((line, fault.map_or_else(|| self.record(line, (options, findings)), Err))))
     }
@@ -95,7 +108,7 @@ impl CsvReader {
     fn quotes_only_text(&self) -> bool {
         let cells = self.columns.iter().zip(&self.records.cells).zip(&self.records.quoted);
         let mut bare = cells.filter(|(_, is_quoted)| !**is_quoted).map(|(cell, _)| cell);
-        self.is_header_quoted
+        self.may_quote_only_text
             && bare.any(|(column, cell)| {
                 column.role == Role::X || cell::number(cell, self.mark).is_some()
             })

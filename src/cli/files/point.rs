@@ -57,7 +57,7 @@ pub(super) fn find(
 fn ambiguity(first: &str, second: &str) -> String {
     format!(
         "the position may be in {first} or in {second}; choose with --x and --y or --position, or \
-         give --no-position"
+         give --no-guess"
     )
 }
 

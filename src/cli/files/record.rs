@@ -44,6 +44,8 @@ const WRAPPERS: [&str; 6] =
 pub(super) struct Findings {
     /// The quoted names of the first members that gave a position.
     pub point_columns: Option<String>,
+    /// Why the first row with a doubtful position got none.
+    pub doubt: Option<String>,
     /// The columns that flags name, and that no row has had.
     pub unseen_columns: Vec<String>,
 }
@@ -170,10 +172,18 @@ fn position(fields: &[NamedField<'_>], other: OtherPosition<'_>) -> Result<Optio
             Err(format!("{missing} is missing; give both coordinates or neither"))
         }
         (.., OtherPosition::Given(spot)) => Ok(spot),
+        (.., OtherPosition::Members(options, _)) if options.no_guess => Ok(None),
         (.., OtherPosition::Members(options, findings)) => {
             let members = fields.iter().filter(|(_, role, _)| *role == Role::Member);
             let members: Vec<_> = members.map(|(name, _, field)| (*name, *field)).collect();
-            let (spot, columns) = point::find(&members, options)?.unzip();
+            let (spot, columns) = match point::find(&members, options) {
+                // The row is valid without a position, and nobody has asked for one.
+                Err(doubt) if options.position.is_none() => {
+                    findings.doubt.get_or_insert(doubt);
+                    return Ok(None);
+                }
+                found => found?.unzip(),
+            };
             findings.point_columns = findings.point_columns.take().or(columns);
             Ok(spot)
         }

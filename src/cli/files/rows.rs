@@ -187,8 +187,9 @@ impl<R: Read> Rows<R> {
         if let Some(columns) =
             self.findings.point_columns.as_ref().filter(|_| self.options.position.is_none())
         {
-            warnings.push(format!("positions were read from {columns}; --no-position reads none"));
+            warnings.push(format!("positions were read from {columns}; --no-guess prevents that"));
         }
+        warnings.extend(self.findings.doubt.clone());
         if let Problems(count, Some((line, reason))) = &self.invalid_shapes {
             let shapes = pluralize(*count, "shape");
             warnings.push(format!(

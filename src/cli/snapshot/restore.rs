@@ -68,7 +68,7 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
     let (mut input, prefix) = (read_input()?, args.prefix.as_deref().unwrap_or_default());
     let (mut counts, mut progress) = (Counts::default(), Progress::new("restored", None));
     let (mut writes, mut size_bytes) = (FuturesUnordered::new(), 0);
-    let (mut is_draining, mut result) = (false, None);
+    let (mut is_draining, mut is_limited, mut result) = (false, false, None);
     loop {
         is_draining &= !writes.is_empty();
         let has_capacity = writes.len() < RESTORES_MAX && size_bytes < RESTORE_BYTES_MAX;
@@ -76,6 +76,7 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
             item = input.recv(), if result.is_none() && !is_draining && has_capacity => {
                 match item.unwrap_or_else(|| Err(reader_stopped())) {
                     Ok(Some(SnapshotItem::Start { world, limited_to })) => {
+                        is_limited = limited_to.is_some();
                         limited_to.iter().for_each(|subject| warn_of_limit(subject));
                         let world = world.filter(|_| !args.ignore_world);
                         result = check_world(client, world).await.err().map(Err);
@@ -84,7 +85,9 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
                     Ok(Some(SnapshotItem::Object(object))) => {
                         let object_bytes = object.value.len();
                         size_bytes += object_bytes;
-                        let write = restore_object(client, object, args.overwrite);
+                        // A token's bound may have hidden the position.
+                        let removes_position = args.overwrite && !is_limited && object.position.is_none();
+                        let write = restore_object(client, object, (args.overwrite, removes_position));
                         writes.push(async move { (object_bytes, write.await) });
                     }
                     Ok(Some(SnapshotItem::End)) => is_draining = true,
@@ -145,7 +148,7 @@ fn reader_stopped() -> CliError {
 async fn restore_object(
     client: &ApiClient,
     object: SavedObject,
-    overwrites: bool,
+    (overwrites, removes_position): (bool, bool),
 ) -> Result<RestoreOutcome, CliError> {
     let unreadable = |what: &str| CliError::InvalidRequest {
         what: "an object of the snapshot",
@@ -188,7 +191,7 @@ async fn restore_object(
     };
     match send_with_retry(client, request).await {
         // A write without a position leaves the present one.
-        Ok(_) if overwrites && object.position.is_none() => {
+        Ok(_) if removes_position => {
             match send_with_retry(client, || safe(Method::DELETE, "/position")).await {
                 Err(error) if !error.is_not_found() => Err(error),
                 _ => Ok(RestoreOutcome::Restored),

@@ -30,6 +30,8 @@ fn stray_quotes_do_not_join_rows() {
         check_flags(&input, "--quoting none", &rows);
         check_flags(&input, "--quoting csv", &[r#"a - {"name":"Tall pine"#]);
     }
+    let warnings = check("id,address\n1,\"12 Main St\nSpringfield, IL\"\n2,x", &["1 - ", "2 - "]);
+    assert!(warnings.starts_with("line 2: a quote joins"), "{warnings}");
 }
 
 #[test]
@@ -78,10 +80,15 @@ fn positions_are_found_under_other_names_and_in_other_forms() {
 #[test]
 fn one_of_several_positions_must_be_chosen() {
     let trips = "id,from_lat,from_lon,to_lat,to_lon\na,1,2,59.9,10.75";
-    check(trips, &[r#"bad line 2: the position may be in "from_lon" or in "to_lon"; choose"#]);
+    assert!(
+        check(trips, &["a - "])
+            .contains(r#"the position may be in "from_lon" or in "to_lon"; choose"#)
+    );
     check_flags(trips, "--x to_lon --y to_lat", &[OSLO]);
     let nested = r#"{"id":"a","from":{"lat":1,"lng":2},"to":[10.75,59.9],"by":"POINT(3 4)"}"#;
-    check(nested, &["bad line 1: the position may be in"]);
+    assert!(check(nested, &["a - "]).contains("the position may be in"));
+    let mixed = "{\"id\":\"a\",\"x\":10.75,\"y\":59.9}\n{\"id\":\"b\",\"pos\":[1,2]}";
+    check_flags(mixed, "--no-guess", &[OSLO, r#"b - {"pos":[1,2]}"#]);
     check_flags(nested, "--position to", &[OSLO]);
     check_flags(
         "id,at\na,\"1,2\"",
@@ -131,6 +138,11 @@ fn quotes_mark_text_where_numbers_have_none() {
     let header = "\"id\",\"lon\",\"lat\",\"zip\",\"n\"\n";
     check(format!("\"\",{header}{body}"), &rows);
     check_flags(&format!("{header}{body}").replace(',', " "), "--separator space", &rows);
+    let all_quoted = "\"id\",\"x\",\"y\",\"n\"\n\"a\",\"1\",\"2\",\"5\"\n\"b\",,,\"5\"";
+    check(all_quoted, &[r#"a 1,2 {"n":5}"#, r#"b - {"n":5}"#]);
+    let value = br#"{"tags":"1,2","w":1.234}"#.to_vec();
+    let records = [Record { id: "a".into(), value, ..Record::default() }];
+    assert_eq!(import(&export(&records, Format::Tsv, false))[0].value, records[0].value);
     check("\"id\",\"n\"\n\"a\",\"7\"", &[r#"a - {"n":7}"#]);
     check("X,Y,id,n\n10.75,59.9,a,\"7\"", &[r#"a 10.75,59.9 {"n":7}"#]);
 }
