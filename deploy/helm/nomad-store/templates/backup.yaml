@@ -14,7 +14,8 @@ spec: {{- include "nomad.claim" .Values.backup.storage | nindent 2 }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-backup-claim
+  # A Job cannot be changed, so other values need another one.
+  name: {{ .Release.Name }}-claim-{{ print .Chart.Version (toJson .Values) | sha256sum | trunc 6 }}
   labels: { {{ $labels }} }
 spec:
   template:
