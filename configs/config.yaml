@@ -107,6 +107,7 @@ security:                       # files are PEM, and are reloaded when they chan
     certificate: ""             # shown to clients instead of the node's
     key: ""
     requestCertificate: true    # ask clients for an optional certificate
+    alwaysRequestCertificate: false  # ask a browser's WebSocket too
   tokens:                       # of an identity provider; those of `nomad token create` need no setting
     keys: []                    # files with its public keys, PEM or JWKS
     issuer: ""

@@ -233,6 +233,7 @@ const KEYS: &[ConfigKey] = &[
     key("security.clients.certificate", FILE, "certificate chain that the REST and storage listeners show, from any authority, unless only the node's own has the name or an address; empty = the node's; reloaded"),
     key("security.clients.key", FILE, "private key of `security.clients.certificate`; reloaded"),
     key("security.clients.requestCertificate", ValueType::Bool, "ask clients for an optional certificate; turn it off if clients use only tokens and a browser prompts for one"),
+    key("security.clients.alwaysRequestCertificate", ValueType::Bool, "ask a browser's WebSocket too; turn it on if browsers use certificates, not tokens"),
     key("security.tokens.keys", ValueType::List(Syntax::File), "public keys of an identity provider whose tokens are accepted, PEM or JWKS; reloaded"),
     key("security.tokens.issuer", ValueType::Text(Syntax::OptionalText), "required `iss` of the provider's tokens"),
     key("security.tokens.audience", ValueType::Text(Syntax::OptionalText), "required `aud` of the provider's tokens, or `client_id` of those without `aud`"),

@@ -121,11 +121,19 @@ pub struct ClientTlsConfig {
     pub key: Option<PathBuf>,
     /// Whether the handshake asks a client for an optional certificate.
     pub request_certificate: bool,
+    /// Whether it asks a browser's first WebSocket too, which then fails unless the browser has chosen a certificate.
+    pub always_request_certificate: bool,
 }
 
 impl Default for ClientTlsConfig {
     fn default() -> Self {
-        Self { tls: true, certificate: None, key: None, request_certificate: true }
+        Self {
+            tls: true,
+            certificate: None,
+            key: None,
+            request_certificate: true,
+            always_request_certificate: false,
+        }
     }
 }
 

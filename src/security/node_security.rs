@@ -49,8 +49,12 @@ impl Snapshot {
             node: Arc::clone(&node.identity),
             public: public.map(|public| Arc::clone(&public.identity)),
         };
-        let requests_certificate = loader.config.clients.request_certificate;
-        let tls = TlsConfigs::new(&node.trust, revocations, certificates, requests_certificate);
+        let clients = &loader.config.clients;
+        let mut tls =
+            TlsConfigs::new(&node.trust, revocations, certificates, clients.request_certificate);
+        if clients.always_request_certificate {
+            tls.anonymous_server = Arc::clone(&tls.client_server);
+        }
         let own = node.certificate.expires_at;
         Self { node, tls, expires_at: public.map_or(own, |public| public.expires_at.min(own)) }
     }
@@ -125,7 +129,8 @@ impl NodeSecurity {
         Arc::clone(&self.current.load().tls.client_server)
     }
 
-    /// Like [`Self::client_server_config`], but the client is not asked for a certificate.
+    /// Like [`Self::client_server_config`], but the client is not asked for a certificate, unless
+    /// `security.clients.alwaysRequestCertificate` is set.
     pub fn anonymous_server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.load().tls.anonymous_server)
     }

@@ -57,7 +57,7 @@ pub(crate) struct TlsConfigs {
     pub peer_server: Arc<ServerConfig>,
     pub peer_client: Arc<ClientConfig>,
     pub client_server: Arc<ServerConfig>,
-    /// Like `client_server`, but never asks for a certificate.
+    /// Like `client_server`, for a client that cannot be asked for a certificate.
     pub anonymous_server: Arc<ServerConfig>,
 }
 

@@ -106,6 +106,11 @@ async fn client_certificate_is_checked_if_it_is_requested() {
     };
     assert_eq!(call(&setup, &own).await, Ok(true));
     assert!(call(&setup, &foreign).await.unwrap_err()[1].contains("not signed by a trusted"));
+    for is_always in [false, true] {
+        setup.config.security.clients.always_request_certificate = is_always;
+        let server = setup.open().anonymous_server_config();
+        assert_eq!(connect(client(&key, Some(&own)), "localhost", server).await, Ok(is_always));
+    }
     setup.config.security.clients.request_certificate = false;
     assert_eq!(call(&setup, &own).await, Ok(false));
 }
