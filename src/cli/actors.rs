@@ -13,6 +13,11 @@ use super::{
     objects::pretty,
 };
 
+pub(super) const ACTORS_HELP: &str = "\
+Examples:
+  nomad actors
+  nomad actors --output json";
+
 /// Number of most recent restart causes shown per actor.
 const CAUSES_SHOWN: usize = 3;
 

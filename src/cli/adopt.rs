@@ -1,20 +1,57 @@
 //! `nomad adopt`: declares groups permanently lost, after showing their inventories and asking for
 //! confirmation.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, time::Duration};
 
+use clap::{Args, builder::NonEmptyStringValueParser};
 use http::Method;
 use serde::Deserialize;
 
 use super::{
     adoption_report,
-    args::AdoptArgs,
+    args::{ConnectionArgs, duration},
     bench::clock::now,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     format::{bytes, one_line, print_status, time},
     selection::is_confirmed,
 };
+
+pub(super) const ADOPT_HELP: &str = "\
+Examples:
+  nomad adopt group-5kAXWHr5 --dry-run       count its surviving objects
+  nomad adopt group-5kAXWHr5                 confirm, then declare it lost
+  nomad adopt group-5kAXWHr5 group-Jq2vR8xT  declare both lost at once
+  nomad adopt group-5kAXWHr5 --report        print again what was adopted and what was lost
+
+Use this when a group's machines will not come back. Run it against any node of another group. The newest
+published copy of each object becomes its value, and any node can write it again. This cannot be undone.
+The command waits for the adoption and prints a report, which is retained for a week.
+If members of the lost group do return, they join another group and their objects are compared with the
+current ones: see nomad lost list. If the network's root group is lost, name every group that is gone in
+one command.";
+
+/// `nomad adopt`.
+#[derive(Debug, Args)]
+pub(super) struct AdoptArgs {
+    /// Names of the lost groups, as shown by nomad groups
+    #[arg(value_name = "GROUP", required = true, value_parser = NonEmptyStringValueParser::new())]
+    pub groups: Vec<String>,
+    /// Only count the groups' surviving objects
+    #[arg(long, conflicts_with = "yes")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub yes: bool,
+    /// Only print the report on groups that were declared lost before
+    #[arg(long, conflicts_with_all = ["yes", "dry_run"])]
+    pub report: bool,
+    /// Maximum time to wait for the end of the adoption before the report is printed
+    #[arg(long, default_value = "2m", value_parser = duration, value_name = "DURATION")]
+    pub within: Duration,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

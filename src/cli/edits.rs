@@ -10,9 +10,35 @@ use serde_json::json;
 use super::{
     args::{ConnectionArgs, Output, ttl, version},
     client::{ApiClient, CliRequest},
+    commands::run_and_print,
     error::CliError,
-    objects::{format_result, path, pretty, quoted, result_document, value, with_expiry},
+    objects::{check, format_result, path, pretty, quoted, result_document, value, with_expiry},
 };
+
+pub(super) const INCREMENT_HELP: &str = "\
+Examples:
+  nomad increment visits
+  nomad increment player:3 -30 --pointer /gold --min 0
+  nomad increment logins:ada --max 5 --ttl 1m
+
+Prints the new number. A missing object or member starts at 0. The write is safe, and concurrent increments
+all count. If the value is no integer or the result is out of bounds, nothing changes and the exit code is 3.
+Without --ttl or --expires the expiry stays.";
+
+pub(super) const PATCH_HELP: &str = "\
+Examples:
+  nomad patch player:3 '{\"hp\":9,\"shield\":null}'
+  nomad patch player:3 --file changes.json --if-version \"$VERSION\"
+
+Members of the patch are set, null removes one, and all others stay. The write is safe. If there is no such
+object or its value is not JSON, the exit code is 3. Without --ttl or --expires the expiry stays.";
+
+pub(super) const TOUCH_HELP: &str = "\
+Examples:
+  nomad touch session:7 --ttl 30m
+  nomad touch session:7 --expires 0     never expire
+
+The value stays, and the object gets a new version. The write is safe.";
 
 /// The object that an edit applies to, and the flags that all edits have.
 #[derive(Debug, Args)]
@@ -105,6 +131,12 @@ pub(super) async fn increment(
             pretty(&document)
         }
     })
+}
+
+/// Fails before it looks for a node if there is no value.
+pub(super) fn run_patch(args: PatchArgs) -> Result<(), CliError> {
+    check(args.patch.as_deref(), args.file.as_deref())?;
+    run_and_print(&args.connection, async |client| patch(&client, &args).await)
 }
 
 pub(super) async fn patch(client: &ApiClient, args: &PatchArgs) -> Result<Vec<u8>, CliError> {

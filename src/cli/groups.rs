@@ -10,6 +10,14 @@ use super::{
     objects::pretty,
 };
 
+pub(super) const GROUPS_HELP: &str = "\
+Examples:
+  nomad groups
+  nomad groups --output json | jq '.groups[] | select(.unreachableSince) | .name'
+
+A group stays listed, whether it answers or not, until it has ended. While one does not answer, safe
+creates of the ids in its directory slots fail: bring it back, or see nomad adopt.";
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct GroupsPage {

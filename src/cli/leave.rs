@@ -2,15 +2,43 @@
 
 use std::time::Duration;
 
+use clap::Args;
+use http::Method;
+
 use super::{
-    args::LeaveArgs,
+    args::{ConnectionArgs, duration},
+    bench::RestBase,
     client::{ApiClient, CliRequest, CliResponse},
     error::CliError,
     format::{one_line, print_status},
     stateful_set,
     status::{self, StatusPage},
 };
-use http::Method;
+
+pub(super) const LEAVE_HELP: &str = "\
+Examples:
+  nomad leave
+  nomad leave --url http://127.0.0.1:8080 --within 5m
+
+The node keeps running without a group, and joins none until it is restarted or added with addPeer.
+Stopping a node is not leaving: it comes back as the same member.
+If the node has not left in time, the exit code is 1, and nomad status shows the progress.";
+
+/// `nomad leave`.
+#[derive(Debug, Args)]
+pub(super) struct LeaveArgs {
+    /// Maximum time to wait for the node to leave
+    #[arg(long, default_value = "60s", value_parser = duration, value_name = "DURATION")]
+    pub within: Duration,
+    /// Leave only if this Kubernetes pod is being removed because its StatefulSet was scaled down
+    #[arg(long, requires = "stateful_set")]
+    pub if_scaled_down: bool,
+    /// URL of that StatefulSet, as served by kubectl proxy
+    #[arg(long, value_name = "URL", env = "NOMAD_STATEFULSET")]
+    pub stateful_set: Option<RestBase>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

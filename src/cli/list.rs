@@ -1,16 +1,48 @@
 //! `nomad list`: the objects of a group or of the network as a table, read page by page.
 
+use clap::{Args, builder::NonEmptyStringValueParser};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{
-    args::{ListArgs, Output},
+    args::{ConnectionArgs, Output},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{bytes, columns, one_line, pluralize, print_status, time},
     objects::pretty,
     progress::Progress,
 };
+
+pub(super) const LIST_HELP: &str = "\
+Examples:
+  nomad list
+  nomad list --prefix item: --limit 20
+  nomad list --all --output json
+
+With --all, each object appears once, even if it moves between groups meanwhile. The command then fails
+if a group does not answer.";
+
+/// `nomad list`.
+#[derive(Debug, Args)]
+pub(super) struct ListArgs {
+    /// List the objects of all groups, not only those of the node's group
+    #[arg(long)]
+    pub all: bool,
+    /// List the objects of this group [default: the node's group]
+    #[arg(long, value_name = "NAME", conflicts_with = "all", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
+    /// Only objects with this id prefix
+    #[arg(long)]
+    pub prefix: Option<String>,
+    /// Maximum number of objects to list
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub limit: u32,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 const HEADINGS: [&str; 6] = ["object", "size", "changed", "expires", "type", "version"];
 

@@ -2,18 +2,58 @@
 
 use std::fmt::Write as _;
 
+use clap::{Args, builder::NonEmptyStringValueParser};
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{
-    args::{LocateArgs, MoveHomeArgs, Output},
+    args::{ConnectionArgs, Output, ShowArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line, time},
     objects::{path, pretty},
 };
 use nomad_core::{home::HomeEpoch, model::hlc};
+
+pub(super) const LOCATE_HELP: &str = "\
+Examples:
+  nomad locate item:99
+  nomad locate item:99 --output json
+
+Each object belongs to one group, its home. It can be read and written through any node. The exit code
+is 3 if there is no such object, and 4 if its home does not answer.";
+
+pub(super) const MOVE_HOME_HELP: &str = "\
+Examples:
+  nomad move-home item:99 group-5kAXWHr5
+  nomad groups                          list the groups
+
+Returns when the transfer is complete. The object stays readable and writable meanwhile, but a write may
+be delayed briefly.";
+
+/// `nomad locate`.
+#[derive(Debug, Args)]
+pub(super) struct LocateArgs {
+    /// The object's id
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
+    #[command(flatten)]
+    pub show: ShowArgs,
+}
+
+/// `nomad move-home`.
+#[derive(Debug, Args)]
+pub(super) struct MoveHomeArgs {
+    /// The object's id
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
+    /// Name of the target group, as shown by nomad groups
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub group: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -1,15 +1,34 @@
 //! `nomad log-level`: shows or sets a node's log level.
 
+use clap::Args;
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{
-    args::LogLevelArgs,
+    args::ConnectionArgs,
     client::{ApiClient, CliRequest},
     error::CliError,
     format::one_line,
 };
+
+pub(super) const LOG_LEVEL_HELP: &str = "\
+Examples:
+  nomad log-level
+  nomad log-level info,nomad=debug
+  kill -HUP PID                         reload the level from the configuration
+
+The level applies until it is changed again or the node stops.";
+
+/// `nomad log-level`.
+#[derive(Debug, Args)]
+pub(super) struct LogLevelArgs {
+    /// New log level: off, error, warn, info, debug or trace, optionally followed by
+    /// comma-separated target=level pairs
+    pub level: Option<String>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 const PATH: &str = "/nomad/v1/log-level";
 

@@ -2,16 +2,69 @@
 
 use std::fmt::Write as _;
 
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
 
 use super::{
-    args::{LostArgs, Output, ShowArgs},
+    args::{ConnectionArgs, Output, ShowArgs},
     client::{ApiClient, CliRequest, CliResponse, encode},
+    commands::run_and_print,
     error::CliError,
     format::{bytes, columns, one_line, time},
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL, path, pretty},
 };
+
+pub(super) const LOST_HELP: &str = "\
+Examples:
+  nomad lost list
+  nomad lost get ENTRY > value
+  nomad lost take ENTRY                      restore it, overwriting the current value
+  nomad lost drop ENTRY
+
+The lost-and-found holds conflict losers for seven days. A conflict arises when two merged groups had both
+changed an object, or when a group that was declared lost returns.";
+
+/// `nomad lost ..`.
+#[derive(Debug, Subcommand)]
+pub(super) enum LostCommand {
+    /// List the entries
+    #[command(after_help = LOST_HELP)]
+    List(ShowArgs),
+    /// Print an entry's value
+    #[command(after_help = LOST_HELP)]
+    Get(LostArgs),
+    /// Restore an entry's value to its object, overwriting the current value, and drop the entry
+    #[command(after_help = LOST_HELP)]
+    Take(LostArgs),
+    /// Drop an entry
+    #[command(after_help = LOST_HELP)]
+    Drop(LostArgs),
+}
+
+/// One entry of the lost-and-found.
+#[derive(Debug, Args)]
+pub(super) struct LostArgs {
+    /// The entry, as shown by nomad lost list
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub entry: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+pub(super) fn run(command: LostCommand) -> Result<(), CliError> {
+    use LostCommand::{Drop, Get, List, Take};
+    let (List(ShowArgs { connection, .. })
+    | Get(LostArgs { connection, .. })
+    | Take(LostArgs { connection, .. })
+    | Drop(LostArgs { connection, .. })) = &command;
+    run_and_print(connection, async |client| match &command {
+        List(args) => list(&client, args).await,
+        Get(args) => get(&client, args).await,
+        Take(args) => take(&client, args).await,
+        Drop(args) => discard(&client, args).await,
+    })
+}
 
 const HEADINGS: [&str; 6] = ["object", "found", "lost", "stayed", "cause", "entry"];
 

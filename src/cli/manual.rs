@@ -2,20 +2,43 @@
 //!
 //! Both use the name by which the program was called, because packages install it as `nomad-store`.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
-use clap::Command;
+use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
 use super::{error::CliError, help, output};
+
+pub(super) const COMPLETIONS_HELP: &str = "\
+Examples:
+  source <(nomad completions bash)
+  nomad completions zsh > ~/.zfunc/_nomad
+  nomad completions fish > ~/.config/fish/completions/nomad.fish";
+
+#[derive(Debug, Args)]
+pub(super) struct CompletionsArgs {
+    /// Shell to generate the script for
+    pub shell: Shell,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ManualArgs {
+    /// Directory for the pages; created if missing
+    pub dir: PathBuf,
+}
 
 pub(super) const HELP: &str = "\
 Example:
   nomad manual ~/.local/share/man/man1";
 
 /// Prints the completion script for `shell`.
-pub(super) fn print_completions(shell: Shell) -> Result<(), CliError> {
+pub(super) fn print_completions(
+    CompletionsArgs { shell }: CompletionsArgs,
+) -> Result<(), CliError> {
     output::write(completions(shell, &program_name()).as_bytes())
 }
 
@@ -29,8 +52,8 @@ fn completions(shell: Shell, program: &str) -> String {
 }
 
 /// Writes one man page for each command into `dir`.
-pub(super) fn write_pages(dir: &Path) -> Result<(), CliError> {
-    write_pages_of(&program_name(), dir).map_err(|error| CliError::Setup {
+pub(super) fn write_pages(ManualArgs { dir }: ManualArgs) -> Result<(), CliError> {
+    write_pages_of(&program_name(), &dir).map_err(|error| CliError::Setup {
         what: "write the man pages",
         reason: format!("{}: {error}", dir.display()),
     })

@@ -2,16 +2,34 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use http::Method;
 use serde::Deserialize;
 
 use super::{
-    args::RepairArgs,
+    args::{ConnectionArgs, duration},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::print_status,
     status::{self, RepairJson, StatusPage},
 };
+
+pub(super) const REPAIR_HELP: &str = "\
+Examples:
+  nomad repair
+  nomad repair --url http://127.0.0.1:8080 --within 1h
+
+Each node also does this automatically every schedule.repair. Progress goes to standard error.";
+
+/// `nomad repair`.
+#[derive(Debug, Args)]
+pub(super) struct RepairArgs {
+    /// Maximum time to wait for the repair to finish
+    #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
+    pub within: Duration,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

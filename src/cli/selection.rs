@@ -3,17 +3,31 @@
 
 use std::io::{BufRead as _, Read as _, Write as _, stderr, stdin};
 
+use clap::{Args, builder::NonEmptyStringValueParser};
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 
 use super::{
-    args::SelectionArgs,
     client::ApiClient,
     error::CliError,
     format::print_status,
     list::{self, Found, Scope},
     progress::Progress,
 };
+
+/// The objects that a command applies to.
+#[derive(Debug, Args)]
+pub(super) struct SelectionArgs {
+    /// The objects' ids
+    #[arg(value_name = "ID", required_unless_present = "prefix", value_parser = NonEmptyStringValueParser::new())]
+    pub ids: Vec<String>,
+    /// Select all objects of the network with this id prefix instead of listing ids
+    #[arg(long, conflicts_with = "ids", value_parser = NonEmptyStringValueParser::new())]
+    pub prefix: Option<String>,
+    /// With --prefix: select only the objects of this group
+    #[arg(long, value_name = "NAME", conflicts_with = "ids", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
+}
 
 /// Maximum number of objects that a prefix may match.
 const SELECTED_MAX: usize = 1_000_000;

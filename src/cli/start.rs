@@ -3,21 +3,73 @@
 
 use std::{pin::pin, process::ExitCode};
 
+use clap::{Args, ValueEnum};
 use futures::FutureExt as _;
 use tokio::{runtime::Builder, signal::unix::Signal};
 use tracing::{Level, error, info, warn};
 
 use super::{
-    args::{RoleArg, StartArgs},
+    configuration::ConfigFile,
+    configuration::load_config,
     error::CliError,
     format::print_status,
-    load_config, runtime,
+    runtime,
     signals::Signals,
     systemd::{self, NotifyState},
 };
 use nomad_config::{Config, Loaded};
 use nomad_node::{Node, StartOptions};
 use nomad_telemetry as telemetry;
+
+pub(super) const START_HELP: &str = "\
+Examples:
+  nomad start
+  nomad start --type super-peer --config configs/config.yaml
+  nomad start --data-dir /var/lib/nomad
+  nomad start --bootstrap 10.0.0.1:4001 --bootstrap 10.0.0.2:4001
+  NODE_PORTS_REST=8080 nomad start
+
+Every configuration key can be set from the environment. Once it serves, the node logs \"Node running\"
+with its addresses. SIGTERM or SIGINT stops it gracefully, a second signal immediately. SIGHUP reloads
+log.level.";
+
+/// `nomad start`.
+#[derive(Debug, Args)]
+pub(super) struct StartArgs {
+    /// The node's role in its group
+    #[arg(short = 't', long = "type", value_enum, default_value_t)]
+    pub role: RoleArg,
+    /// Start as a super-peer if node.name is NAME, for nodes that share one command line
+    #[arg(long, value_name = "NAME", conflicts_with = "role")]
+    pub super_peer_named: Option<String>,
+    #[command(flatten)]
+    pub config: ConfigFile,
+    /// Directory for the node's identity and objects [default: the first free nomad-data/node-N]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<String>,
+    /// Overlay address of a bootstrap node: a multiaddr or HOST:PORT; repeatable, replaces
+    /// bootstrap.peers
+    #[arg(long, value_name = "ADDR")]
+    pub bootstrap: Vec<String>,
+    /// If the node cannot continue with its data directory, move the contents aside within it and
+    /// rejoin as a new node
+    #[arg(long)]
+    pub rejoin_as_new: bool,
+    /// Reset rollback detection for the other members; use once on every node of a group that is
+    /// restored from backups taken at different times
+    #[arg(long, conflicts_with = "rejoin_as_new")]
+    pub accept_restored: bool,
+}
+
+/// The role that a node is started in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub(super) enum RoleArg {
+    /// Becomes a super-peer only if there is none
+    #[default]
+    Peer,
+    /// Always leads a group
+    SuperPeer,
+}
 
 /// Runs a node until it is signalled or fails.
 pub(super) fn run(args: StartArgs) -> Result<ExitCode, CliError> {

@@ -4,10 +4,10 @@
 use serde::Deserialize;
 
 use super::{
-    args::LeaveArgs,
     client::{ApiClient, CliRequest},
     credentials::Credentials,
     error::CliError,
+    leave::LeaveArgs,
 };
 
 /// A pod's name is its hostname.

@@ -2,10 +2,11 @@
 
 use std::fmt::{self, Write as _};
 
+use clap::Args;
 use serde::Deserialize;
 
 use super::{
-    args::{Output, StatusArgs},
+    args::{Output, ShowArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{bytes, columns, duration, one_line, pluralize},
@@ -15,6 +16,22 @@ use super::{
     security::SecurityJson,
     world::WorldJson,
 };
+
+pub(super) const STATUS_HELP: &str = "\
+Examples:
+  nomad status
+  nomad status --url http://127.0.0.1:8080 --output json
+  nomad status --check || echo 'not ready'";
+
+/// `nomad status`.
+#[derive(Debug, Args)]
+pub(super) struct StatusArgs {
+    /// Only check readiness: exit code 0 if the node is ready, 4 if not
+    #[arg(long, conflicts_with = "output")]
+    pub check: bool,
+    #[command(flatten)]
+    pub show: ShowArgs,
+}
 
 /// The displayed fields of the status document. Missing fields default to empty, so that nodes of
 /// other versions can be shown too.

@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use super::{
     args::{ConnectionArgs, Output},
     client::{ApiClient, CliRequest, CliResponse},
+    commands::run_and_print,
     error::CliError,
     format::one_line,
     objects::{self, pretty},
@@ -22,6 +23,29 @@ use nomad_core::model::{
     byte_order_mark,
     trace::{TraceContext, TraceId},
 };
+
+pub(super) const TXN_HELP: &str = "\
+Examples:
+  nomad txn 'increment gold:ada -30 min=0' 'increment gold:bob 30' 'put sword:7 ada'
+  nomad txn 'get gold:ada' 'get gold:bob'            a consistent read
+  nomad txn --file trade.json
+  echo '{\"operations\":[{\"delete\":{\"id\":\"bid:1\",\"mustExist\":true}}]}' | nomad txn
+
+Up to 64 operations, each of them one argument:
+  get ID
+  check ID VERSION|absent|present
+  put ID VALUE
+  delete ID
+  increment ID [BY] [pointer=P] [min=N] [max=N]
+  patch ID JSON
+  touch ID TIME                                      in Unix seconds; 0 = never
+
+A put creates or replaces; a check before it is its condition. Ids with spaces, binary values and positions
+need the JSON form, which is the body of POST /nomad/v1/transaction.
+
+If an operation is refused, nothing changes and the exit code is 3. Without a response, the command sends
+the transaction twice more with the same idempotency key, so that it commits at most once. If the outcome
+is still unknown, the exit code is 4, and the error names the --request-id with which to repeat it.";
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 const RETRY: Retry = Retry {
@@ -86,7 +110,7 @@ fn request_id(text: &str) -> Result<TraceId, String> {
 }
 
 /// Returns the request body, before any node is looked up.
-pub(super) fn read_body(args: &TransactionArgs) -> Result<Vec<u8>, CliError> {
+fn read_body(args: &TransactionArgs) -> Result<Vec<u8>, CliError> {
     if !args.operations.is_empty() {
         return Ok(format!(r#"{{"operations":[{}]}}"#, args.operations.join(",")).into_bytes());
     }
@@ -94,11 +118,12 @@ pub(super) fn read_body(args: &TransactionArgs) -> Result<Vec<u8>, CliError> {
     objects::value(None, args.file.as_deref())
 }
 
-pub(super) async fn run(
-    client: &ApiClient,
-    args: &TransactionArgs,
-    body: &[u8],
-) -> Result<Vec<u8>, CliError> {
+pub(super) fn start(args: TransactionArgs) -> Result<(), CliError> {
+    let body = read_body(&args)?;
+    run_and_print(&args.connection, async |client| run(&client, &args, &body).await)
+}
+
+async fn run(client: &ApiClient, args: &TransactionArgs, body: &[u8]) -> Result<Vec<u8>, CliError> {
     let key = args.request_id.map_or_else(random_key, Ok)?;
     let response = send(client, key, body).await?;
     if args.output == Output::Json {

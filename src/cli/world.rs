@@ -2,19 +2,47 @@
 
 use std::fmt;
 
+use clap::Args;
 use http::{HeaderValue, Method, header};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
-    args::{Output, PositionArgs, ShowArgs},
+    args::{ConnectionArgs, Output, ShowArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line},
     groups::{self, GroupJson},
     objects::pretty,
+    point::{LonLatArgs, PointArg},
     status::PositionJson,
 };
 use nomad_core::world::{Bounds, Geometry, Position, World};
+
+pub(super) const WORLD_HELP: &str = "\
+Examples:
+  nomad world
+  nomad world --output json | jq '.cells[] | {group, corners}'
+
+For a live map, open /nomad/world on any node in a browser.";
+
+pub(super) const POSITION_HELP: &str = "\
+Examples:
+  nomad position                        show the node's position
+  nomad position 2.5,4                  set it until the node restarts
+
+With node.group.migration on, a node positioned in another group's cell migrates to that group.";
+
+/// `nomad position`.
+#[derive(Debug, Args)]
+pub(super) struct PositionArgs {
+    /// New position of the node, inside the world's bounds
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true)]
+    pub to: Option<PointArg>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];

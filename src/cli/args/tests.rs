@@ -3,6 +3,13 @@
 use clap::FromArgMatches as _;
 
 use super::*;
+use crate::{
+    commands::{Cli, Command},
+    help,
+    put::PutArgs,
+    start::RoleArg,
+    trace::args::{TraceCommand, TraceFilter},
+};
 
 fn parse(line: &[&str]) -> Result<Command, String> {
     let matches = help::command().try_get_matches_from([&["nomad"], line].concat());

@@ -1,18 +1,32 @@
 //! Entry point of `nomad bench`: finds the node, runs the load, and fails if no request succeeded.
 
-use std::io::stdout;
+use std::{io::stdout, path::PathBuf};
 
+use clap::Args;
 use tokio::runtime::Builder;
 
 use crate::{
     Connector,
-    args::{BenchCommand, ConnectionArgs},
+    args::ConnectionArgs,
     bench::{self, BenchArgs, BenchProtocol, Scheme},
     client::ApiClient,
+    credentials::CredentialArgs,
     cwd,
     error::CliError,
     node_address, output, runtime, status,
 };
+
+/// `nomad bench`.
+#[derive(Debug, Args)]
+pub(crate) struct BenchCommand {
+    #[command(flatten)]
+    pub load: BenchArgs,
+    /// Data directory of a node on this machine [default: the lowest running nomad-data/node-N]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
+}
 
 /// Runs the load that the flags describe, or deletes what earlier ones have left.
 pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {

@@ -3,6 +3,7 @@
 //! The first node starts alone; the others bootstrap from its overlay address. The command waits a
 //! limited time for all nodes to join a group, then prints their addresses.
 
+pub(super) mod args;
 mod crowd;
 mod demo;
 mod node;
@@ -20,12 +21,11 @@ use std::{
 
 use futures::future::{join_all, select_all};
 
-use self::{demo::DemoRunner, node::DevNode, region::Region};
+use self::{args::DevArgs, demo::DemoRunner, node::DevNode, region::Region};
 use super::{
-    args::DevArgs,
+    configuration::load_config,
     error::CliError,
     format::{self, print_status},
-    load_config,
     node_address::DevLink,
     output,
     signals::Signals,

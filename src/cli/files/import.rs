@@ -31,8 +31,8 @@ use super::{
 };
 use crate::{
     client::ApiClient,
+    commands::find_client,
     error::CliError,
-    find_client,
     format::{one_line, pluralize, print_status},
     output, runtime,
     snapshot::GZIP_MAGIC,
@@ -46,7 +46,8 @@ const QUEUED_BYTES_MAX: u32 = 16 * 1024 * 1024;
 const BAD_ROWS_SHOWN_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 300;
 
-pub(crate) fn import(args: &ImportArgs) -> Result<(), CliError> {
+pub(crate) fn import(args: ImportArgs) -> Result<(), CliError> {
+    let args = &args;
     let input = Input::open(args)?;
     let client = match find_client(&args.connection) {
         Err(CliError::NoNode { .. }) if args.dry_run => {

@@ -1,5 +1,7 @@
 //! `nomad nearby` and `nomad within`: spatial queries.
 
+pub(super) mod args;
+
 use std::{collections::BTreeSet, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -7,9 +9,9 @@ use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::args::{NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs};
 use super::{
     area_file,
-    args::{NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{one_line, pluralize, print_status},

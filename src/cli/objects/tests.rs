@@ -4,7 +4,7 @@ use std::{cell::RefCell, convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use clap::FromArgMatches as _;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -12,8 +12,12 @@ use tokio::{net::TcpListener, sync::Mutex, task::JoinHandle};
 
 use super::*;
 use crate::{
-    args::{Cli, Command},
+    client::ApiClient,
+    commands::{Cli, Command},
+    delete::delete,
+    get::get,
     help,
+    put::{put, update},
 };
 
 /// Method and path, headers as `name: value`, and body.

@@ -14,12 +14,21 @@ use super::{
 };
 use crate::{
     args::{ConnectionArgs, duration},
+    commands::run_and_print,
     error::CliError,
     format::one_line,
-    output, run_and_print,
+    output,
 };
 use nomad_core::access::check_subject;
 use nomad_security::{NetworkKey, RotationStep};
+
+pub(crate) const NETWORK_HELP: &str = "\
+Examples:
+  nomad network init secrets
+  SECURITY_NETWORKKEY=secrets/network.key nomad start
+  nomad status --network-key secrets/network.key
+
+A node that has the network key needs nothing else. To keep the key off the nodes, see nomad network issue.";
 
 const NETWORK_KEY: &str = "network.key";
 const CA: &str = "ca.crt";

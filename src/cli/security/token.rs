@@ -13,13 +13,21 @@ use serde_json::{Value, json};
 use super::{KeyArg, PermissionArgs, SecurityCommandError, files, revocation};
 use crate::{
     args::{ConnectionArgs, Output, ShowArgs, duration},
+    commands::run_and_print,
     credentials::{Secret, load_network_key, read_token, variable},
     error::CliError,
     format::one_line,
     objects::pretty,
-    output, run_and_print,
+    output,
 };
 use nomad_security::token::{self, TokenContents, TokenError, TokenSpec, rfc3339};
+
+pub(crate) const TOKEN_HELP: &str = "\
+Examples:
+  export SECURITY_NETWORKKEY=secrets/network.key
+  nomad token create ada --grant 'read,move:player:{sub}' > ada.token
+  nomad token inspect < ada.token
+  nomad token revoke ada";
 
 const CREATE: &str = "\
 Examples:

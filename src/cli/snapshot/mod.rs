@@ -10,13 +10,14 @@ mod restore;
 use std::{io::stdout, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::{Args, builder::NonEmptyStringValueParser};
 use futures::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, header};
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::restore::restore;
+pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
 use super::{
-    args::SnapshotArgs,
+    args::ConnectionArgs,
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
     format::print_status,
@@ -32,6 +33,28 @@ use nomad_core::{
     access::{Access, Grant},
     model::object::Version,
 };
+
+pub(crate) const SNAPSHOT_HELP: &str = "\
+Examples:
+  nomad snapshot > objects.snapshot
+  kubectl exec nomad-0 -- nomad snapshot | gzip > objects.snapshot.gz
+  nomad snapshot --group group-5kAXWHr5 > group.snapshot
+  nomad snapshot | sed 1d | jq -r '.object.id // empty'
+
+Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
+were acknowledged before. Only a very recent fast write accepted by another node may be missing.
+If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
+goes to standard error.";
+
+/// `nomad snapshot`.
+#[derive(Debug, Args)]
+pub(crate) struct SnapshotArgs {
+    /// Save only the objects of this group
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;

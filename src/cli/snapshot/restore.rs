@@ -4,6 +4,7 @@ use std::{fmt, io::stdin, thread};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use clap::Args;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderValue, Method, StatusCode, header};
 use tokio::sync::mpsc;
@@ -14,7 +15,7 @@ use super::{
     send_with_retry, warn_of_limit,
 };
 use crate::{
-    args::RestoreArgs,
+    args::ConnectionArgs,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     format::print_status,
@@ -23,6 +24,34 @@ use crate::{
     status::{self, StatusPage},
     world::WorldJson,
 };
+
+pub(crate) const RESTORE_HELP: &str = "\
+Examples:
+  nomad restore < objects.snapshot
+  nomad restore --url http://127.0.0.1:8080 < objects.snapshot.gz
+  cat newer.snapshot older.snapshot | nomad restore
+  nomad restore --prefix player:7: --overwrite < objects.snapshot
+
+Without --overwrite, existing objects are left unchanged. So an interrupted restore can be run again,
+and of several snapshots with the same id the first wins. Restored objects get new versions, and are on a
+majority of their replicas when the command returns. The network may have other groups than the one that
+was saved, but its world must contain that one's. Progress goes to standard error.";
+
+/// `nomad restore`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Restore only the objects whose ids begin with this
+    #[arg(long)]
+    pub prefix: Option<String>,
+    /// Replace existing objects too; of several snapshots with one id, the last then wins
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Restore although the snapshot is of another world
+    #[arg(long)]
+    pub ignore_world: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
 
 /// Number of objects that are restored concurrently. Each waits for disks and for other groups.
 const RESTORES_MAX: usize = 64;

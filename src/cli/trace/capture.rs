@@ -3,9 +3,14 @@
 use http::{HeaderValue, Method, StatusCode, header};
 use serde_json::{Value, json};
 
-use super::{PATH, step::TracePage, tree};
+use super::{
+    PATH,
+    args::{CaptureArgs, TraceFilter},
+    step::TracePage,
+    tree,
+};
 use crate::{
-    args::{CaptureArgs, Output, TraceFilter},
+    args::Output,
     client::{ApiClient, CliRequest},
     error::CliError,
     objects::pretty,

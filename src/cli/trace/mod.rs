@@ -1,6 +1,7 @@
 //! `nomad trace`: the node's recorded requests, as trees or as raw records.
 
-pub(super) mod capture;
+pub(super) mod args;
+mod capture;
 mod follow;
 mod step;
 mod tree;
@@ -13,12 +14,14 @@ use std::{
 use serde_json::Value;
 
 use self::{
+    args::{TraceArgs, TraceCommand, TraceFilter},
     follow::StepBuffer,
     step::{TracePage, TraceStep},
 };
 use super::{
-    args::{Output, TraceArgs, TraceFilter},
+    args::Output,
     client::{ApiClient, CliRequest},
+    commands::{run_and_print, with_client},
     error::CliError,
     objects::pretty,
     output,
@@ -32,8 +35,17 @@ const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
 /// Maximum number of steps per poll while following.
 const STEPS_PER_POLL_MAX: u32 = 1000;
 
+pub(super) fn start(args: TraceArgs) -> Result<(), CliError> {
+    match &args.command {
+        Some(TraceCommand::Capture(args)) => {
+            run_and_print(&args.connection, async |client| capture::run(&client, args).await)
+        }
+        None => with_client(&args.connection, async |client| run(&client, &args).await),
+    }
+}
+
 /// Runs `nomad trace`.
-pub(super) async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
+async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     if args.follow {
         return follow(client, args).await;
     }

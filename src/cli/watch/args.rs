@@ -11,6 +11,22 @@ use crate::{
     error::CliError,
 };
 
+pub(crate) const WATCH_HELP: &str = "\
+Examples:
+  nomad watch --id item:99 --value
+  nomad watch --prefix player: --output json
+  nomad watch --bbox 0,0,5,5 --kinds enter,exit
+  nomad watch --geofence zone:1 --prefix bus: --kinds enter,exit
+  nomad watch --around player:3 --radius 2 --max-hz 1
+  nomad watch --id job:7 --no-snapshot --count 1      wait for the next change
+  nomad watch --prefix item: --resume \"$TOKEN\"
+
+The objects that match come first, then snapshotEnd, then the changes: put, move, delete and expire, or in
+an area enter, put, move and exit. Changes in quick succession may be reported as one. After gap, a new
+snapshot replaces the old state. Between degraded and recovered, changes may be late or missing.
+If the stream ends, the command reconnects and continues from its last bookmark, which may repeat events.
+When it ends, also by Ctrl-C, it prints the token for --resume on standard error.";
+
 const PATH: &str = "/nomad/v1/watch";
 const SELECTION: &str = "Selection";
 const EVENTS: &str = "Events";

@@ -13,8 +13,8 @@ use tokio::runtime::Builder;
 use self::{args::WatchArgs, sse::SseDecoder, transcript::Transcript};
 use super::{
     client::CliRequest,
+    commands::find_client,
     error::CliError,
-    find_client,
     format::{one_line, print_status},
     nearby::geometry_of,
     output, runtime,
@@ -27,7 +27,8 @@ use nomad_ports::{Clock as _, SystemClock};
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Runs `nomad watch` until it is complete, fails, is interrupted or has no reader.
-pub(super) fn run(args: &WatchArgs) -> Result<(), CliError> {
+pub(super) fn run(args: Box<WatchArgs>) -> Result<(), CliError> {
+    let args = &*args;
     let (request, transcript) = (args.request()?, Transcript::new(args));
     let mut watch = Watch { args, request, transcript, written_token: None, has_started: false };
     let runtime = runtime(Builder::new_current_thread())?;

@@ -1,0 +1,94 @@
+//! `nomad move`.
+
+use clap::{
+    Args,
+    builder::{NonEmptyStringValueParser, PossibleValue, PossibleValuesParser, TypedValueParser},
+};
+use http::{HeaderValue, Method, header};
+use serde_json::json;
+
+use super::{
+    args::{ConnectionArgs, Output, write_modes},
+    client::{ApiClient, CliRequest},
+    error::CliError,
+    objects::{MODE, path, pretty},
+    point::LonLatArgs,
+};
+use nomad_core::model::position::Spot;
+
+pub(super) const MOVE_HELP: &str = "\
+Examples:
+  nomad move player:3 0.5,0.3
+  nomad move bird:1 0.1,0.2,35 --mode safe
+  nomad move player:3 0.5,0.4 --mode live
+  nomad move bus:7 --lon -0.12 --lat 51.5 --upsert
+
+nomad world shows the world's bounds. On Earth, X,Y is longitude,latitude. The third number is the height.
+A move changes neither the value nor its version.";
+
+/// `nomad move`.
+#[derive(Debug, Args)]
+pub(super) struct MoveArgs {
+    /// The object's id
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
+    /// New position: X,Y or X,Y,Z
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true, required_unless_present_any = ["lon", "lat"])]
+    pub to: Option<Spot>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
+    /// Create the object, with an empty value, if it does not exist
+    #[arg(long)]
+    pub upsert: bool,
+    /// The payload of the position: up to 64 bytes, in base64
+    #[arg(long, value_name = "BASE64")]
+    pub detail: Option<String>,
+    /// When the move is acknowledged [default: the node's setting]
+    #[arg(long, value_parser = move_mode())]
+    pub mode: Option<HeaderValue>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// Parser for the modes of a move, with help for each value.
+fn move_mode() -> impl TypedValueParser<Value = HeaderValue> {
+    let live = PossibleValue::new("live").help("Once in this node's memory; persisted later");
+    PossibleValuesParser::new(write_modes().into_iter().chain([live]))
+        .try_map(|text| HeaderValue::from_str(&text))
+}
+
+pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
+    let MoveArgs { id, mode, output, upsert, .. } = args;
+    let to = args.lon_lat.required_spot(args.to.as_ref())?;
+    let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z, "detail": args.detail }).to_string();
+    let path = format!("{}/position", path(id));
+    let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
+        .query([("upsert", upsert.then(|| "true".to_owned()))])
+        .body(body)
+        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if let Some(mode) = mode {
+        request = request.header(MODE, mode.clone());
+    }
+    let response = client.send(request).await?;
+    let is_created = response.headers.contains_key(header::LOCATION);
+    let (result, preposition) = if is_created { ("created", "at") } else { ("moved", "to") };
+    let (moved, durability) =
+        (response.header("nomad-position-version"), response.header("nomad-durability"));
+    Ok(match output {
+        Output::Json => pretty(&json!({
+            "id": id,
+            "result": result,
+            "position": { "x": to.at.x, "y": to.at.y, "z": to.z },
+            "positionVersion": moved,
+            "durability": durability,
+            "requestId": response.header("nomad-request-id"),
+        })),
+        Output::Text => {
+            let durability = durability.unwrap_or("unknown");
+            format!("{result} {id} {preposition} {to}, durable: {durability}\n").into_bytes()
+        }
+    })
+}
