@@ -1,12 +1,11 @@
 //! Conversion between protobuf batch messages and [`crate::batch`].
 
-use super::{call::GrpcCall, edits, object};
+use super::{call::GrpcCall, object, operation::decode_operation};
 use crate::{
-    batch::{self, BatchItem, OperationResult},
+    batch::{self, OperationResult},
     error::ApiError,
 };
-use nomad_proto::groupstorage::{BatchOperation, BatchPut, BatchResult, batch_operation};
-use nomad_service::BatchOperation as ServiceOperation;
+use nomad_proto::groupstorage::{BatchOperation, BatchResult};
 
 /// Executes a batch.
 ///
@@ -39,30 +38,6 @@ pub(super) fn encode_results(
     let values = results.iter().filter_map(|result| result.object.as_ref());
     ctx.set_value_bytes(values.map(|object| object.value.len()).sum());
     results.into_iter().map(to_proto).collect()
-}
-
-pub(super) fn decode_operation(
-    operation: batch_operation::Operation,
-) -> Result<BatchItem, ApiError> {
-    match operation {
-        batch_operation::Operation::Put(BatchPut { object, create }) => {
-            let object::GrpcObject { id, content, version } = object::decode(object)?;
-            let version = object::version(&version).map_err(object::qualify_field)?;
-            batch::put(id, content, version, create)
-        }
-        batch_operation::Operation::Get(get) => {
-            Ok((object::id("id", &get.id)?, ServiceOperation::Get))
-        }
-        batch_operation::Operation::Delete(delete) => {
-            let version = object::version(&delete.version)?;
-            Ok(batch::delete(object::id("id", &delete.id)?, version))
-        }
-        batch_operation::Operation::Increment(request) => {
-            batch::edit(edits::decode_increment(request)?)
-        }
-        batch_operation::Operation::Patch(request) => batch::edit(edits::decode_patch(request)?),
-        batch_operation::Operation::Touch(request) => batch::edit(edits::decode_touch(&request)?),
-    }
 }
 
 pub(super) fn to_proto(result: OperationResult) -> BatchResult {

@@ -25,6 +25,7 @@ mod link;
 mod list;
 mod metadata;
 mod object;
+mod operation;
 mod peers;
 mod pipeline;
 mod reflection;

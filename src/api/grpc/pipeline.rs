@@ -5,8 +5,9 @@ use prost::Message as _;
 use tonic::{Request, Streaming};
 
 use super::{
-    batch::{decode_operation, to_proto},
+    batch::to_proto,
     call::{GrpcCall, GrpcResult, MessageStream},
+    operation::decode_operation,
     status,
 };
 use crate::{

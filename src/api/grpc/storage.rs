@@ -6,7 +6,7 @@ use tonic::{Request, Streaming};
 use super::{
     Services, batch,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    control, edits, list, object, pipeline, transaction,
+    control, edits, list, object, operation, pipeline, transaction,
 };
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{
@@ -38,9 +38,9 @@ unary_service! {
         increment(request: group::IncrementRequest) -> group::IncrementResponse =
             edits::increment(ctx, request);
         patch(request: group::PatchRequest) -> group::PatchResponse { result, version, durability } =
-            edits::change_existing(ctx, edits::decode_patch(request));
+            edits::change_existing(ctx, operation::decode_patch(request));
         touch(request: group::TouchRequest) -> group::TouchResponse { result, version, durability } =
-            edits::change_existing(ctx, edits::decode_touch(&request));
+            edits::change_existing(ctx, operation::decode_touch(&request));
         batch(request: group::BatchRequest) -> group::BatchResponse { results } =
             batch::run(ctx, request.operations);
         transaction(request: group::TransactionRequest) -> group::TransactionResponse =

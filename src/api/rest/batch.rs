@@ -1,43 +1,32 @@
 //! `POST /nomad/v1/batch`: many operations in one request, as a JSON document or as NDJSON.
 
-use std::{borrow::Cow, fmt, marker::PhantomData, sync::LazyLock};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, SeqAccess, Visitor},
 };
-use serde_json::value::RawValue;
-use utoipa::{
-    PartialSchema, ToSchema,
-    openapi::{
-        AllOfBuilder, ObjectBuilder, Ref, RefOr,
-        schema::{Schema, Type},
-    },
-};
+use utoipa::ToSchema;
 
 use super::{
-    batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
     body::is_ndjson,
-    coordinates::POINT_MEMBERS,
-    fields::members,
-    json::{self, Members},
-    object_json::{AsText, GameObject, NewObject, RestObject},
+    json,
+    object_json::{AsText, GameObject},
     openapi_parts::{BadInput, KeyHeaders, MediaType, RequestIdReused, TooLarge, WriteModeHeader},
+    operation::{NewOperation, WANTED},
     request::{RestRequest, RestResult},
     response,
 };
 use crate::{
     backend::Call,
-    batch::{self, BatchItem, OperationResult, WarnedItem},
+    batch::{self, OperationResult, WarnedItem},
     error::ApiError,
 };
 use nomad_core::model::{
-    object::{ObjectId, Version},
+    object::Version,
     trace::{IdempotencyKey, TraceId},
 };
-use nomad_service::{BATCH_MAX, BatchOperation};
-
-const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
+use nomad_service::BATCH_MAX;
 
 /// Up to 1,000 operations.
 #[derive(Deserialize, ToSchema)]
@@ -47,72 +36,6 @@ struct NewBatch<'a> {
     #[serde(borrow, deserialize_with = "operations::<_, _, BATCH_MAX>")]
     #[schema(min_items = 1, max_items = 1000)]
     operations: Vec<NewOperation<'a>>,
-}
-
-/// One operation.
-#[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-enum NewOperation<'a> {
-    /// Creates or replaces an object. With `version` only that version is replaced.
-    #[serde(borrow)]
-    #[schema(value_type = NewPut)]
-    Put(Members<'a>),
-    /// Reads an object.
-    #[schema(value_type = NamedObject)]
-    Get(Members<'a>),
-    /// Deletes an object. With `version` only that version is deleted.
-    #[schema(value_type = OldObject)]
-    Delete(Members<'a>),
-    /// Adds to an integer.
-    #[schema(value_type = BatchIncrement)]
-    Increment(Members<'a>),
-    /// Applies a JSON merge patch.
-    #[schema(value_type = BatchPatch)]
-    Patch(&'a RawValue),
-    /// Sets or removes an object's expiry.
-    #[schema(value_type = BatchTouch)]
-    Touch(Members<'a>),
-}
-
-/// The members of a put: those of an object that was read, and `create`.
-pub static PUT_MEMBERS: LazyLock<Vec<&str>> =
-    LazyLock::new(|| [NewObject::NAMES, &["positionVersion", "create"]].concat());
-
-impl NewOperation<'_> {
-    fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
-        let warnings = match self {
-            Self::Put(members) => {
-                let mut warnings = members.check_names(&PUT_MEMBERS)?;
-                if let Some(point) = members.object("position")? {
-                    warnings.extend(point.check_names(&POINT_MEMBERS)?);
-                }
-                warnings
-            }
-            Self::Get(members) => members.check_names(NamedObject::NAMES)?,
-            Self::Delete(members) => members.check_names(OldObject::NAMES)?,
-            Self::Increment(_) | Self::Patch(_) | Self::Touch(_) => Vec::new(),
-        };
-        Ok((self.read()?, warnings))
-    }
-
-    fn read(&self) -> Result<BatchItem, ApiError> {
-        match self {
-            Self::Put(members) => read_put(members),
-            Self::Get(members) => Ok((NamedObject::read(members)?.id, BatchOperation::Get)),
-            Self::Delete(members) => {
-                let OldObject { id, version } = OldObject::read(members)?;
-                Ok(batch::delete(id, version))
-            }
-            Self::Increment(members) => batch_edits::increment(members, &[]),
-            Self::Patch(operation) => batch_edits::patch(operation, &[]),
-            Self::Touch(members) => batch_edits::touch(members, &[]),
-        }
-    }
-}
-
-pub fn read_put(members: &Members<'_>) -> Result<BatchItem, ApiError> {
-    let RestObject { id, content, version } = RestObject::of(members)?;
-    batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
 }
 
 /// Deserializes the operations, failing as soon as there are more than `MAX`.
@@ -240,47 +163,6 @@ impl<'a> ShownResult<'a> {
             field: error.as_ref().and_then(|error| error.field),
             warnings,
         }
-    }
-}
-
-/// An object to store, with the `create` flag.
-#[derive(Debug)]
-pub struct NewPut;
-
-impl PartialSchema for NewPut {
-    fn schema() -> RefOr<Schema> {
-        let create = ObjectBuilder::new()
-            .schema_type(Type::Boolean)
-            .description(Some("Store the object only if it does not exist; default false"));
-        let more = ObjectBuilder::new().property("create", create);
-        AllOfBuilder::new().item(Ref::from_schema_name("NewObject")).item(more).into()
-    }
-}
-
-impl ToSchema for NewPut {
-    fn name() -> Cow<'static, str> {
-        Cow::Borrowed("NewPut")
-    }
-}
-
-members! {
-    /// An object to read.
-    pub struct NamedObject {
-        /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-        "id" => id: ObjectId = id,
-    }
-}
-
-members! {
-    /// An object to delete.
-    pub struct OldObject {
-        /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-        "id" => id: ObjectId = id,
-        /// Delete only this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
-        "version" => version: Option<Version> = version,
     }
 }
 

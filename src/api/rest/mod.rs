@@ -9,7 +9,6 @@ mod adopt;
 mod adoption_report;
 mod area_json;
 mod batch;
-mod batch_edits;
 mod body;
 mod compat;
 mod conflicts;
@@ -31,6 +30,7 @@ mod object_json;
 mod objects;
 mod openapi;
 mod openapi_parts;
+mod operation;
 mod origin;
 #[cfg(feature = "web")]
 mod pages;

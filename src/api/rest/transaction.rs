@@ -1,42 +1,25 @@
-//! `POST /nomad/v1/transaction`: operations that all take effect, or none. They refuse unknown
-//! members, since a misspelt condition must not be ignored.
+//! `POST /nomad/v1/transaction`: operations that all take effect, or none.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use utoipa::{
-    PartialSchema, ToSchema,
-    openapi::{AllOfBuilder, Ref, RefOr, schema::Schema},
-};
+use utoipa::ToSchema;
 
 use super::{
-    batch::{self, NewPut, OldObject, PUT_MEMBERS, ShownResult},
-    batch_edits::{self, BatchIncrement, BatchPatch, BatchTouch},
-    coordinates::POINT_MEMBERS,
-    fields::members,
-    json::Members,
+    batch::{self, ShownResult},
     openapi_parts::{
         BadInput, EditRefused, KeyHeaders, MediaType, Missing, PreconditionFailed, RequestIdReused,
         TooLarge,
     },
+    operation::{TransactionOperation, malformed, read_in_transaction},
     request::{RestRequest, RestResult},
     response,
 };
 use crate::{
     backend::Call,
     error::ApiError,
-    transaction::{self, TransactionItem, TransactionResults, from_batch},
+    transaction::{self, TransactionResults},
 };
-use nomad_core::{
-    model::{
-        change::Condition,
-        object::{ObjectId, Version},
-        truncate::truncate,
-    },
-    transaction::{OPERATIONS_MAX, Operation},
-};
-
-/// Maximum characters of a parser's message, which may quote the body.
-const REASON_CHARS_MAX: usize = 200;
+use nomad_core::transaction::OPERATIONS_MAX;
 
 /// Up to 64 operations.
 #[derive(Deserialize, ToSchema)]
@@ -50,90 +33,6 @@ struct NewTransaction<'a> {
     #[serde(borrow, deserialize_with = "batch::operations::<_, _, OPERATIONS_MAX>")]
     #[schema(value_type = Vec<TransactionOperation>, min_items = 1, max_items = 64)]
     operations: Vec<&'a RawValue>,
-}
-
-/// One operation of a transaction.
-#[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-enum TransactionOperation<'a> {
-    /// Reads an object.
-    #[serde(borrow)]
-    #[schema(value_type = TransactionRead)]
-    Get(Members<'a>),
-    /// Only checks a condition.
-    #[schema(value_type = TransactionRead)]
-    Check(Members<'a>),
-    /// Creates or replaces an object.
-    #[schema(value_type = TransactionPut)]
-    Put(Members<'a>),
-    /// Deletes an object. Without a condition, it may be absent.
-    #[schema(value_type = TransactionDelete)]
-    Delete(Members<'a>),
-    /// Adds to an integer.
-    #[schema(value_type = TransactionIncrement)]
-    Increment(Members<'a>),
-    /// Applies a JSON merge patch.
-    #[schema(value_type = TransactionPatch)]
-    Patch(&'a RawValue),
-    /// Sets or removes an object's expiry.
-    #[schema(value_type = TransactionTouch)]
-    Touch(Members<'a>),
-}
-
-fn read_operation(text: &RawValue) -> Result<TransactionItem, ApiError> {
-    let operation = serde_json::from_str(text.get()).map_err(|error| {
-        let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch \
-                      or touch. There is no move, but a put may have a position";
-        malformed(&error, advice)
-    })?;
-    let (item, members) = match operation {
-        TransactionOperation::Get(members) => (read_condition(&members, Operation::Get)?, members),
-        TransactionOperation::Check(members) => {
-            (read_condition(&members, Operation::Check)?, members)
-        }
-        TransactionOperation::Put(members) => {
-            members.refuse_unknown(&[&PUT_MEMBERS[..], Existence::NAMES].concat())?;
-            if let Some(point) = members.object("position")? {
-                point.refuse_unknown(&POINT_MEMBERS)?;
-            }
-            (from_batch(batch::read_put(&members)?)?, members)
-        }
-        TransactionOperation::Delete(members) => {
-            let (id, version) = read_target(&members)?;
-            (from_batch(crate::batch::delete(id, version))?, members)
-        }
-        TransactionOperation::Increment(members) => {
-            (from_batch(batch_edits::increment(&members, &["mustNotExist"])?)?, members)
-        }
-        TransactionOperation::Patch(text) => {
-            let item = from_batch(batch_edits::patch(text, Existence::NAMES)?)?;
-            (item, Members::read(text.get().as_bytes())?)
-        }
-        TransactionOperation::Touch(members) => {
-            (from_batch(batch_edits::touch(&members, Existence::NAMES)?)?, members)
-        }
-    };
-    let Existence { must_exist, must_not_exist } = Existence::read(&members)?;
-    transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
-}
-
-/// Parses an operation that has only an id and a condition.
-fn read_target(members: &Members<'_>) -> Result<(ObjectId, Option<Version>), ApiError> {
-    members.refuse_unknown(&[ReadObject::NAMES, Existence::NAMES].concat())?;
-    ReadObject::read(members).map(|ReadObject { id, version }| (id, version))
-}
-
-fn read_condition(
-    members: &Members<'_>,
-    operation: fn(Condition) -> Operation,
-) -> Result<TransactionItem, ApiError> {
-    let (id, version) = read_target(members)?;
-    Ok((id, operation(transaction::version_condition(version))))
-}
-
-fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
-    let reason = error.to_string();
-    ApiError::invalid("body", format!("{}. {advice}", truncate(&reason, REASON_CHARS_MAX)))
 }
 
 /// The results of a committed transaction.
@@ -152,58 +51,6 @@ pub struct CommittedTransaction<'a> {
     /// Whether an earlier request with the same idempotency key has committed the transaction. Its
     /// gets then have their versions, but no objects.
     replayed: bool,
-}
-
-members! {
-    /// A condition on an object's existence.
-    pub struct Existence {
-        /// Commit only if the object exists; default false.
-        "mustExist" => must_exist: Option<bool> = flag,
-        /// Commit only if the object does not exist; default false.
-        "mustNotExist" => must_not_exist: Option<bool> = flag,
-    }
-}
-
-members! {
-    /// An object to read or to check.
-    pub struct ReadObject {
-        /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-        "id" => id: ObjectId = id,
-        /// Commit only if the object has this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
-        "version" => version: Option<Version> = version,
-    }
-}
-
-/// Defines each schema as another one with the members of [`Existence`].
-macro_rules! with_existence {
-    ($($name:ident: $base:ty;)+) => {$(
-        pub struct $name;
-
-        impl PartialSchema for $name {
-            fn schema() -> RefOr<Schema> {
-                let [base, existence] = [<$base>::name(), Existence::name()].map(Ref::from_schema_name);
-                AllOfBuilder::new().item(base).item(existence).into()
-            }
-        }
-
-        impl ToSchema for $name {
-            fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
-                schemas.push((<$base>::name().into(), <$base>::schema()));
-                schemas.push((Existence::name().into(), Existence::schema()));
-            }
-        }
-    )+};
-}
-
-with_existence! {
-    TransactionRead: ReadObject;
-    TransactionPut: NewPut;
-    TransactionDelete: OldObject;
-    TransactionIncrement: BatchIncrement;
-    TransactionPatch: BatchPatch;
-    TransactionTouch: BatchTouch;
 }
 
 /// Executes up to 64 operations atomically, on objects of any groups.
@@ -232,7 +79,7 @@ pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {
             ..error
         }
     })?;
-    let items: Vec<_> = document.operations.into_iter().map(read_operation).collect();
+    let items: Vec<_> = document.operations.into_iter().map(read_in_transaction).collect();
     let TransactionResults { results, is_replayed } =
         transaction::run(call, items.into_iter(), mode).await?;
     let results = results.iter().map(|result| ShownResult::of((result, Vec::new()))).collect();

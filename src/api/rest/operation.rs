@@ -1,0 +1,397 @@
+//! The JSON form of an operation in a batch, a pipeline or a transaction.
+//!
+//! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored. A parser's
+//! argument `more` names the members that its caller parses.
+
+use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::LazyLock};
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use utoipa::{
+    PartialSchema, ToSchema,
+    openapi::{
+        AllOfBuilder, ObjectBuilder, Ref, RefOr,
+        schema::{Schema, Type},
+    },
+};
+
+use super::{
+    coordinates::POINT_MEMBERS,
+    fields::members,
+    json::Members,
+    object_json::{NewObject, RestObject},
+};
+use crate::{
+    batch::{self, BatchItem, WarnedItem},
+    edit::{self, EditRequest},
+    error::ApiError,
+    transaction::{self, TransactionItem, from_batch},
+};
+use nomad_core::{
+    model::{
+        change::Condition,
+        edit::ValueEdit,
+        object::{ObjectId, Version},
+        truncate::truncate,
+    },
+    transaction::Operation,
+};
+use nomad_service::BatchOperation;
+
+pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
+
+/// Maximum characters of a parser's message, which may quote the body.
+const REASON_CHARS_MAX: usize = 200;
+
+/// One operation.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NewOperation<'a> {
+    /// Creates or replaces an object. With `version` only that version is replaced.
+    #[serde(borrow)]
+    #[schema(value_type = NewPut)]
+    Put(Members<'a>),
+    /// Reads an object.
+    #[schema(value_type = NamedObject)]
+    Get(Members<'a>),
+    /// Deletes an object. With `version` only that version is deleted.
+    #[schema(value_type = OldObject)]
+    Delete(Members<'a>),
+    /// Adds to an integer.
+    #[schema(value_type = BatchIncrement)]
+    Increment(Members<'a>),
+    /// Applies a JSON merge patch.
+    #[schema(value_type = BatchPatch)]
+    Patch(&'a RawValue),
+    /// Sets or removes an object's expiry.
+    #[schema(value_type = BatchTouch)]
+    Touch(Members<'a>),
+}
+
+/// The members of a put: those of an object that was read, and `create`.
+static PUT_MEMBERS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [NewObject::NAMES, &["positionVersion", "create"]].concat());
+
+impl NewOperation<'_> {
+    pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
+        let warnings = match self {
+            Self::Put(members) => {
+                let mut warnings = members.check_names(&PUT_MEMBERS)?;
+                if let Some(point) = members.object("position")? {
+                    warnings.extend(point.check_names(&POINT_MEMBERS)?);
+                }
+                warnings
+            }
+            Self::Get(members) => members.check_names(NamedObject::NAMES)?,
+            Self::Delete(members) => members.check_names(OldObject::NAMES)?,
+            Self::Increment(_) | Self::Patch(_) | Self::Touch(_) => Vec::new(),
+        };
+        Ok((self.read()?, warnings))
+    }
+
+    fn read(&self) -> Result<BatchItem, ApiError> {
+        match self {
+            Self::Put(members) => read_put(members),
+            Self::Get(members) => Ok((NamedObject::read(members)?.id, BatchOperation::Get)),
+            Self::Delete(members) => {
+                let OldObject { id, version } = OldObject::read(members)?;
+                Ok(batch::delete(id, version))
+            }
+            Self::Increment(members) => increment(members, &[]),
+            Self::Patch(operation) => patch(operation, &[]),
+            Self::Touch(members) => touch(members, &[]),
+        }
+    }
+}
+
+fn read_put(members: &Members<'_>) -> Result<BatchItem, ApiError> {
+    let RestObject { id, content, version } = RestObject::of(members)?;
+    batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
+}
+
+/// One operation of a transaction.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TransactionOperation<'a> {
+    /// Reads an object.
+    #[serde(borrow)]
+    #[schema(value_type = TransactionRead)]
+    Get(Members<'a>),
+    /// Only checks a condition.
+    #[schema(value_type = TransactionRead)]
+    Check(Members<'a>),
+    /// Creates or replaces an object.
+    #[schema(value_type = TransactionPut)]
+    Put(Members<'a>),
+    /// Deletes an object. Without a condition, it may be absent.
+    #[schema(value_type = TransactionDelete)]
+    Delete(Members<'a>),
+    /// Adds to an integer.
+    #[schema(value_type = TransactionIncrement)]
+    Increment(Members<'a>),
+    /// Applies a JSON merge patch.
+    #[schema(value_type = TransactionPatch)]
+    Patch(&'a RawValue),
+    /// Sets or removes an object's expiry.
+    #[schema(value_type = TransactionTouch)]
+    Touch(Members<'a>),
+}
+
+pub fn read_in_transaction(text: &RawValue) -> Result<TransactionItem, ApiError> {
+    let operation = serde_json::from_str(text.get()).map_err(|error| {
+        let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch \
+                      or touch. There is no move, but a put may have a position";
+        malformed(&error, advice)
+    })?;
+    let (item, members) = match operation {
+        TransactionOperation::Get(members) => (read_condition(&members, Operation::Get)?, members),
+        TransactionOperation::Check(members) => {
+            (read_condition(&members, Operation::Check)?, members)
+        }
+        TransactionOperation::Put(members) => {
+            members.refuse_unknown(&[&PUT_MEMBERS[..], Existence::NAMES].concat())?;
+            if let Some(point) = members.object("position")? {
+                point.refuse_unknown(&POINT_MEMBERS)?;
+            }
+            (from_batch(read_put(&members)?)?, members)
+        }
+        TransactionOperation::Delete(members) => {
+            let (id, version) = read_target(&members)?;
+            (from_batch(batch::delete(id, version))?, members)
+        }
+        TransactionOperation::Increment(members) => {
+            (from_batch(increment(&members, &["mustNotExist"])?)?, members)
+        }
+        TransactionOperation::Patch(text) => {
+            let item = from_batch(patch(text, Existence::NAMES)?)?;
+            (item, Members::read(text.get().as_bytes())?)
+        }
+        TransactionOperation::Touch(members) => {
+            (from_batch(touch(&members, Existence::NAMES)?)?, members)
+        }
+    };
+    let Existence { must_exist, must_not_exist } = Existence::read(&members)?;
+    transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
+}
+
+/// Parses an operation that has only an id and a condition.
+fn read_target(members: &Members<'_>) -> Result<(ObjectId, Option<Version>), ApiError> {
+    members.refuse_unknown(&[ReadObject::NAMES, Existence::NAMES].concat())?;
+    ReadObject::read(members).map(|ReadObject { id, version }| (id, version))
+}
+
+fn read_condition(
+    members: &Members<'_>,
+    operation: fn(Condition) -> Operation,
+) -> Result<TransactionItem, ApiError> {
+    let (id, version) = read_target(members)?;
+    Ok((id, operation(transaction::version_condition(version))))
+}
+
+pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
+    let reason = error.to_string();
+    ApiError::invalid("body", format!("{}. {advice}", truncate(&reason, REASON_CHARS_MAX)))
+}
+
+fn increment(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
+    members.refuse_unknown(&[BatchIncrement::NAMES, more].concat())?;
+    let BatchIncrement { id, by, pointer, min, max, must_exist, version, ttl } =
+        BatchIncrement::read(members)?;
+    let (value, must_exist) = (edit::increment(by, pointer, min, max), must_exist == Some(true));
+    batch::edit(EditRequest { id, value, ttl, version, must_exist })
+}
+
+fn patch(text: &RawValue, more: &[&'static str]) -> Result<BatchItem, ApiError> {
+    let members = PatchMembers { members: Members::read(text.get().as_bytes())?, text };
+    members.refuse_unknown(&[BatchPatch::NAMES, more].concat())?;
+    let BatchPatch { id, patch, version, ttl } = BatchPatch::read(&members)?;
+    batch::edit(EditRequest { id, value: ValueEdit::Patch(patch), ttl, version, must_exist: false })
+}
+
+fn touch(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
+    members.refuse_unknown(&[BatchTouch::NAMES, more].concat())?;
+    let BatchTouch { id, ttl, version } = BatchTouch::read(members)?;
+    batch::edit(EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false })
+}
+
+impl Members<'_> {
+    /// Unlike in an object, 0 differs from absent.
+    fn expiry(&self, name: &'static str) -> Result<Option<u64>, ApiError> {
+        self.integer(name)?.map(|_| self.unsigned(name)).transpose()
+    }
+}
+
+/// An operation with its text, so that the patch retains its exact numbers.
+pub struct PatchMembers<'a> {
+    members: Members<'a>,
+    text: &'a RawValue,
+}
+
+impl<'a> Deref for PatchMembers<'a> {
+    type Target = Members<'a>;
+
+    fn deref(&self) -> &Members<'a> {
+        &self.members
+    }
+}
+
+impl PatchMembers<'_> {
+    fn patch(&self, name: &'static str) -> Result<Bytes, ApiError> {
+        let texts: BTreeMap<String, &RawValue> =
+            serde_json::from_str(self.text.get()).unwrap_or_default();
+        let patch = texts.get(name).ok_or_else(|| {
+            ApiError::invalid(name, "patch is missing; give a JSON merge patch, such as {\"hp\":9}")
+        })?;
+        Ok(Bytes::copy_from_slice(patch.get().as_bytes()))
+    }
+}
+
+members! {
+    /// An increment in a batch. Its integers may also be given as strings of digits.
+    pub struct BatchIncrement {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// The amount to add, which may be negative; default 1.
+        "by" => by: Option<i64> = signed,
+        /// A JSON Pointer (RFC 6901) to the member to change; absent = the whole value.
+        "pointer" => pointer: Option<String> = string,
+        /// Refuse a result below this.
+        "min" => min: Option<i64> = signed,
+        /// Refuse a result above this.
+        "max" => max: Option<i64> = signed,
+        /// Do not create the object; default false.
+        "mustExist" => must_exist: Option<bool> = flag,
+        /// Change only this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
+        "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+members! {
+    /// A merge patch in a batch.
+    pub struct BatchPatch from PatchMembers<'_> {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// The JSON merge patch (RFC 7396) itself, not in base64.
+        #[schema(value_type = serde_json::Value)]
+        "patch" => patch: Bytes = patch,
+        /// Change only this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
+        "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+members! {
+    /// A touch in a batch.
+    pub struct BatchTouch {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// The new expiry time, in Unix seconds; 0 = never.
+        #[schema(value_type = u64)]
+        "ttl" => ttl: Option<u64> = expiry,
+        /// Change only this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+/// An object to store, with the `create` flag.
+#[derive(Debug)]
+pub struct NewPut;
+
+impl PartialSchema for NewPut {
+    fn schema() -> RefOr<Schema> {
+        let create = ObjectBuilder::new()
+            .schema_type(Type::Boolean)
+            .description(Some("Store the object only if it does not exist; default false"));
+        let more = ObjectBuilder::new().property("create", create);
+        AllOfBuilder::new().item(Ref::from_schema_name("NewObject")).item(more).into()
+    }
+}
+
+impl ToSchema for NewPut {
+    fn name() -> Cow<'static, str> {
+        Cow::Borrowed("NewPut")
+    }
+}
+
+members! {
+    /// An object to read.
+    pub struct NamedObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+    }
+}
+
+members! {
+    /// An object to delete.
+    pub struct OldObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// Delete only this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+members! {
+    /// A condition on an object's existence.
+    pub struct Existence {
+        /// Commit only if the object exists; default false.
+        "mustExist" => must_exist: Option<bool> = flag,
+        /// Commit only if the object does not exist; default false.
+        "mustNotExist" => must_not_exist: Option<bool> = flag,
+    }
+}
+
+members! {
+    /// An object to read or to check.
+    pub struct ReadObject {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// Commit only if the object has this version.
+        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+/// Defines each schema as another one with the members of [`Existence`].
+macro_rules! with_existence {
+    ($($name:ident: $base:ty;)+) => {$(
+        pub struct $name;
+
+        impl PartialSchema for $name {
+            fn schema() -> RefOr<Schema> {
+                let [base, existence] = [<$base>::name(), Existence::name()].map(Ref::from_schema_name);
+                AllOfBuilder::new().item(base).item(existence).into()
+            }
+        }
+
+        impl ToSchema for $name {
+            fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+                schemas.push((<$base>::name().into(), <$base>::schema()));
+                schemas.push((Existence::name().into(), Existence::schema()));
+            }
+        }
+    )+};
+}
+
+with_existence! {
+    TransactionRead: ReadObject;
+    TransactionPut: NewPut;
+    TransactionDelete: OldObject;
+    TransactionIncrement: BatchIncrement;
+    TransactionPatch: BatchPatch;
+    TransactionTouch: BatchTouch;
+}
