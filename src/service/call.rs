@@ -79,6 +79,7 @@ pub struct ServiceCall {
     pub(super) cx: RequestContext,
     parent: SpanId,
     start: MonotonicUs,
+    timeout: Duration,
     object: Option<ObjectId>,
     /// The durability scope of the response, as far as it is known.
     pub(super) scope: DurabilityScope,
@@ -127,6 +128,7 @@ impl ServiceCall {
             },
             parent: trace.span,
             start,
+            timeout,
             object: None,
             scope: DurabilityScope::Local,
             provenance: None,
@@ -140,8 +142,7 @@ impl ServiceCall {
     /// Restarts the deadline, once the whole request has been received.
     pub fn restart_deadline(&mut self) {
         let now = self.service.system.clock.monotonic();
-        self.cx.deadline =
-            Some(now.plus_us(self.service.limits.request_timeout.as_micros() as u64));
+        self.cx.deadline = Some(now.plus_us(self.timeout.as_micros() as u64));
     }
 
     /// Returns the request id, which is also the trace id.

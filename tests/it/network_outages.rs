@@ -122,6 +122,15 @@ async fn long_dead_group_is_named_until_it_is_back() {
     assert!(listed["state"] == "active" && listed["reachable"] == false, "{listed}");
     assert!(!listed["unreachableSince"].is_null(), "{listed}");
     assert_queries_name(&http, &dead, &others).await;
+    // Some of these ids have their directory slot in the dead group. The timeout ends a request before it finds that.
+    eventually("a short timeout names the group", CONVERGE_TIMEOUT, async || {
+        let creates = (0..60).map(async |index| {
+            let headers = [("nomad-timeout", "300"), ("if-none-match", "*")];
+            put(&http, &format!("short:{index}"), "", "safe", &headers).await.text()
+        });
+        join_all(creates).await.iter().any(|text| text.contains(&dead)).then_some(())
+    })
+    .await;
 
     network.kill(queried);
     network.restart(&[queried]).await;

@@ -38,7 +38,7 @@ use nomad_core::{
         object::{Object, ObjectId},
         position::ObjectPosition,
     },
-    network::slot::slot_of,
+    network::{slot::slot_of, status::NetworkStatus},
     outbox::{self, MergeOutcome},
     register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
     transaction::{Priority, WaitOutcome},
@@ -224,8 +224,13 @@ impl HomePath {
             | ObjectOp::Transfer { .. }
             | ObjectOp::Transaction(_) => true,
         };
+        let is_for_client = matches!(operation, ObjectOp::Read | ObjectOp::Change(_));
         let make = |reply| HomesMsg::Begin { id: id.clone(), operation, ownership, reply };
-        let end = remote.homes.ask(from, cx, make).await?;
+        let mut end = remote.homes.ask(from, cx, make).await?;
+        if is_for_client && matches!(end.result, Err(HomeError::TimedOut)) {
+            let home = end.home.clone().or_else(|| self.location_cache.home(id));
+            end.result = Err(timeout_cause(&remote.network.status(), id, home));
+        }
         let here = self.federated_group(id);
         match (&end.home, &end.result) {
             (Some(home), Ok(ended)) if object_remains && !is_missing(ended) => {
@@ -236,6 +241,19 @@ impl HomePath {
         let source = if end.home == here { Source::Group } else { Source::Home };
         let provenance = Provenance { home: end.home, source, adopted: end.adopted };
         Ok((end.result?, Some(provenance)))
+    }
+}
+
+/// Names the group that a request has waited for, if that is known to be down. A short timeout ends a request before
+/// it finds that out by itself.
+fn timeout_cause(network: &NetworkStatus, id: &ObjectId, home: Option<GroupName>) -> HomeError {
+    let is_down = |group: &GroupName| network.unreachable.contains_key(group);
+    let owner =
+        network.table.as_ref().and_then(|table| Some(table.owner(slot_of(id))?.group.clone()));
+    match (home.filter(is_down), owner.filter(is_down)) {
+        (Some(group), _) => HomeError::GroupUnreachable { group },
+        (None, Some(group)) => HomeError::DirectoryUnreachable { group },
+        (None, None) => HomeError::TimedOut,
     }
 }
 
