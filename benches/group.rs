@@ -6,6 +6,7 @@
 //! `benches/peers/install.sh` installs the other systems; a missing one is reported and skipped.
 //! benches/README.md explains the rows.
 
+#[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
@@ -304,6 +305,7 @@ fn speed_table(rows: &[&RowResult]) -> String {
         "aim",
         "",
         "to before",
+        "cpu to before",
         "redis/s",
         "nats/s",
         "p50 µs",
@@ -314,7 +316,7 @@ fn speed_table(rows: &[&RowResult]) -> String {
         "/batch",
         "messages",
         "frames",
-        "allocations/get",
+        "allocations",
         "errors",
     ];
     let mut cells: Vec<Vec<String>> =
@@ -344,6 +346,7 @@ fn row_cells(row: &RowResult) -> Vec<String> {
         row.aim.map_or_else(dash, |aim| format!("{aim:.2}")),
         row.pass.map_or_else(dash, |pass| pass_label(pass).to_owned()),
         row.before_ratio.map_or_else(dash, Comparison::text),
+        row.before_cpu_ratio.map_or_else(dash, |ratio| format!("{ratio:.2}")),
         show(of(Subject::Redis), |it| it.per_second.median),
         show(of(Subject::Nats), |it| it.per_second.median),
         show(own, |it| it.p50_us.median),

@@ -34,8 +34,9 @@ const CLIENTS: usize = 16;
 /// Creates run this many times as long as other rows, so that the wait for the end of their
 /// publication is a small part of the measurement.
 const CREATE_DURATION_FACTOR: u32 = 3;
-/// Target for the CPU time of a safe create in three groups, relative to one group.
-const CREATE_CPU_RATIO_MAX: f64 = 4.0;
+/// Target for the CPU time of a safe create in three groups, relative to one group, with equally many clients per group.
+const CREATE_CPU_RATIO_MAX: f64 = 3.0;
+const CREATE_ROW: &str = "safe-create-16-per-group";
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -66,6 +67,8 @@ struct Row {
     kind: Kind,
     mode: Mode,
     clients: usize,
+    /// Whether each group gets that many clients.
+    is_per_group: bool,
 }
 
 /// Creates come last, so that the other rows see the same number of objects in every network.
@@ -85,9 +88,17 @@ fn rows() -> Vec<Row> {
             kind,
             mode,
             clients,
+            is_per_group: false,
         })
     };
-    loads.into_iter().flat_map(in_both_modes).collect()
+    let per_group = Row {
+        name: CREATE_ROW.to_owned(),
+        kind: Kind::Create,
+        mode: Mode::Safe,
+        clients: CLIENTS,
+        is_per_group: true,
+    };
+    loads.into_iter().flat_map(in_both_modes).chain([per_group]).collect()
 }
 
 /// The cost of one row in one network.
@@ -217,7 +228,8 @@ async fn measure_network(
             run += 1;
             let (clients, factor) = match row.kind {
                 Kind::Create => {
-                    (network.clients(row.clients, row.mode, true).await?, CREATE_DURATION_FACTOR)
+                    let count = row.clients * if row.is_per_group { groups } else { 1 };
+                    (network.clients(count, row.mode, true).await?, CREATE_DURATION_FACTOR)
                 }
                 Kind::Get | Kind::Update | Kind::Increment | Kind::Transaction => {
                     (connect(row.clients, row.mode).await?, 1)
@@ -344,7 +356,7 @@ fn targets(report: &Report) -> Vec<Target> {
         let ratio = part(own) / part(other);
         Some(Target { name, ratio, max, pass: ratio <= max && own.errors + other.errors == 0 })
     };
-    let create = |groups| report.cost(&format!("safe-create-{CLIENTS}"), groups);
+    let create = |groups| report.cost(CREATE_ROW, groups);
     let name = "cpu of a safe create, 3 groups / 1".to_owned();
     let mut targets =
         vec![target(name, create(3), create(1), |it| it.cpu_us, CREATE_CPU_RATIO_MAX)];

@@ -28,6 +28,7 @@ use nomad_core::{
 use peers::{Programs, START_TIMEOUT, now};
 use positions::{
     Kind, bare,
+    costs::{self, Cost},
     earth::{self, EarthRow, Worlds},
     fill::{BATCH_SIZE, fill, wait_until_serving},
     geosearch::{self, Agreement},
@@ -95,13 +96,17 @@ struct Row {
     aim: Option<f64>,
 }
 
-const ROWS: [Row; 6] = [
+/// The row whose clients share one pipeline to the node.
+const PIPELINE_ROW: &str = "pipeline-move-64";
+
+const ROWS: [Row; 7] = [
     Row { name: "nearest-1", kind: Kind::Nearest, connections: 1, target: 0.35, aim: None },
     Row { name: "nearest-64", kind: Kind::Nearest, connections: 64, target: 1.0, aim: Some(1.5) },
     Row { name: "radius-1", kind: Kind::Radius, connections: 1, target: 0.6, aim: None },
     Row { name: "radius-64", kind: Kind::Radius, connections: 64, target: 1.0, aim: Some(1.5) },
     Row { name: "move-1", kind: Kind::Move, connections: 1, target: 0.8, aim: None },
     Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.6, aim: None },
+    Row { name: PIPELINE_ROW, kind: Kind::Move, connections: 64, target: 1.0, aim: None },
 ];
 
 /// The measurements of one system.
@@ -158,6 +163,7 @@ struct Report {
     rows: Vec<RowResult>,
     index: Option<IndexResult>,
     earth: Vec<EarthRow>,
+    costs: Vec<Cost>,
     geosearch: Option<Agreement>,
     failures: Vec<String>,
 }
@@ -183,11 +189,12 @@ async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
     let rows: Vec<_> = ROWS.iter().filter(|row| only.matches(row.name)).collect();
     let earth_rows: Vec<_> = earth::ROWS.into_iter().filter(|row| only.matches(row.0)).collect();
+    let cost_rows: Vec<_> = costs::ROWS.into_iter().filter(|row| only.matches(row.name)).collect();
     let is_index_wanted = only.matches("index");
     let is_plane_wanted = !rows.is_empty() || is_index_wanted;
     let is_check_wanted = only.matches(geosearch::NAME);
     let is_any_wanted = is_plane_wanted || !earth_rows.is_empty() || is_check_wanted;
-    ensure!(is_any_wanted, only.no_match());
+    ensure!(is_any_wanted || !cost_rows.is_empty(), only.no_match());
     let dir = flags.common.make_dir()?;
     let mut report = Report {
         rounds: flags.rounds(),
@@ -197,6 +204,7 @@ async fn bench(flags: Flags) -> Result<()> {
         rows: Vec::new(),
         index: None,
         earth: Vec::new(),
+        costs: Vec::new(),
         geosearch: None,
         failures: Vec::new(),
     };
@@ -221,6 +229,13 @@ async fn bench(flags: Flags) -> Result<()> {
                 Ok(result) => report.earth.push(result),
                 Err(error) => record_failure(&mut report.failures, row.0, &error),
             }
+        }
+    }
+    for row in cost_rows {
+        eprintln!("measuring {} ...", row.name);
+        match row.measure(dir.path(), flags.rounds(), flags.duration()).await {
+            Ok(cost) => report.costs.push(cost),
+            Err(error) => record_failure(&mut report.failures, row.name, &error),
         }
     }
     if is_check_wanted {
@@ -281,8 +296,9 @@ impl Systems {
 
     /// Measures all systems of a row in turn, reversing the order each round.
     async fn measure(&mut self, row: &Row, flags: &Flags) -> Result<RowResult> {
+        let protocol = if row.name == PIPELINE_ROW { Protocol::Pipeline } else { Protocol::Grpc };
         let mut systems = vec![
-            ("node", Protocol::Grpc, self.node.storage()?.to_owned()),
+            ("node", protocol, self.node.storage()?.to_owned()),
             ("redis", Protocol::Resp, self.redis.address().to_owned()),
         ];
         if row.kind != Kind::Move {
@@ -428,6 +444,7 @@ fn text(report: &Report) -> String {
         );
     }
     text += &earth::text(&report.earth);
+    text += &costs::text(&report.costs);
     if let Some(agreement) = &report.geosearch {
         text += &format!("\n{}: {agreement}: pass\n", geosearch::NAME);
     }

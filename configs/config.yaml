@@ -76,6 +76,7 @@ spatial:                        # migration and rebalancing by position, watches
   settleRate: 200               # rebalancing rate, in objects per second per node
   tick: 50ms                    # interval at which watches get their events and replicas get live moves
   persistEvery: 5s              # interval at which an object that keeps moving in mode live is persisted
+  watchActors: 1                # actors that serve watches; each uses at most one core
 
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off

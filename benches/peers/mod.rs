@@ -8,7 +8,7 @@ pub mod growth;
 pub mod load;
 pub mod nats;
 pub mod nodes;
-mod pipeline;
+pub mod pipeline;
 pub mod plot;
 pub mod recovery;
 pub mod redis;

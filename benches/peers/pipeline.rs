@@ -11,9 +11,10 @@ use futures::StreamExt as _;
 use nomad::proto::{
     groupstorage::{
         BatchOperation, BatchPut, BatchResult, GetObjectRequest, PipelineOperation,
-        PipelineRequest, batch_operation::Operation,
+        PipelineRequest, batch_operation::Operation, pipeline_operation::Spatial,
     },
-    models::GameObjectGrpc,
+    models::{GameObjectGrpc, Position},
+    spatial::SetPositionRequest,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -55,6 +56,23 @@ impl PipelineClient {
         });
         Ok(clients)
     }
+
+    pub async fn move_to(&mut self, id: String, (x, y): (f64, f64)) -> Result<()> {
+        let position = Some(Position { x, y, z: None });
+        let request = SetPositionRequest { id, position, ..Default::default() };
+        self.run(PipelineOperation { spatial: Some(Spatial::Move(request)), ..Default::default() })
+            .await
+    }
+
+    async fn run(&mut self, operation: PipelineOperation) -> Result<()> {
+        let (tag, (waiter, result)) = (self.tag, oneshot::channel());
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(tag, waiter);
+        let sent = self.operations.send(PipelineOperation { tag, ..operation });
+        sent.await.context("the pipeline has ended")?;
+        let result = result.await?;
+        ensure!(result.status < 300, "{}: {}", result.code, result.detail);
+        Ok(())
+    }
 }
 
 impl Client for PipelineClient {
@@ -67,13 +85,7 @@ impl Client for PipelineClient {
             }
             Kind::Increment | Kind::Transaction => bail!("no row sends {kind:?} on a pipeline"),
         };
-        let (operation, tag) = (Some(BatchOperation { operation: Some(operation) }), self.tag);
-        let (waiter, result) = oneshot::channel();
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(tag, waiter);
-        let sent = self.operations.send(PipelineOperation { tag, operation, ..Default::default() });
-        sent.await.context("the pipeline has ended")?;
-        let result = result.await?;
-        ensure!(result.status < 300, "{}: {}", result.code, result.detail);
-        Ok(())
+        let operation = Some(BatchOperation { operation: Some(operation) });
+        self.run(PipelineOperation { operation, ..Default::default() }).await
     }
 }

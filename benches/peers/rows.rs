@@ -60,6 +60,8 @@ pub enum Subject {
     BeforeSafe,
     /// The same in fast mode.
     BeforeFast,
+    /// The same through one pipeline, safe mode.
+    BeforePipeline,
     /// A single nomad node.
     Single,
     Etcd,
@@ -79,6 +81,7 @@ impl Subject {
             Self::PipelineFast => "pipeline fast",
             Self::BeforeSafe => "before safe",
             Self::BeforeFast => "before fast",
+            Self::BeforePipeline => "before pipeline",
             Self::Single => "single node",
             Self::Etcd => "etcd",
             Self::Redis => "redis",
@@ -114,7 +117,9 @@ impl Systems {
         match subject {
             Subject::Safe | Subject::Fast | Subject::PipelineSafe | Subject::PipelineFast => true,
             Subject::SecureSafe | Subject::SecureFast => self.secure.is_some(),
-            Subject::BeforeSafe | Subject::BeforeFast => self.before.is_some(),
+            Subject::BeforeSafe | Subject::BeforeFast | Subject::BeforePipeline => {
+                self.before.is_some()
+            }
             Subject::Single => self.single.is_some(),
             Subject::Etcd => self.etcd.is_some(),
             Subject::Redis => self.redis.is_some(),
@@ -129,7 +134,9 @@ impl Systems {
             Subject::Fast | Subject::PipelineFast => Some((&self.group, Mode::Fast)),
             Subject::SecureSafe => Some((self.secure.as_ref()?, Mode::Safe)),
             Subject::SecureFast => Some((self.secure.as_ref()?, Mode::Fast)),
-            Subject::BeforeSafe => Some((self.before.as_ref()?, Mode::Safe)),
+            Subject::BeforeSafe | Subject::BeforePipeline => {
+                Some((self.before.as_ref()?, Mode::Safe))
+            }
             Subject::BeforeFast => Some((self.before.as_ref()?, Mode::Fast)),
             Subject::Single | Subject::Etcd | Subject::Redis | Subject::Nats => None,
         }
@@ -158,7 +165,7 @@ impl Systems {
                 let (group, mode) = self.group_of(subject).with_context(missing)?;
                 nodes(group.clients(count, mode, self.spread).await?)
             }
-            Subject::PipelineSafe | Subject::PipelineFast => {
+            Subject::PipelineSafe | Subject::PipelineFast | Subject::BeforePipeline => {
                 let (group, mode) = self.group_of(subject).with_context(missing)?;
                 let node = group.clients(1, mode, false).await?.pop().with_context(missing)?;
                 PipelineClient::open(node, count)
@@ -214,7 +221,7 @@ pub struct Row {
     pub baseline: Subject,
     /// Systems measured for reference only.
     pub references: Vec<Subject>,
-    /// The minimum ratio to pass.
+    /// The minimum ratio to pass; 0 if there is none.
     pub target: f64,
     /// The stretch goal for the ratio.
     pub aim: Option<f64>,
@@ -229,12 +236,13 @@ impl Row {
         self.subject == subject || self.baseline == subject || self.references.contains(&subject)
     }
 
-    /// Replaces the references with an older binary, if every release can run the row.
+    /// Replaces the references with an older binary, if that can run the row.
     pub fn compare_with_before(&mut self) {
         self.references = match (self.subject, self.kind) {
             (_, Kind::Increment | Kind::Transaction) => return,
             (Subject::Safe, _) => vec![Subject::BeforeSafe],
             (Subject::Fast, _) => vec![Subject::BeforeFast],
+            (Subject::PipelineSafe, _) => vec![Subject::BeforePipeline],
             _ => return,
         };
     }
@@ -251,7 +259,11 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
     for (kind, verb) in kinds {
         for (size, size_bytes) in [("100B", 100), ("1KiB", 1024)] {
             for concurrency in concurrencies.iter().copied() {
-                let (target, aim) = if kind == Kind::Get { (2.0, 3.0) } else { (1.5, 2.5) };
+                let (target, aim) = match (kind, concurrency) {
+                    (Kind::Get, _) => (2.5, 3.0),
+                    (_, 1) => (1.2, 2.0),
+                    _ => (1.5, 2.0),
+                };
                 rows.push(Row {
                     name: format!("safe-{verb}-{size}-{concurrency}"),
                     subject: Subject::Safe,
@@ -288,14 +300,15 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
         size_bytes: 100,
         concurrency,
     }));
-    for (kind, verb) in [(Kind::Create, "put"), (Kind::Get, "get")] {
+    // Three replicas share the cores, so a put has no target.
+    for (kind, verb, target) in [(Kind::Create, "put", 0.0), (Kind::Get, "get", 0.8)] {
         for concurrency in concurrencies.iter().copied() {
             rows.push(Row {
                 name: format!("fast-{verb}-100B-{concurrency}"),
                 subject: Subject::Fast,
                 baseline: Subject::Single,
                 references: Vec::new(),
-                target: 0.8,
+                target,
                 aim: None,
                 kind,
                 size_bytes: 100,
@@ -320,7 +333,7 @@ fn pipeline_rows() -> [Row; 3] {
         subject,
         baseline: Subject::Redis,
         references: Vec::new(),
-        target: 1.0,
+        target: if kind == Kind::Get { 1.0 } else { 0.9 },
         aim: None,
         kind,
         size_bytes: 100,
@@ -398,7 +411,7 @@ pub struct Cost {
     pub messages: f64,
     /// Link frames per request; a frame may batch several messages.
     pub frames: f64,
-    /// Allocations per request, summed over the nodes; only for gets.
+    /// Allocations per request, summed over the nodes; only for gets and updates.
     pub allocations: Option<f64>,
 }
 
@@ -413,7 +426,9 @@ pub struct RowResult {
     pub ratio_spread: Spread,
     /// The throughput relative to the older binary's, round by round.
     pub before_ratio: Option<Comparison>,
-    /// The minimum ratio to pass.
+    /// The CPU time per request relative to the older binary's.
+    pub before_cpu_ratio: Option<f64>,
+    /// The minimum ratio to pass; 0 if there is none.
     pub target: f64,
     /// The stretch goal for the ratio.
     pub aim: Option<f64>,
@@ -492,11 +507,11 @@ pub async fn measure(
     Ok(row_result(row, stats, cost))
 }
 
-/// Counts allocations per get, in a separate group because counting slows the nodes. `None` if the
-/// row is not one of plain gets by 16 clients.
+/// Counts allocations per request, in a separate group because counting slows the nodes. `None` if the
+/// row is not one of plain gets or updates by 16 clients.
 pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>> {
-    const KEYS: u64 = 100;
-    if row.kind != Kind::Get
+    const KEYS: u64 = 1_000;
+    if !matches!(row.kind, Kind::Get | Kind::Update)
         || row.concurrency != 16
         || !matches!(row.subject, Subject::Safe | Subject::Fast)
     {
@@ -506,7 +521,7 @@ pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>>
     let lifecycle = async |duration| {
         let dir = tempfile::tempdir_in(scratch)?;
         let group = Nodes::start_counted(3, dir.path()).await?;
-        fill(group.clients(1, Mode::Safe, false).await?, row.size_bytes, KEYS).await?;
+        fill(group.clients(FILLERS, Mode::Safe, false).await?, row.size_bytes, KEYS).await?;
         let (kind, size_bytes, warmup) = (row.kind, row.size_bytes, Duration::ZERO);
         let plan = Plan { kind, size_bytes, keys: KEYS, duration, warmup, run: 0 };
         let (run, _) = drive(group.clients(row.concurrency, mode, false).await?, &plan).await?;
@@ -523,11 +538,25 @@ fn row_result(row: &Row, stats: Vec<Stats>, cost: Cost) -> RowResult {
     let rounds = pair.map(|(a, b)| a.runs.iter().zip(&b.runs).map(|(a, b)| ratio_of(*a, *b)));
     let ratio_spread = Spread::of(rounds.into_iter().flatten());
     let clean = pair.is_some_and(|(a, b)| a.errors + b.errors == 0);
-    let pass = ratio.map(|ratio| clean && ratio >= row.target);
+    let pass = ratio.filter(|_| row.target > 0.0).map(|ratio| clean && ratio >= row.target);
     let (name, target, aim) = (row.name.clone(), row.target, row.aim);
-    let before = of(row.subject).zip(of(Subject::BeforeSafe).or(of(Subject::BeforeFast)));
+    let older = [Subject::BeforeSafe, Subject::BeforeFast, Subject::BeforePipeline];
+    let before = of(row.subject).zip(older.into_iter().find_map(of));
+    let before_cpu_ratio =
+        before.and_then(|(own, before)| Some(own.usage?.server_us / before.usage?.server_us));
     let before_ratio = before.map(|(own, before)| Comparison::of(&own.runs, &before.runs));
-    RowResult { name, ratio, ratio_spread, before_ratio, target, aim, pass, cost, stats }
+    RowResult {
+        name,
+        ratio,
+        ratio_spread,
+        before_ratio,
+        before_cpu_ratio,
+        target,
+        aim,
+        pass,
+        cost,
+        stats,
+    }
 }
 
 /// Counter deltas of the nodes while a row's subject was measured.

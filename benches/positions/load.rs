@@ -3,13 +3,17 @@
 
 use std::{cell::RefCell, fs, rc::Rc, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use hdrhistogram::Histogram;
 use rand::{SeedableRng as _, rngs::SmallRng};
 use tokio::task::LocalSet;
 
-use super::{Kind, Query, grpc::GrpcClient, redis::RedisClient};
-use crate::peers::now;
+use super::{Kind, Query, grpc::GrpcClient, name, redis::RedisClient};
+use crate::peers::{
+    nodes::{Mode, NodeClient},
+    now,
+    pipeline::PipelineClient,
+};
 
 /// Delay between measurements.
 pub const COOLDOWN: Duration = Duration::from_millis(200);
@@ -22,6 +26,8 @@ pub enum Protocol {
     Grpc,
     /// The same, with radii in metres.
     GrpcOnEarth,
+    /// Fast moves on one pipeline, which all clients share.
+    Pipeline,
     /// Redis.
     Resp,
 }
@@ -29,22 +35,41 @@ pub enum Protocol {
 enum AnyClient {
     Grpc(GrpcClient),
     GrpcOnEarth(GrpcClient),
+    Pipeline(PipelineClient),
     Redis(RedisClient),
 }
 
 impl AnyClient {
-    async fn connect(protocol: Protocol, address: &str) -> Result<Self> {
-        Ok(match protocol {
-            Protocol::Grpc => Self::Grpc(GrpcClient::connect(address).await?),
-            Protocol::GrpcOnEarth => Self::GrpcOnEarth(GrpcClient::connect(address).await?),
-            Protocol::Resp => Self::Redis(RedisClient::connect(address).await?),
-        })
+    async fn connect(protocol: Protocol, address: &str, count: usize) -> Result<Vec<Self>> {
+        let mut clients = Vec::new();
+        while clients.len() < count {
+            match protocol {
+                Protocol::Grpc => clients.push(Self::Grpc(GrpcClient::connect(address).await?)),
+                Protocol::GrpcOnEarth => {
+                    clients.push(Self::GrpcOnEarth(GrpcClient::connect(address).await?));
+                }
+                Protocol::Resp => clients.push(Self::Redis(RedisClient::connect(address).await?)),
+                Protocol::Pipeline => {
+                    let mut node =
+                        NodeClient::connect([address].into_iter(), 1, Some(Mode::Fast)).await?;
+                    let shared = PipelineClient::open(node.pop().context("no client")?, count);
+                    clients.extend(shared.await?.into_iter().map(Self::Pipeline));
+                }
+            }
+        }
+        Ok(clients)
     }
 
     async fn ask(&mut self, query: Query) -> Result<usize> {
         match self {
             Self::Grpc(client) => client.ask(query).await,
             Self::GrpcOnEarth(client) => client.ask(query.on_earth()).await,
+            Self::Pipeline(client) => {
+                let Query::Move(number, to) = query else {
+                    bail!("no row sends {query:?} on a pipeline")
+                };
+                client.move_to(name(number), to).await.map(|()| 1)
+            }
             Self::Redis(client) => client.ask(query).await,
         }
     }
@@ -75,11 +100,14 @@ pub struct RunResult {
     pub p99_us: f64,
     /// The fraction of a core that the load generator used. Near 1, it was the bottleneck.
     pub client: f64,
+    /// Responses, including the warm-up.
+    pub done: u64,
 }
 
 struct Samples {
     times: Histogram<u64>,
     hits: usize,
+    done: u64,
 }
 
 /// Runs the load on a dedicated thread. Any failure aborts it.
@@ -93,11 +121,8 @@ pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<Ru
 
 async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<RunResult> {
     let times = Histogram::new_with_bounds(100, 600_000_000_000, 3)?;
-    let tally = Rc::new(RefCell::new(Samples { times, hits: 0 }));
-    let mut clients = Vec::new();
-    for _ in 0..load.connections {
-        clients.push(AnyClient::connect(protocol, address).await?);
-    }
+    let tally = Rc::new(RefCell::new(Samples { times, hits: 0, done: 0 }));
+    let clients = AnyClient::connect(protocol, address, load.connections as usize).await?;
     let begin = now() + load.duration / 5;
     let end = begin + load.duration;
     let workers: Vec<_> = (0..)
@@ -110,8 +135,9 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<RunResult
                 while started < end {
                     let hits = client.ask(load.kind.query(load.objects, &mut rng)).await?;
                     let back = now();
+                    let mut tally = tally.borrow_mut();
+                    tally.done += 1;
                     if started >= begin && back < end {
-                        let mut tally = tally.borrow_mut();
                         tally.times.saturating_record((back - started).as_nanos() as u64);
                         tally.hits += hits;
                     }
@@ -132,6 +158,7 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<RunResult
     Ok(RunResult {
         per_second: count / load.duration.as_secs_f64(),
         hits: tally.hits as f64 / count.max(1.0),
+        done: tally.done,
         p50_us: at(0.5),
         p99_us: at(0.99),
         client: took.as_secs_f64() / (load.duration * 6 / 5).as_secs_f64(),

@@ -2,6 +2,7 @@
 //! identical in every system.
 
 pub mod bare;
+pub mod costs;
 pub mod earth;
 pub mod fill;
 pub mod geosearch;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes src/wire.rs from the OpenAPI document. With --check, fails if that file is stale."""
+"""Writes src/wire.rs and src/operator.rs from the OpenAPI document. --check only compares."""
 
 import argparse
 import json
@@ -14,7 +14,6 @@ Schema = dict[str, Any]
 
 CRATE = Path(__file__).resolve().parent
 DOCUMENT = CRATE.parents[1] / "src/api/rest/openapi.json"
-OUTPUT = CRATE / "src/wire.rs"
 
 # The schemas that the client sends or reads. Those that they refer to are included.
 ROOTS = [
@@ -30,6 +29,25 @@ ROOTS = [
     "PlacePage",
     "WatchEvent",
 ]
+# The documents that the command line shows.
+OPERATOR_ROOTS = [
+    "ActorTree",
+    "AdoptionPage",
+    "ConflictList",
+    "Groups",
+    "LogLevel",
+    "LostGroup",
+    "ObjectItem",
+    "ObjectLocation",
+    "RepairBegun",
+    "RevocationReceipt",
+    "Status",
+    "World",
+]
+# These need all their members, so that the response of another program is no success.
+STRICT = {"ActorTree", "LogLevel", "RepairBegun", "RevocationReceipt"}
+# The second has all members of the first.
+SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
@@ -43,6 +61,15 @@ HEADER = """\
 use serde::{Deserialize, Serialize};
 
 pub use crate::base64_bytes::Base64;
+"""
+
+OPERATOR_HEADER = """\
+//! The documents that the command line shows. They are not part of this crate's interface.
+//!
+//! In most, a missing member has its default, so that a node of another version can be shown too.
+// Generated from the OpenAPI document by generate.py. Do not edit.
+
+use serde::{Deserialize, Serialize};
 """
 
 
@@ -68,15 +95,17 @@ def without_null(schema: Schema) -> tuple[Schema, bool]:
 
 
 class Generator:
-    def __init__(self, schemas: dict[str, Schema]) -> None:
+    def __init__(self, schemas: dict[str, Schema], roots: list[str], is_lenient: bool) -> None:
         self.schemas = schemas
-        self.wanted = set(ROOTS)
+        self.wanted = set(roots)
+        self.is_lenient = is_lenient
 
     def rust_type(self, schema: Schema) -> str:
         if "$ref" in schema:
             name: str = schema["$ref"].rsplit("/", 1)[1]
             if name in BUILT_IN:
                 return BUILT_IN[name]
+            name = SUPERSETS.get(name, name)
             self.wanted.add(name)
             return RENAMED.get(name, name)
         kind = schema.get("type")
@@ -138,30 +167,39 @@ class Generator:
                 raise ValueError(f"{name} is neither an object with properties nor a choice")
             fields = sorted(properties.items())
             body = "".join(self.field(key, value, key in required) for key, value in fields)
+        default = ", default" if self.is_lenient and name not in STRICT else ""
         return (
             f"{comment(schema, '')}"
             f"#[derive(Debug, Clone, {derived}PartialEq, Serialize, Deserialize)]\n"
-            f'#[serde(rename_all = "camelCase")]\n'
+            f'#[serde(rename_all = "camelCase"{default})]\n'
             f"pub {head} {{\n{body}}}\n"
         )
 
-    def source(self) -> str:
+    def source(self, header: str) -> str:
         items: dict[str, str] = {}
         while missing := self.wanted - items.keys():
             items |= {name: self.item(name) for name in missing}
-        return "\n".join([HEADER, *(items[name] for name in sorted(items))])
+        return "\n".join([header, *(items[name] for name in sorted(items))])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing")
     is_check = parser.parse_args().check
-    source = Generator(json.loads(DOCUMENT.read_bytes())["components"]["schemas"]).source()
-    formatted = subprocess.check_output(["rustfmt"], input=source.encode(), cwd=CRATE)
-    if not is_check:
-        OUTPUT.write_bytes(formatted)
-    elif OUTPUT.read_bytes() != formatted:
-        sys.exit(f"{OUTPUT} is stale: run {Path(__file__).resolve()}")
+    schemas = json.loads(DOCUMENT.read_bytes())["components"]["schemas"]
+    sources = {
+        "src/wire.rs": Generator(schemas, ROOTS, is_lenient=False).source(HEADER),
+        "src/operator.rs": Generator(schemas, OPERATOR_ROOTS, is_lenient=True).source(
+            OPERATOR_HEADER
+        ),
+    }
+    for name, source in sources.items():
+        output = CRATE / name
+        formatted = subprocess.check_output(["rustfmt"], input=source.encode(), cwd=CRATE)
+        if not is_check:
+            output.write_bytes(formatted)
+        elif output.read_bytes() != formatted:
+            sys.exit(f"{output} is stale: run {Path(__file__).resolve()}")
 
 
 if __name__ == "__main__":

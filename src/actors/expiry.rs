@@ -8,9 +8,7 @@ use strum::IntoStaticStr;
 
 use super::local_store::LocalStoreMsg;
 use nomad_ports::object_store::{StoreError, SweepResult};
-use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Traceable, Worker,
-};
+use nomad_runtime::{ActorContext, Address, HandlerResult, Outcome, Worker, actor_message};
 
 /// Maximum objects removed per batch, so that writes are not held up behind it.
 const BATCH_MAX: usize = 500;
@@ -26,13 +24,7 @@ pub enum ExpiryMsg {
     Swept(Result<SweepResult, StoreError>),
 }
 
-impl Traceable for ExpiryMsg {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-}
-
-impl ActorMessage for ExpiryMsg {}
+actor_message!(ExpiryMsg, kind: Into::into);
 
 #[derive(Clone)]
 pub struct ExpiryArgs {

@@ -10,34 +10,35 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
 
 use crate::{
     publisher::PublisherHandle,
     replica_writer::ShardRouter,
     rpc::{
+        group_client::LINK,
         group_server::GroupService,
-        handler::{self, PeerMessage, RpcHandler},
+        handler::{self, PeerMessage},
     },
     shared::group_view::GroupView,
 };
 use nomad_core::{
     feed::{
         Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, FeedRequest, FeedResponse,
-        REQUEST_SCOPES_MAX, RegisterChange,
+        REQUEST_SCOPES_MAX,
     },
     home::{GroupName, HomeEpoch, OwnershipChange, remote_groups::Contact},
     live::LiveMove,
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-    register::{OpId, RegisterOp, RegisterOutcome, Value},
+    register::{OpId, RegisterChange, RegisterOp, RegisterOutcome, Value},
     state_machine::NoResponse,
 };
 use nomad_ports::{PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable,
-    Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable, Worker,
+    actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// The timeout of a request to a feed, which includes the time that a poll waits.
@@ -90,37 +91,19 @@ impl Traceable for FeedMsg {
     }
 }
 
-impl ActorMessage for FeedMsg {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Request { reply, .. } if reply.is_closed())
-    }
-}
-
-impl DrivenMessage for FeedMsg {
-    type Completion = Resolved;
-
-    fn from_driver(driver_message: DriverMessage<Resolved>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(FeedMsg, completion: Resolved, asks: Request);
 
 impl PeerMessage for FeedMsg {
     type Request = FeedRequest;
     type Response = FeedResponse;
     const SERVICE: Service = Service::Feed;
     const BODY_BYTES_MAX: usize = REQUEST_SCOPES_MAX * (ObjectId::BYTES_MAX + 128);
-
-    fn timeout(_: &FeedRequest) -> Duration {
-        FEED_TIMEOUT
-    }
+    const TIMEOUT: Duration = FEED_TIMEOUT;
 
     fn from_request(_: NodeId, request: FeedRequest, reply: Reply<FeedResponse>) -> Self {
         Self::Request { request, reply }
     }
 }
-
-/// RPC handler for the requests of this group's members.
-pub type FeedRpcHandler = RpcHandler<FeedMsg>;
 
 /// The one way in which changes are reported. Cheap to clone.
 #[derive(Clone)]
@@ -140,8 +123,8 @@ struct FeedFlags {
 
 impl ChangeFeed {
     /// Creates the handle of the actor that is to run at `actor`.
-    pub fn new(actor: Address<FeedMsg>) -> Self {
-        Self { publisher: PublisherHandle::default(), actor, flags: Arc::default() }
+    pub fn new(actor: Address<FeedMsg>, publisher: PublisherHandle) -> Self {
+        Self { publisher, actor, flags: Arc::default() }
     }
 
     pub fn address(&self) -> &Address<FeedMsg> {
@@ -207,14 +190,13 @@ impl GroupService for ChangeFeed {
     type Request = FeedRequest;
     type Response = FeedResponse;
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: FeedRequest,
-    ) -> BoxFuture<'static, Result<FeedResponse, String>> {
-        let (feed, cx) = (self.clone(), RequestContext { trace, deadline: None });
-        async move { feed.ask(&"link".into(), cx, request).await }.boxed()
+    ) -> Result<FeedResponse, String> {
+        self.ask(&LINK, cx, request).await
     }
 }
 

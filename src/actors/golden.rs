@@ -10,20 +10,20 @@ use crate::{
 use nomad_core::{
     feed::{FeedRequest, FeedResponse},
     home::{
+        directory::{DirectoryEntry, ENTRY_FORMAT},
         group_message::{GroupRequest, GroupResponse},
         remote_groups::{NeighbourRequest, NeighbourResponse},
     },
     ledger::{LedgerRequest, LedgerResponse},
     live::LiveMove,
     membership::{MembershipRequest, MembershipResponse},
-    network::{
-        directory::{DirectoryEntry, ENTRY_FORMAT},
+    network_node::{
         message::{NetworkRequest, NetworkResponse},
         update::{SignedTable, TABLE_FORMAT},
     },
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
-        listing::{ListingRequest, ListingResponse},
+        listing::{CurrentQuery, ListingRequest, ListingResponse},
     },
     register::{RegisterMessage, shard_of},
     repair::{RepairRequest, RepairResponse},
@@ -39,6 +39,16 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 fn register_messages_match() {
     check_type("register-message", ENCODING, |message: RegisterMessage| {
         register_codec::encode(shard_of(message.body.object()), &message).unwrap()
+    });
+}
+
+#[test]
+fn register_batches_match() {
+    use register_codec::{BATCH_ENCODING, Batch, BatchEntry};
+    check_type("register-batch", BATCH_ENCODING, |entry: BatchEntry<_>| {
+        let (mut batch, (trace, message)) = (Batch::default(), entry.into_message("group".into()));
+        assert!(batch.push(trace, &message));
+        batch.take().unwrap()
     });
 }
 
@@ -68,6 +78,7 @@ fn repair_messages_match() {
 #[test]
 fn listing_messages_match() {
     check::<ListingRequest>("listing-request", ENCODING);
+    check::<CurrentQuery>("listing-current-query", crate::replica_reader::CURRENT_QUERY_ENCODING);
     check::<ListingResponse>("listing-response", ENCODING);
 }
 

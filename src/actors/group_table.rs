@@ -81,12 +81,6 @@ impl Traceable for GroupTableMsg {
 
 impl ActorMessage for GroupTableMsg {}
 
-#[derive(Clone)]
-pub struct GroupTableArgs {
-    /// The Raft log, which outlives the actor.
-    pub consensus: Arc<dyn Consensus>,
-}
-
 /// Its tasks end with it; their completion guards then report failure.
 pub struct GroupTableActor {
     consensus: Arc<dyn Consensus>,
@@ -94,11 +88,11 @@ pub struct GroupTableActor {
 
 impl Worker for GroupTableActor {
     type Msg = GroupTableMsg;
-    type Args = GroupTableArgs;
+    type Args = Arc<dyn Consensus>;
 
-    fn start(args: &GroupTableArgs, cx: &ActorContext<'_, GroupTableMsg>) -> Result<Self, String> {
+    fn start(consensus: &Self::Args, cx: &ActorContext<'_, GroupTableMsg>) -> Result<Self, String> {
         cx.tick_after(RESUME_INTERVAL, GroupTableMsg::CheckLog);
-        Ok(Self { consensus: Arc::clone(&args.consensus) })
+        Ok(Self { consensus: Arc::clone(consensus) })
     }
 
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {

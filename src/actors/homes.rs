@@ -20,6 +20,7 @@ use super::{
     settler::CellsProvider,
     shared::{primary_replica::is_primary, published_copies::read_copies},
 };
+use crate::rpc::group_client::LINK;
 use nomad_core::{
     group::table::GroupTable,
     home::{
@@ -46,9 +47,9 @@ use nomad_core::{
 };
 use nomad_ports::{Holders, ObjectStore, Overlay, object_store::ListingQuery};
 use nomad_runtime::{
-    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Reply,
-    RequestContext, StatusCell, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, ActorSystem, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
+    Traceable, Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// An operation ends this long before its caller stops waiting, so that the caller learns why.
@@ -62,7 +63,7 @@ const RETRIES_MAX: u32 = 4;
 /// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
 
-#[derive(Debug)]
+#[derive(Debug, strum::IntoStaticStr)]
 pub enum HomesMsg {
     /// Ask: a local operation on an object whose home is not (or not yet) this group.
     Begin {
@@ -90,28 +91,11 @@ pub enum HomesMsg {
 impl Traceable for HomesMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Begin { operation, .. } => match operation {
-                ObjectOp::Change(_) => "Change",
-                ObjectOp::Read => "Read",
-                ObjectOp::Merge(_) => "Merge",
-                ObjectOp::Salvage(_) => "Salvage",
-                ObjectOp::Transfer { .. } => "Transfer",
-                ObjectOp::Transaction(step) => (&**step).into(),
-            },
-            Self::GroupRequest { request, .. } => match &**request {
-                GroupRequest::Execute { .. } => "Execute",
-                GroupRequest::ExecuteOrCreate { .. } => "ExecuteOrCreate",
-                GroupRequest::QueryOwnership { .. } => "QueryOwnership",
-                GroupRequest::Install(_) | GroupRequest::InstallWithVector(..) => "Install",
-                GroupRequest::Release { .. } => "Release",
-                GroupRequest::Directory(_) => "Directory",
-                GroupRequest::ResolveFork { .. } => "ResolveFork",
-            },
-            Self::RecordDelete { .. } => "RecordDelete",
-            Self::Purged { .. } => "Purged",
-            Self::ResumeTransfers { .. } => "ResumeTransfers",
-            Self::ForkSuspected { .. } => "ForkSuspected",
+            Self::Begin { operation: ObjectOp::Transaction(step), .. } => (&**step).into(),
+            Self::Begin { operation, .. } => operation.into(),
+            Self::GroupRequest { request, .. } => (&**request).into(),
             Self::Driver(driver_message) => driver_message.kind(),
+            other => other.into(),
         }
     }
 
@@ -137,23 +121,7 @@ impl Traceable for HomesMsg {
     }
 }
 
-impl ActorMessage for HomesMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Begin { reply, .. } | Self::RecordDelete { reply, .. } => reply.is_closed(),
-            Self::GroupRequest { reply, .. } => reply.is_closed(),
-            _ => false,
-        }
-    }
-}
-
-impl DrivenMessage for HomesMsg {
-    type Completion = HomeEvent;
-
-    fn from_driver(driver_message: DriverMessage<HomeEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(HomesMsg, completion: HomeEvent, asks: Begin | RecordDelete | GroupRequest);
 
 /// The two sides of a resolved fork.
 pub struct ForkedObject {
@@ -634,33 +602,23 @@ async fn resume_old_seals(args: HomesArgs, homes: Address<HomesMsg>) {
 
 /// RPC handler that passes other groups' requests to the actor.
 pub struct HomesRpcHandler {
-    system: ActorSystem,
-    homes: Address<HomesMsg>,
-    from: Arc<str>,
-}
-
-impl HomesRpcHandler {
-    pub fn new(system: ActorSystem, homes: Address<HomesMsg>) -> Self {
-        Self { system, homes, from: "link".into() }
-    }
+    pub system: ActorSystem,
+    pub homes: Address<HomesMsg>,
 }
 
 impl GroupService for HomesRpcHandler {
     type Request = Box<GroupRequest>;
     type Response = GroupResponse;
 
-    fn serve(
+    async fn serve(
         &self,
         from: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: Box<GroupRequest>,
-    ) -> BoxFuture<'static, Result<GroupResponse, String>> {
+    ) -> Result<GroupResponse, String> {
         let deadline = Some(self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT_US));
-        let (homes, sender) = (self.homes.clone(), Arc::clone(&self.from));
-        Box::pin(async move {
-            let make = |reply| HomesMsg::GroupRequest { from, request, reply };
-            let asked = homes.ask(&sender, RequestContext { trace, deadline }, make).await;
-            asked.map_err(|error| error.to_string())
-        })
+        let make = |reply| HomesMsg::GroupRequest { from, request, reply };
+        let asked = self.homes.ask(&LINK, RequestContext { deadline, ..cx }, make).await;
+        asked.map_err(|error| error.to_string())
     }
 }

@@ -28,6 +28,7 @@ pub mod overlay;
 pub mod peer_links;
 pub mod position_updater;
 pub mod publisher;
+pub mod register_client;
 pub mod repair_sweeper;
 pub mod replica_reader;
 pub mod replica_writer;

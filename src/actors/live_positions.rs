@@ -13,6 +13,7 @@ use crate::{
     feed::ChangeFeed,
     rpc::{
         codec::{self, ENCODING},
+        group_client::LINK,
         group_server::GroupService,
     },
     shared::group_view::GroupView,
@@ -35,9 +36,9 @@ use nomad_core::{
 };
 use nomad_ports::{Clock, ObjectStore, PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable,
+    Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Maximum number of moves in one message to another node.
@@ -93,19 +94,7 @@ impl Traceable for LivePositionsMsg {
     }
 }
 
-impl ActorMessage for LivePositionsMsg {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Move { reply, .. } if reply.is_closed())
-    }
-}
-
-impl DrivenMessage for LivePositionsMsg {
-    type Completion = Persisted;
-
-    fn from_driver(driver_message: DriverMessage<Persisted>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(LivePositionsMsg, completion: Persisted, asks: Move);
 
 /// The way to objects' homes. Each future ends by a deadline of its own.
 pub trait LiveHomes: Send + Sync + 'static {
@@ -316,19 +305,15 @@ impl GroupService for LiveRpcHandler {
     type Request = Vec<LiveMove>;
     type Response = ();
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         moves: Vec<LiveMove>,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        let (cx, message) = (
-            RequestContext { trace, deadline: None },
-            LivePositionsMsg::Forwarded(self.valid(moves)),
-        );
-        let is_taken = self.actor.mailbox_len() < MAILBOX_LEN_MAX
-            && self.actor.tell(&"link".into(), cx, message);
-        std::future::ready(is_taken.then_some(()).ok_or_else(|| "the node is busy".to_owned()))
-            .boxed()
+    ) -> Result<(), String> {
+        let message = LivePositionsMsg::Forwarded(self.valid(moves));
+        let is_taken =
+            self.actor.mailbox_len() < MAILBOX_LEN_MAX && self.actor.tell(&LINK, cx, message);
+        is_taken.then_some(()).ok_or_else(|| "the node is busy".to_owned())
     }
 }

@@ -15,12 +15,12 @@ use nomad_core::model::{
     time::MonotonicUs,
 };
 use nomad_ports::{
-    Clock, ObjectStore,
+    ObjectStore,
     object_store::{Completion, Receipt, StoreError, StoreHealth, StoreJob, WriteJob, WriteResult},
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, Traceable, Worker,
-    commit_span::CommitSpan,
+    ActorContext, ActorSystem, Address, HandlerResult, Outcome, Reply, Traceable, Worker,
+    actor_message, commit_span::CommitSpan,
 };
 
 #[derive(Debug)]
@@ -59,16 +59,7 @@ impl Traceable for LocalStoreMsg {
     }
 }
 
-impl ActorMessage for LocalStoreMsg {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Write { reply, .. } if reply.is_closed())
-    }
-}
-
-#[derive(Clone)]
-pub struct LocalStoreArgs {
-    pub store: Arc<dyn ObjectStore>,
-}
+actor_message!(LocalStoreMsg, asks: Write);
 
 pub struct LocalStore {
     store: Arc<dyn ObjectStore>,
@@ -77,7 +68,7 @@ pub struct LocalStore {
 /// A caller that waits for its batch, and the span that records the commit.
 struct PendingWrite {
     reply: Reply<WriteResult>,
-    clock: Arc<dyn Clock>,
+    system: ActorSystem,
     deadline: Option<MonotonicUs>,
     commit: CommitSpan,
 }
@@ -85,7 +76,7 @@ struct PendingWrite {
 impl Completion for PendingWrite {
     fn is_abandoned(&self) -> bool {
         self.reply.is_closed()
-            || self.deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline)
+            || self.deadline.is_some_and(|deadline| self.system.clock.monotonic() >= deadline)
     }
 
     fn complete(self: Box<Self>, receipt: Receipt) {
@@ -98,18 +89,23 @@ impl Completion for PendingWrite {
             Err(StoreError::Abandoned) => Outcome::Dropped("its caller had gone"),
             Err(error) => Outcome::Failed(error.to_string().into()),
         };
-        self.commit.end_with_timing(queued_us, commit_us, batch_len as u32, outcome);
+        self.commit.end_with_timing(
+            &self.system,
+            (queued_us, commit_us),
+            batch_len as u32,
+            outcome,
+        );
         self.reply.send(result);
     }
 }
 
 impl Worker for LocalStore {
     type Msg = LocalStoreMsg;
-    type Args = LocalStoreArgs;
+    type Args = Arc<dyn ObjectStore>;
 
-    fn start(args: &LocalStoreArgs, _: &ActorContext<'_, LocalStoreMsg>) -> Result<Self, String> {
-        check_health(&*args.store)?;
-        Ok(Self { store: Arc::clone(&args.store) })
+    fn start(store: &Self::Args, _: &ActorContext<'_, LocalStoreMsg>) -> Result<Self, String> {
+        check_health(&**store)?;
+        Ok(Self { store: Arc::clone(store) })
     }
 
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
@@ -118,7 +114,7 @@ impl Worker for LocalStore {
             LocalStoreMsg::Write { tier, id, change, reply } => {
                 let done = Box::new(PendingWrite {
                     reply,
-                    clock: Arc::clone(&cx.system.clock),
+                    system: cx.system.clone(),
                     deadline: cx.request.deadline,
                     commit: CommitSpan::begin(cx, Some(id.clone())),
                 });

@@ -21,12 +21,13 @@ use super::{
 use nomad_core::{
     home::{event::HomeOutcome, group_message::ObjectOp, holder_message::HomeClaim},
     model::object::ObjectId,
-    network::{scan::ScanPage, table::NetworkTable},
+    network::table::NetworkTable,
+    network_node::scan::ScanPage,
     register::RegisterOutcome,
 };
 use nomad_ports::{Clock, LocationStore, object_store::StoreError, spawn_blocking};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, RequestContext, Traceable, Worker,
+    ActorContext, Address, HandlerResult, Outcome, RequestContext, Worker, actor_message,
 };
 
 /// Location records read per page, concurrent adoptions, and the timeout of one adoption.
@@ -45,13 +46,7 @@ pub enum LossesMsg {
     LostGroupsChanged(u32),
 }
 
-impl Traceable for LossesMsg {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-}
-
-impl ActorMessage for LossesMsg {}
+actor_message!(LossesMsg, kind: Into::into);
 
 #[derive(Clone)]
 pub struct LossesArgs {

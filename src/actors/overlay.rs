@@ -30,11 +30,6 @@ impl Traceable for OverlayMsg {
 
 impl ActorMessage for OverlayMsg {}
 
-#[derive(Clone)]
-pub struct OverlayArgs {
-    pub run: Arc<dyn OverlayRun>,
-}
-
 /// Dropping the actor stops the event loop.
 pub struct OverlayActor {
     /// Distinguishes this generation's event loop from an earlier one.
@@ -43,12 +38,12 @@ pub struct OverlayActor {
 
 impl Worker for OverlayActor {
     type Msg = OverlayMsg;
-    type Args = OverlayArgs;
+    type Args = Arc<dyn OverlayRun>;
 
-    fn start(args: &OverlayArgs, me: &ActorContext<'_, OverlayMsg>) -> Result<Self, String> {
+    fn start(run: &Self::Args, me: &ActorContext<'_, OverlayMsg>) -> Result<Self, String> {
         let generation = me.system.entropy.next_u64();
         let ended = move |reason| OverlayMsg::Ended { run_generation: generation, reason };
-        me.pipe_to_self(me.request, args.run.run().map(ended));
+        me.pipe_to_self(me.request, run.run().map(ended));
         Ok(Self { generation })
     }
 
@@ -117,7 +112,7 @@ mod tests {
         let ends = vec![End::Never, End::Never, End::Panics, End::Returns].into();
         let run = Arc::new(FakeRuns { ends, started, alive: Arc::clone(&alive) });
         let system = test_system();
-        let (_, spec) = worker::<OverlayActor>(&system, "overlay", "node", OverlayArgs { run });
+        let (_, spec) = worker::<OverlayActor>(&system, "overlay", "node", run);
         let root = RootSupervisor::start(&system, "node", vec![spec]).await.unwrap();
         for _ in 0..3 {
             starts.recv().await.unwrap();

@@ -2,23 +2,17 @@
 //! maintained.
 //!
 //! A `link:ID` actor holds its link open and reconnects with exponential backoff. Requests do not
-//! pass through it. [`PeerLinks`] is the transport that other actors use: it starts and stops the
-//! children as `membership` directs, and delegates everything else to the links.
+//! pass through it. [`PeerLinks`] starts and stops the children as `membership` directs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
-use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 
-use nomad_core::model::{node_id::NodeId, trace::TraceContext, wire::CommonVersion};
-use nomad_ports::{
-    LinkConnector, PeerTransport,
-    peer_transport::{LinkEnd, LinkError, LinkStats, Service},
-};
+use nomad_core::model::{backoff, node_id::NodeId};
+use nomad_ports::{LinkConnector, peer_transport::LinkEnd};
 use nomad_runtime::{
     ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Traceable, Worker,
     supervisor::{ChildSpec, DynamicChildren, dynamic},
@@ -35,7 +29,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Uptime after which a link's backoff is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// A [`PeerTransport`] whose links are maintained by actors.
+/// Has actors maintain the links to a set of peers.
 pub struct PeerLinks {
     system: ActorSystem,
     name: Arc<str>,
@@ -51,7 +45,7 @@ struct MaintainedLink {
 }
 
 impl PeerLinks {
-    /// Returns the transport of node `me` and the spec of the `peer_links` supervisor.
+    /// Returns the links of node `me` and the spec of the `peer_links` supervisor.
     pub fn new(
         system: &ActorSystem,
         parent: &str,
@@ -78,10 +72,9 @@ impl PeerLinks {
         self.children.start(spec);
         MaintainedLink { peer, link }
     }
-}
 
-impl PeerTransport for PeerLinks {
-    fn maintain(&self, mut peers: BTreeMap<NodeId, String>) {
+    /// Maintains links to exactly these peers, at these addresses.
+    pub fn maintain(&self, mut peers: BTreeMap<NodeId, String>) {
         peers.remove(&self.me);
         let mut maintained = self.maintained.lock();
         // Update the links first: a child must find a new address there, and stopping a child must
@@ -107,54 +100,6 @@ impl PeerTransport for PeerLinks {
                 }
             }
         }
-    }
-
-    fn ask(
-        &self,
-        to: NodeId,
-        service: Service,
-        trace: TraceContext,
-        body: Bytes,
-        limit: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        self.links.ask(to, service, trace, body, limit)
-    }
-
-    fn tell(
-        &self,
-        to: NodeId,
-        service: Service,
-        trace: TraceContext,
-        body: Bytes,
-    ) -> Result<(), LinkError> {
-        self.links.tell(to, service, trace, body)
-    }
-
-    fn is_connected(&self, node: NodeId) -> bool {
-        self.links.is_connected(node)
-    }
-
-    fn wire_version(&self, node: NodeId) -> Option<CommonVersion> {
-        self.links.wire_version(node)
-    }
-
-    fn require_wire_version(&self, version: CommonVersion) {
-        self.links.require_wire_version(version);
-    }
-
-    fn ask_address(
-        &self,
-        address: String,
-        service: Service,
-        trace: TraceContext,
-        body: Bytes,
-        limit: Duration,
-    ) -> BoxFuture<'static, Result<(NodeId, Bytes), LinkError>> {
-        self.links.ask_address(address, service, trace, body, limit)
-    }
-
-    fn link_stats(&self) -> Vec<LinkStats> {
-        self.links.link_stats()
     }
 }
 
@@ -199,7 +144,8 @@ pub struct LinkActor {
     /// The id and task of the current attempt; `None` during the backoff. The task, and the link
     /// with it, ends with this actor.
     attempt: Option<(u64, AbortOnDropHandle<()>)>,
-    backoff: ExponentialBackoff,
+    /// The attempts since the link was last stable, or got another address.
+    failures: u32,
 }
 
 impl LinkActor {
@@ -212,23 +158,12 @@ impl LinkActor {
     }
 }
 
-/// Exponential backoff with up to 100% jitter added, so that links do not all reconnect at once.
-fn backoff(cx: &ActorContext<'_, LinkMsg>) -> ExponentialBackoff {
-    ExponentialBuilder::new()
-        .with_min_delay(BACKOFF_MIN)
-        .with_max_delay(BACKOFF_MAX / 2)
-        .without_max_times()
-        .with_jitter()
-        .with_jitter_seed(cx.system.entropy.next_u64())
-        .build()
-}
-
 impl Worker for LinkActor {
     type Msg = LinkMsg;
     type Args = LinkArgs;
 
     fn start(args: &LinkArgs, cx: &ActorContext<'_, LinkMsg>) -> Result<Self, String> {
-        let mut link = Self { args: args.clone(), attempt: None, backoff: backoff(cx) };
+        let mut link = Self { args: args.clone(), attempt: None, failures: 0 };
         link.connect(cx);
         Ok(link)
     }
@@ -243,7 +178,7 @@ impl Worker for LinkActor {
                 Ok(Outcome::Done("connecting"))
             }
             LinkMsg::AddressChanged => {
-                self.backoff = backoff(cx);
+                self.failures = 0;
                 self.connect(cx);
                 Ok(Outcome::Done("connecting to the new address"))
             }
@@ -255,10 +190,15 @@ impl Worker for LinkActor {
             LinkMsg::Ended { end, .. } => {
                 self.attempt = None;
                 if end.uptime.is_some_and(|uptime| uptime >= STABLE_AFTER) {
-                    self.backoff = backoff(cx);
+                    self.failures = 0;
                 }
-                let delay = self.backoff.next().unwrap_or(BACKOFF_MAX).min(BACKOFF_MAX);
-                cx.tick_after(delay, LinkMsg::Connect);
+                let [first_us, most_us] =
+                    [BACKOFF_MIN, BACKOFF_MAX / 2].map(|it| it.as_micros() as u64);
+                let delay_us = backoff::exponential(first_us, self.failures, most_us);
+                self.failures = self.failures.saturating_add(1);
+                // The jitter keeps links from reconnecting all at once.
+                let delay_us = delay_us + cx.system.entropy.next_u64() % delay_us;
+                cx.tick_after(Duration::from_micros(delay_us), LinkMsg::Connect);
                 Ok(Outcome::Done("backing off"))
             }
         }
@@ -267,12 +207,19 @@ impl Worker for LinkActor {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures::future::BoxFuture;
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
+    use nomad_core::model::trace::TraceContext;
+    use nomad_ports::{
+        PeerTransport,
+        peer_transport::{LinkError, Service},
+    };
     use nomad_runtime::{
-        supervisor::{RootSupervisor, nested},
-        testing::test_system,
+        supervisor::RootSupervisor,
+        testing::{start_tree, test_system},
     };
 
     /// A connection attempt that the test can end, or observe being dropped.
@@ -363,8 +310,7 @@ mod tests {
             let (system, (seen, held)) = (test_system(), mpsc::channel(1_000));
             let fake = Arc::new(FakeLinks { seen, maintained: Mutex::default() });
             let (links, spec) = PeerLinks::new(&system, "group", node(0), fake);
-            let group = nested(&system, "group", "node", vec![spec]);
-            let root = RootSupervisor::start(&system, "node", vec![group]).await.unwrap();
+            let root = start_tree(&system, "group", vec![spec]).await;
             Self { system, links, seen: held, root }
         }
 
@@ -405,7 +351,8 @@ mod tests {
         assert_eq!(harness.next_attempt().await.node, node(3));
         assert!(!two.end.is_closed(), "a link that is still maintained stays open");
         let (trace, body) = (TraceContext::default(), Bytes::from_static(b"x"));
-        let ask = |n| harness.links.ask(node(n), Service::Log, trace, body.clone(), STABLE_AFTER);
+        let ask =
+            |n| harness.links.links.ask(node(n), Service::Log, trace, body.clone(), STABLE_AFTER);
         assert!(ask(2).await.is_ok() && ask(1).await.is_err());
         harness.root.stop().await;
         assert!(two.end.is_closed(), "it ends with the tree");

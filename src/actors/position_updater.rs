@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use crate::membership::MembershipMsg;
 use nomad_core::position::{PositionEvent, PositionOptions, PositionUpdater, Surroundings};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverMessage, NoCompletion},
+    ActorContext, Address, HandlerResult, Outcome, Traceable, Worker, actor_message,
+    driver::{Driver, DriverMessage, NoCompletion},
 };
 
 #[derive(Debug, IntoStaticStr)]
@@ -32,15 +32,7 @@ impl Traceable for PositionUpdaterMsg {
     }
 }
 
-impl ActorMessage for PositionUpdaterMsg {}
-
-impl DrivenMessage for PositionUpdaterMsg {
-    type Completion = NoCompletion;
-
-    fn from_driver(message: DriverMessage<NoCompletion>) -> Self {
-        Self::Driver(message)
-    }
-}
+actor_message!(PositionUpdaterMsg, completion: NoCompletion);
 
 pub struct PositionUpdaterArgs {
     pub options: PositionOptions,

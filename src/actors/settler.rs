@@ -22,8 +22,8 @@ use nomad_core::{
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, StatusCell, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, StatusCell, Traceable, Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// The settler receives only its own completions and ticks.
@@ -53,15 +53,7 @@ impl Traceable for SettlerMsg {
     }
 }
 
-impl ActorMessage for SettlerMsg {}
-
-impl DrivenMessage for SettlerMsg {
-    type Completion = SettlerEvent;
-
-    fn from_driver(driver_message: DriverMessage<SettlerEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(SettlerMsg, completion: SettlerEvent);
 
 /// Transfers an object to another group. Returns whether it succeeded.
 pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
@@ -207,8 +199,7 @@ mod tests {
     use super::*;
     use crate::shared::group_view::ViewCell;
     use nomad_runtime::{
-        supervisor::{RootSupervisor, nested},
-        testing::test_system,
+        testing::{start_tree, test_system},
         worker,
     };
 
@@ -237,8 +228,7 @@ mod tests {
             status_cell: Arc::default(),
         };
         let (_, spec) = worker::<SettlerActor>(&system, "settler", "network", args);
-        let network = nested(&system, "network", "node", vec![spec]);
-        let root = RootSupervisor::start(&system, "node", vec![network]).await.unwrap();
+        let root = start_tree(&system, "network", vec![spec]).await;
         for _ in 0..3 {
             for _ in 0..4 {
                 let scan = tokio::time::timeout(Duration::from_secs(60), scans.recv()).await;

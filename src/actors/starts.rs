@@ -31,7 +31,7 @@ use nomad_ports::{
     boot_registry::BootUpdate,
     object_store::{BootChangeSource, StoreJob},
 };
-use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
+use nomad_runtime::{ActorContext, HandlerResult, Outcome, Worker, actor_message};
 
 /// Interval of the member check and of persisting the boot history.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -371,13 +371,7 @@ pub enum BootsMsg {
     Tick(u64),
 }
 
-impl Traceable for BootsMsg {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-}
-
-impl ActorMessage for BootsMsg {}
+actor_message!(BootsMsg, kind: Into::into);
 
 #[derive(Clone)]
 pub struct BootsArgs {

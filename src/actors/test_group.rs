@@ -12,9 +12,10 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    ledger::{self, LedgerActor, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
-    repair_sweeper::{self, RepairRpcHandler, RepairStatusCell, RepairSweeper, RepairSweeperMsg},
-    replica_reader::{self, ListingRpcHandler, ReplicaReader, ReplicaReaderMsg},
+    ledger::{self, LedgerActor, LedgerMsg, LedgerStatusCell},
+    repair_sweeper::{self, RepairStatusCell, RepairSweeper, RepairSweeperMsg},
+    replica_reader::{ListingRpcHandler, ReplicaReader, ReplicaReaderMsg},
+    rpc::handler::RpcHandler,
     shared::group_view::{GroupView, ViewCell},
 };
 use nomad_core::{
@@ -31,9 +32,7 @@ use nomad_core::{
         time::{Expiry, MonotonicUs, UnixMs, UnixSecs},
         trace::TraceContext,
     },
-    register::{
-        Ballot, Register, RegisterOp, RegisterOutcome, Tombstone, Value, replicas, shard_of,
-    },
+    register::{Ballot, Register, RegisterOp, RegisterOutcome, Tombstone, Value, replicas},
     repair::RepairOptions,
     transaction::{Intent, Priority, TransactionId},
     world::Position,
@@ -41,13 +40,13 @@ use nomad_core::{
 use nomad_doubles::{MemoryLinks, MemoryNetwork};
 use nomad_ports::{
     ObjectStore, PeerTransport as _, RegisterClient,
-    object_store::{RegisterJob, StoreJob},
+    object_store::{RegisterJob, ShardWrites, StoreJob},
     peer_transport::Service,
 };
 use nomad_runtime::{
     ActorSystem, Address, RequestContext,
-    supervisor::{RootSupervisor, nested},
-    testing::test_system,
+    supervisor::RootSupervisor,
+    testing::{start_tree, test_system},
     worker,
 };
 use nomad_storage::MemoryStore;
@@ -148,13 +147,7 @@ pub fn persist_transaction(store: &MemoryStore, is_committed: bool) -> [ObjectId
     let transaction = TransactionId { primary: ids[0].clone(), lock, group: "g".into() };
     for id in &ids {
         let spot = Some(Spot::of(Position { x: 1.0, y: 1.0 }));
-        let content = Content {
-            value: "v".into(),
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot,
-        };
+        let content = Content { spot, ..Content::of("v".into()) };
         let put = Change::Write { content, condition: Condition::Any };
         let WriteDecision::Store { object, .. } = put.apply(id, None, UnixSecs(1), lock) else {
             panic!()
@@ -178,13 +171,8 @@ pub fn persist_transaction(store: &MemoryStore, is_committed: bool) -> [ObjectId
 }
 
 pub fn persist(store: &MemoryStore, id: &ObjectId, register: Option<Register>) {
-    store.submit(StoreJob::Registers(RegisterJob {
-        shard: shard_of(id),
-        wipe: false,
-        state: None,
-        writes: vec![(id.clone(), register)],
-        done: Box::new(|result| result.unwrap()),
-    }));
+    let commit = ShardWrites::of(id.clone(), register);
+    store.submit(StoreJob::Registers(RegisterJob::single(commit, Box::new(Result::unwrap))));
 }
 
 struct FakeRegisterClient {
@@ -315,15 +303,8 @@ impl TestGroup {
         let id = ObjectId::parse(id).unwrap();
         let (version, accepted) = self.registers.next();
         let object = Object {
-            id: id.clone(),
-            value: Bytes::from_static(&[b'x'; 100]),
-            creation_time: UnixSecs(1),
             expires_at: expires_at.map(Expiry::from),
-            last_modified: UnixSecs(1),
-            version,
-            content_type: None,
-            checksum: None,
-            position: None,
+            ..Object::plain(id.clone(), Bytes::from_static(&[b'x'; 100]), version, UnixSecs(1))
         };
         let register = Register {
             promised: accepted,
@@ -408,15 +389,19 @@ async fn member(
     };
     let (sweeper, sweeper_spec) =
         worker::<RepairSweeper>(&system, "repair_sweeper", "storage", args);
-    links.serve(Service::Ledger, Arc::new(LedgerRpcHandler::new(system.clone(), ledger.clone())));
-    links.serve(Service::Repair, Arc::new(RepairRpcHandler::new(system.clone(), sweeper.clone())));
-    let args = replica_reader::ReplicaReaderArgs { store: store.clone() };
+    links.serve(Service::Ledger, Arc::new(RpcHandler::new(system.clone(), ledger.clone())));
+    links.serve(Service::Repair, Arc::new(RpcHandler::new(system.clone(), sweeper.clone())));
+    let args = store.clone();
     let (reader, reader_spec) = worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
-    let handler = ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(&view));
+    let handler = ListingRpcHandler::new(
+        system.clone(),
+        reader.clone(),
+        Arc::clone(&view),
+        (store.clone(), Arc::default()),
+    );
     links.serve(Service::Listing, Arc::new(handler));
     let children = vec![ledger_spec, sweeper_spec, reader_spec];
-    let storage = nested(&system, "storage", "node", children);
-    let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+    let root = start_tree(&system, "storage", children).await;
     TestMember {
         node,
         system,

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use super::{
-    local_store::{self, LocalStore, LocalStoreMsg},
-    replica_reader::{self, ReplicaReader, ReplicaReaderMsg},
+    local_store::{LocalStore, LocalStoreMsg},
+    replica_reader::{ReplicaReader, ReplicaReaderMsg},
 };
 use nomad_core::model::{
     change::{Change, Condition, Content},
     object::{ObjectId, Tier},
 };
 use nomad_ports::{ObjectStore, object_store::WriteResult};
-use nomad_runtime::testing::{test_system, until_restarted};
+use nomad_runtime::testing::{start_tree, test_system, until_restarted};
 use nomad_runtime::{
     ActorSystem, Address, RequestContext,
-    supervisor::{ChildSpec, RootSupervisor, nested},
+    supervisor::{ChildSpec, RootSupervisor},
     worker,
 };
 use nomad_storage::MemoryStore;
@@ -42,15 +42,14 @@ impl TestTree {
         let system = test_system();
         let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
         let dynamic: Arc<dyn ObjectStore> = store.clone();
-        let args = local_store::LocalStoreArgs { store: Arc::clone(&dynamic) };
+        let args = Arc::clone(&dynamic);
         let (writer, writer_spec) = worker::<LocalStore>(&system, "local_store", "storage", args);
-        let args = replica_reader::ReplicaReaderArgs { store: dynamic };
+        let args = dynamic;
         let (reader, reader_spec) =
             worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
         let mut children = vec![writer_spec, reader_spec];
         children.extend(more(&system, &writer));
-        let storage = nested(&system, "storage", "node", children);
-        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        let root = start_tree(&system, "storage", children).await;
         Self { system, store, writer, reader, root, from: "test".into() }
     }
 
@@ -67,11 +66,8 @@ impl TestTree {
     ) -> Result<WriteResult, nomad_runtime::AskError> {
         let now = self.system.clock.wall();
         let content = Content {
-            value: id.to_owned().into(),
-            creation_time: None,
             expires_at: expires_in_s.map(|secs| nomad_core::model::time::Expiry::after(now, secs)),
-            content_type: None,
-            spot: None,
+            ..Content::of(id.to_owned().into())
         };
         let change = Change::Write { content, condition: Condition::Any };
         let make =

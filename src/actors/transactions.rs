@@ -23,9 +23,9 @@ use nomad_core::{
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
+    actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// A request ends this long before its caller stops waiting, so that the caller learns why.
@@ -78,23 +78,7 @@ impl Traceable for TransactionsMsg {
     }
 }
 
-impl ActorMessage for TransactionsMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Begin { reply, .. } => reply.is_closed(),
-            Self::Wait { reply, .. } => reply.is_closed(),
-            Self::Driver(_) => false,
-        }
-    }
-}
-
-impl DrivenMessage for TransactionsMsg {
-    type Completion = TransactionEvent;
-
-    fn from_driver(driver_message: DriverMessage<TransactionEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(TransactionsMsg, completion: TransactionEvent, asks: Begin | Wait);
 
 /// The coordinator's access to objects, wherever they live.
 pub trait ObjectAccess: TransactionEnv + Send + Sync + 'static {

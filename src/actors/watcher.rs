@@ -1,4 +1,4 @@
-//! The `watcher` actor: serves this node's watches.
+//! The `watcher` actors: each serves the watches of some of this node's streams, independently of the others.
 //!
 //! Drives [`Watcher`], sends its requests through a [`WatchSources`], and puts its events into the
 //! clients' channels. If the actor is killed, their streams end and they resume from a bookmark.
@@ -23,9 +23,9 @@ use nomad_core::{
     world::Area,
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
+    actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// The interval at which the groups and their extents are read.
@@ -91,19 +91,7 @@ impl Traceable for WatcherMsg {
     }
 }
 
-impl ActorMessage for WatcherMsg {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Command { reply, .. } if reply.is_closed())
-    }
-}
-
-impl DrivenMessage for WatcherMsg {
-    type Completion = WatcherCompletion;
-
-    fn from_driver(driver_message: DriverMessage<WatcherCompletion>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(WatcherMsg, completion: WatcherCompletion, asks: Command);
 
 /// The way to the groups. Each future ends by a deadline of its own, with `None` on any failure.
 pub trait WatchSources: Send + Sync + 'static {
@@ -138,6 +126,8 @@ pub struct WatcherArgs {
     pub view: GroupView,
     pub sources: Arc<dyn WatchSources>,
     pub status_cell: Arc<StatusCell<WatcherStats>>,
+    /// The status of the node's other watchers, whose watches count towards its limit.
+    pub others: Vec<Arc<StatusCell<WatcherStats>>>,
 }
 
 #[derive(Default)]
@@ -236,7 +226,11 @@ impl WatcherActor {
             });
         }
         self.update_topology(cx);
-        self.driver.with_machine(cx, |machine, now| machine.command(now, watch, command))
+        let others: u64 = self.args.others.iter().map(|it| it.read().watches).sum();
+        self.driver.with_machine(cx, |machine, now| {
+            machine.set_other_watches(others as usize);
+            machine.command(now, watch, command)
+        })
     }
 
     fn update_topology(&mut self, cx: &WatcherCx<'_>) {

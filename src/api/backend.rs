@@ -231,12 +231,12 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
 
 /// Extracts the options of the change feed from the configuration.
 pub fn feed_options(config: &Config) -> FeedOptions {
-    let (_, live) = realtime_options(config);
+    let (.., live) = realtime_options(config);
     FeedOptions::new(live.tick_us, live.persist_us)
 }
 
-/// Extracts the options of watches and live moves from the configuration.
-pub fn realtime_options(config: &Config) -> (WatcherOptions, LiveOptions) {
+/// Extracts the options of watches, the number of their actors, and the options of live moves from the configuration.
+pub fn realtime_options(config: &Config) -> (WatcherOptions, usize, LiveOptions) {
     let (limits, tick_us) = (&config.limits, config.spatial.tick.as_micros() as u64);
     let watcher = WatcherOptions {
         tick_us,
@@ -248,7 +248,11 @@ pub fn realtime_options(config: &Config) -> (WatcherOptions, LiveOptions) {
         stall_us: limits.watch_stall.as_micros() as u64,
     };
     let persist_us = config.spatial.persist_every.as_micros() as u64;
-    (watcher, LiveOptions { tick_us, persist_us, objects_max: limits.live_objects })
+    (
+        watcher,
+        config.spatial.watch_actors,
+        LiveOptions { tick_us, persist_us, objects_max: limits.live_objects },
+    )
 }
 
 /// Provenance headers, for networks with several groups.

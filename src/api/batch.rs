@@ -7,7 +7,6 @@ use http::StatusCode;
 
 use super::{
     backend::Call,
-    edit::EditRequest,
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{
@@ -22,6 +21,9 @@ use nomad_service::{
 };
 
 pub type BatchItem = (ObjectId, BatchOperation);
+
+/// A write, alone or in a batch or a transaction.
+pub type WriteItem = (ObjectId, Change);
 
 /// An operation with the warnings about its request.
 pub type WarnedItem = (BatchItem, Vec<String>);
@@ -56,7 +58,7 @@ pub fn put(
     content: Content,
     version: Option<Version>,
     is_new: bool,
-) -> Result<BatchItem, ApiError> {
+) -> Result<WriteItem, ApiError> {
     let condition = match (version, is_new) {
         (None, false) => Condition::Any,
         (None, true) => Condition::Absent,
@@ -68,18 +70,17 @@ pub fn put(
             return Err(ApiError::invalid("create", detail));
         }
     };
-    Ok((id, BatchOperation::Change(Change::Write { content, condition })))
+    Ok((id, Change::Write { content, condition }))
 }
 
 /// Builds a delete, conditional on `version` if given.
-pub fn delete(id: ObjectId, version: Option<Version>) -> BatchItem {
+pub fn delete(id: ObjectId, version: Option<Version>) -> WriteItem {
     let condition = version.map_or(Condition::Any, Condition::Version);
-    (id, BatchOperation::Change(Change::Delete { condition }))
+    (id, Change::Delete { condition })
 }
 
-pub fn edit(request: EditRequest) -> Result<BatchItem, ApiError> {
-    let (id, change) = request.into_change()?;
-    Ok((id, BatchOperation::Change(change)))
+pub fn write((id, change): WriteItem) -> BatchItem {
+    (id, BatchOperation::Change(change))
 }
 
 /// Checks that a batch has 1 to [`BATCH_MAX`] operations.
@@ -194,12 +195,10 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
 
 pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
     let status = error.code.http();
-    OperationResult {
-        status,
-        version: None,
-        object: None,
-        number: None,
-        error: Some(error),
-        durability,
-    }
+    OperationResult { error: Some(error), ..bare(status, durability) }
+}
+
+/// Returns a result that has only a status.
+pub fn bare(status: StatusCode, durability: DurabilityGuarantee) -> OperationResult {
+    OperationResult { status, version: None, object: None, number: None, error: None, durability }
 }

@@ -2,7 +2,7 @@
 //! decisions.
 //!
 //! Invariants:
-//! - An edge never touches the store. It calls the `service` crate, as embedding programs do.
+//! - An edge never accesses the store. It calls the `service` crate, as embedding programs do.
 //! - Every request holds an admission permit until its response is sent, or is rejected at once.
 //!   A watch holds one while it opens, and one for each batch of moves.
 //! - REST and gRPC share one table of error codes, and one of the permissions that calls need.

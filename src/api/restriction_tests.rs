@@ -77,8 +77,7 @@ async fn restricted_pages_are_full_and_hold_exactly_the_readable_objects() {
     for _ in 0..60 {
         let (id, spot) = (word(rng, 1).parse().unwrap(), Some(Spot::of(position(rng))));
         let value = Bytes::new();
-        let content =
-            Content { value, creation_time: None, expires_at: None, content_type: None, spot };
+        let content = Content { spot, ..Content::of(value) };
         let change = Change::Write { content, condition: Condition::Any };
         let mut call = call(&node, None);
         call.write(Tier::Group, &id, change, Some(StorageMode::Safe)).await.unwrap().unwrap();

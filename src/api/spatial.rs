@@ -16,7 +16,7 @@ use nomad_core::{
     spatial::{GroupState, PlacedObject, SpatialQuery},
     world::{Area, Circle, Position, Shape, World},
 };
-use nomad_proto::spatial::area::Shape as WireShape;
+use nomad_proto::spatial::{Filter, area::Shape as WireShape};
 use nomad_service::{ServiceError, SpatialResult};
 
 /// Default page size.
@@ -41,19 +41,9 @@ pub enum Search {
 #[derive(Debug)]
 pub struct SpatialParams {
     pub search: Search,
-    /// Id prefix.
-    pub prefix: String,
-    /// Minimum and maximum height.
-    pub heights: (Option<f64>, Option<f64>),
     /// Page size; `None` means [`PAGE_DEFAULT`].
     pub limit: Option<usize>,
-    /// Empty for the first page.
-    pub cursor: String,
-    pub with_values: bool,
-    /// Whether to count the objects instead of returning them.
-    pub is_count: bool,
-    /// Whether a partial result is acceptable; `None` leaves it to the mode.
-    pub partial: Option<bool>,
+    pub filter: Filter,
 }
 
 /// One page of results.
@@ -93,12 +83,12 @@ impl SpatialParams {
             let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
             return Err(ApiError::invalid("limit", detail));
         }
-        if self.is_count && (self.limit.is_some() || self.with_values) {
+        if self.filter.count && (self.limit.is_some() || self.filter.value) {
             let detail = "a count returns no objects; omit limit and value, or count";
             return Err(ApiError::invalid("count", detail));
         }
         if let Search::Near { radius: None, .. } | Search::Around { radius: None, .. } = self.search
-            && self.is_count
+            && self.filter.count
         {
             return Err(ApiError::invalid("radius", "radius is missing; a count needs one"));
         }
@@ -113,8 +103,17 @@ pub async fn find(
     mode: Option<RetrievalMode>,
 ) -> Result<SpatialHits, ApiError> {
     let limit = params.check(call.backend().config.limits.page_size)?;
-    let SpatialParams { search, prefix, heights, cursor, with_values, is_count, partial, .. } =
-        params;
+    let SpatialParams { search, filter, .. } = params;
+    let Filter {
+        prefix,
+        min_z,
+        max_z,
+        value: with_values,
+        cursor,
+        refuse_partial,
+        count: is_count,
+    } = filter;
+    let (heights, partial) = ((min_z, max_z), refuse_partial.map(|refuse| !refuse));
     let world = call.backend().service.view.load().world;
     let around = if let Search::Around { id, .. } = &search { Some(id.clone()) } else { None };
     let resumed = Cursor::decode(&cursor, around.is_some())?;

@@ -17,12 +17,10 @@ pub use crate::world::WorldSides;
 use nomad_core::{
     group::{
         Settings,
-        clock_skew::ClockStatus,
         table::{GroupTable, MemberEntry},
-        view::{RoleState, View, WRONG_CLOCK},
+        view::{ForeignCell, RoleState, View, WRONG_CLOCK},
     },
-    membership::ForeignCell,
-    model::node_id::NodeId,
+    model::{hlc::ClockStatus, node_id::NodeId},
     world::Position,
 };
 use nomad_ports::overlay::UnreachableBootstrap;

@@ -13,8 +13,12 @@ use tokio::sync::watch;
 use super::{
     access::Guard,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    metrics::{Metrics, StoreStatsFn, network::NetworkCollector, security::SecurityCollector},
-    server::{admission::Admission, connection_limit::ConnectionSlots},
+    metrics::{Metrics, StoreStatsFn},
+    server::{
+        admission::Admission,
+        connection_limit::ConnectionSlots,
+        listener::{Edge, ListenerArgs, ListenerLimits},
+    },
 };
 use nomad_actors::{
     membership::MembershipMsg,
@@ -29,15 +33,15 @@ use nomad_core::{
         Member, Settings,
         advert::GroupAdvert,
         advert_cache::ReceivedAdvert,
-        control::{
-            ControlError, ControlRequest,
-            decide::{ControlDecision, decide, decide_setting},
-        },
+        control::{ControlError, ControlRequest},
         table::{GroupTable, MemberEntry, TableCommand},
         view::{Founder, Liveness, LivenessObservation, View},
     },
     home::HomeEpoch,
-    membership::AdminCommand,
+    membership::{
+        AdminCommand,
+        decide::{ControlDecision, decide, decide_setting},
+    },
     model::{node_id::NodeId, time::UnixMs},
     network::{
         status::NetworkStatus,
@@ -246,7 +250,9 @@ impl TestNode {
             cleanup: schedule.db_cleanup,
             feed: crate::backend::feed_options(&config),
             boots: Arc::clone(&boots),
-            on_left_behind: Arc::new(|| {}),
+            membership: membership.clone(),
+            publisher: Default::default(),
+            remote: None,
         });
 
         let (phase, watched) = watch::channel(NodePhase::Serving);
@@ -303,8 +309,8 @@ impl TestNode {
                 (view, network.clone()),
                 operations,
             )
-            .with_collector(Box::new(NetworkCollector(map)))
-            .with_collector(Box::new(SecurityCollector(guard.clone()))),
+            .with(map)
+            .with(Arc::new(guard.clone())),
             guard,
             service,
             storage_stats: storage.stats,
@@ -410,4 +416,20 @@ pub fn largest_polygon() -> serde_json::Value {
         [angle.cos() - 120.0, angle.sin() + 40.0]
     };
     serde_json::json!({ "type": "Polygon", "coordinates": [Vec::from_iter((0..100_000).map(vertex))] })
+}
+
+impl TestNode {
+    /// Adds a new socket to a listener's arguments, and returns its address.
+    pub fn bind(&self, args: &mut ListenerArgs, edge: impl Edge) -> SocketAddr {
+        let socket = Arc::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let limits = ListenerLimits {
+            admission: self.backend.admission.clone(),
+            exempt: Arc::new(Admission::new(8, 1 << 20)),
+            connection_slots: self.backend.connection_slots.clone(),
+            limits: self.backend.config.limits.clone(),
+            tls: None,
+        };
+        *args = args.clone().with(Arc::clone(&socket), limits, edge);
+        socket.local_addr().unwrap()
+    }
 }

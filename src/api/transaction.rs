@@ -5,7 +5,7 @@ use http::StatusCode;
 
 use super::{
     backend::Call,
-    batch::{self, BatchItem, OperationResult},
+    batch::{self, OperationResult, WriteItem},
     error::{ApiError, FailedOperation},
 };
 use nomad_core::{
@@ -16,7 +16,7 @@ use nomad_core::{
     },
     transaction::{OPERATIONS_MAX, Operation, OperationOutput, TransactionError},
 };
-use nomad_service::{BatchOperation, BatchOutput, DurabilityGuarantee, ServiceError};
+use nomad_service::{BatchOutput, DurabilityGuarantee, ServiceError};
 
 pub type TransactionItem = (ObjectId, Operation);
 
@@ -33,14 +33,8 @@ pub fn version_condition(version: Option<Version>) -> Condition {
     version.map_or(Condition::Any, Condition::Version)
 }
 
-pub fn from_batch((id, operation): BatchItem) -> Result<TransactionItem, ApiError> {
-    match operation {
-        BatchOperation::Get => Ok((id, Operation::Get(Condition::Any))),
-        BatchOperation::Change(change) => Ok((id, Operation::Change(change))),
-        BatchOperation::MoveAndExpire(..) | BatchOperation::MoveOrCreate(..) => {
-            Err(refusal(TransactionError::Move))
-        }
-    }
+pub fn write((id, change): WriteItem) -> TransactionItem {
+    (id, Operation::Change(change))
 }
 
 /// Adds `mustExist` and `mustNotExist` to the condition that an operation has.

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{backend::Call, groups::NetworkGroup, status::PositionStatus};
 use nomad_core::{
-    home::remote_groups::MemberPosition,
+    group::view::MemberPosition,
     model::node_id::NodeId,
     world::{Cells, Position, World},
 };

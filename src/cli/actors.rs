@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
-use serde_json::Value;
-
 use super::{
-    args::{Output, ShowArgs},
+    args::ShowArgs,
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, micros, one_line, time},
-    objects::pretty,
 };
+use nomad_client::operator::{ActorReading, ActorTree, Percentiles};
 
 pub(super) const ACTORS_HELP: &str = "\
 Examples:
@@ -33,48 +30,9 @@ const HEADINGS: [&str; 9] = [
     "run p50/p99",
 ];
 
-#[derive(Debug, Deserialize)]
-struct Tree {
-    actors: Vec<Actor>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Actor {
-    name: String,
-    parent: Option<String>,
-    state: String,
-    mailbox: u64,
-    handled: u64,
-    failed: u64,
-    dropped: u64,
-    restarts: u64,
-    causes: Vec<Cause>,
-    wait_micros: Percentiles,
-    run_micros: Percentiles,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-struct Cause {
-    at: Value,
-    text: String,
-}
-
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(default)]
-struct Percentiles {
-    p50: u64,
-    p99: u64,
-}
-
 pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
     let request = CliRequest::get("/nomad/debug/actors", "list the node's actors");
-    let response = client.send(request).await?;
-    match args.output {
-        Output::Json => Ok(pretty(&response.json()?)),
-        Output::Text => Ok(table(&response.json()?).into_bytes()),
-    }
+    client.show(request, args.output, table).await
 }
 
 /// A table row and the note lines printed below it.
@@ -83,10 +41,10 @@ struct Row {
     notes: Vec<String>,
 }
 
-fn table(tree: &Tree) -> String {
+fn table(tree: &ActorTree) -> String {
     let mut rows = vec![Row { cells: HEADINGS.map(str::to_owned), notes: Vec::new() }];
     let names: BTreeSet<&str> = tree.actors.iter().map(|actor| &*actor.name).collect();
-    let is_root = |actor: &&Actor| {
+    let is_root = |actor: &&ActorReading| {
         actor.parent.as_deref().is_none_or(|parent| parent == actor.name || !names.contains(parent))
     };
     let mut shown = BTreeSet::new();
@@ -101,8 +59,8 @@ fn table(tree: &Tree) -> String {
 }
 
 fn add_subtree<'a>(
-    tree: &'a Tree,
-    actor: &'a Actor,
+    tree: &'a ActorTree,
+    actor: &'a ActorReading,
     depth: usize,
     shown: &mut BTreeSet<&'a str>,
     rows: &mut Vec<Row>,
@@ -118,8 +76,8 @@ fn add_subtree<'a>(
     }
 }
 
-fn row(actor: &Actor, depth: usize) -> Row {
-    let times = |times: Percentiles| format!("{} / {}", micros(times.p50), micros(times.p99));
+fn row(actor: &ActorReading, depth: usize) -> Row {
+    let times = |times: &Percentiles| format!("{} / {}", micros(times.p50), micros(times.p99));
     let indent = "  ".repeat(depth);
     let cells = [
         format!("{indent}{}", one_line(&actor.name)),
@@ -129,14 +87,13 @@ fn row(actor: &Actor, depth: usize) -> Row {
         actor.handled.to_string(),
         actor.failed.to_string(),
         actor.dropped.to_string(),
-        times(actor.wait_micros),
-        times(actor.run_micros),
+        times(&actor.wait_micros),
+        times(&actor.run_micros),
     ];
     let skipped = actor.causes.len().saturating_sub(CAUSES_SHOWN);
-    let notes =
-        actor.causes.iter().skip(skipped).map(|cause| {
-            format!("{indent}  restarted {}: {}", time(&cause.at), one_line(&cause.text))
-        });
+    let notes = actor.causes.iter().skip(skipped).map(|cause| {
+        format!("{indent}  restarted {}: {}", time(&cause.at.into()), one_line(&cause.text))
+    });
     Row { cells, notes: notes.collect() }
 }
 
@@ -157,7 +114,7 @@ fn render_rows(rows: &[Row]) -> String {
 mod tests {
     use super::*;
 
-    fn tree(document: Value) -> Tree {
+    fn tree(document: serde_json::Value) -> ActorTree {
         serde_json::from_value(document).unwrap()
     }
 

@@ -5,7 +5,6 @@ use std::{fmt::Write as _, time::Duration};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use http::Method;
-use serde::Deserialize;
 
 use super::{
     adoption_report,
@@ -16,6 +15,7 @@ use super::{
     format::{bytes, one_line, print_status, time},
     selection::is_confirmed,
 };
+use nomad_client::operator::{LostGroup, LostObjects};
 
 pub(super) const ADOPT_HELP: &str = "\
 Examples:
@@ -53,27 +53,6 @@ pub(super) struct AdoptArgs {
     pub connection: ConnectionArgs,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LossJson {
-    group: String,
-    lost_since: Option<u64>,
-    objects: LostObjectsJson,
-    counted_by: u64,
-    nodes: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LostObjectsJson {
-    copies: u64,
-    bytes: u64,
-    without_value: u64,
-    unpublished: u64,
-    deleted: u64,
-    at_least: bool,
-}
-
 /// Declares the groups lost; with `--dry-run`, only prints their inventories.
 pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
     let Some((first, others)) = args.groups.split_first() else { return Ok(Vec::new()) };
@@ -87,8 +66,8 @@ pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>,
     let (mut inventories, mut is_new) = (String::new(), false);
     for group in &args.groups {
         let request = adopt_request(group, group).query([("dryRun", Some("true".to_owned()))]);
-        let counted: LossJson = client.send(request).await?.json()?;
-        inventories.push_str(&counted.inventory_text());
+        let counted: LostGroup = client.send(request).await?.json()?;
+        inventories.push_str(&inventory_text(&counted));
         is_new |= counted.lost_since.is_none();
     }
     if args.dry_run {
@@ -131,49 +110,46 @@ fn adopt_request(group: &str, names: &str) -> CliRequest {
     CliRequest::new(Method::POST, path, format!("declare {:?} lost", one_line(names)))
 }
 
-impl LossJson {
-    /// Describes which of the group's objects survive and which are missing.
-    fn inventory_text(&self) -> String {
-        let LostObjectsJson { copies, bytes: size, without_value, unpublished, deleted, at_least } =
-            self.objects;
-        let mut text = String::new();
-        if let Some(since) = self.lost_since {
-            let _ =
-                writeln!(text, "{} is lost since {}", one_line(&self.group), time(&since.into()));
+/// Describes which of the group's objects survive and which are missing.
+fn inventory_text(lost: &LostGroup) -> String {
+    let LostObjects { copies, bytes: size, without_value, unpublished, deleted, at_least } =
+        lost.objects;
+    let mut text = String::new();
+    if let Some(since) = lost.lost_since {
+        let _ = writeln!(text, "{} is lost since {}", one_line(&lost.group), time(&since.into()));
+    }
+    let more = if at_least { "at least " } else { "" };
+    let _ = writeln!(
+        text,
+        "of the objects of {}, other nodes have the newest published copies of {more}{copies} ({})",
+        one_line(&lost.group),
+        bytes(size)
+    );
+    for (count, what) in [
+        (
+            without_value,
+            "are known, but only the lost group has their values: they can be overwritten",
+        ),
+        (
+            unpublished,
+            "may exist but were never published, or over a day ago: they count as deleted",
+        ),
+        (deleted, "are deleted, and stay so"),
+    ] {
+        if count > 0 {
+            let _ = writeln!(text, "{more}{count} {what}");
         }
-        let more = if at_least { "at least " } else { "" };
+    }
+    text.push_str("writes of its last seconds and moves of its last 30 s are missing from these copies; a few may be of objects that have left the group\n");
+    if lost.counted_by < lost.nodes {
+        let silent = lost.nodes - lost.counted_by;
         let _ = writeln!(
             text,
-            "of the objects of {}, other nodes have the newest published copies of {more}{copies} ({})",
-            one_line(&self.group),
-            bytes(size)
+            "{silent} of {} nodes did not respond and are missing from this count",
+            lost.nodes
         );
-        for (count, what) in [
-            (
-                without_value,
-                "are known, but only the lost group has their values: they can be overwritten",
-            ),
-            (
-                unpublished,
-                "may exist but were never published, or over a day ago: they count as deleted",
-            ),
-            (deleted, "are deleted, and stay so"),
-        ] {
-            if count > 0 {
-                let _ = writeln!(text, "{more}{count} {what}");
-            }
-        }
-        text.push_str("writes of its last seconds and moves of its last 30 s are missing from these copies; a few may be of objects that have left the group\n");
-        if self.counted_by < self.nodes {
-            let silent = self.nodes - self.counted_by;
-            let _ = writeln!(
-                text,
-                "{silent} of {} nodes did not respond and are missing from this count",
-                self.nodes
-            );
-        }
-        text
     }
+    text
 }
 
 #[cfg(test)]
@@ -187,8 +163,8 @@ mod tests {
             "objects": { "copies": 7, "bytes": 2048, "withoutValue": 1, "unpublished": 0,
                          "deleted": 3, "atLeast": false },
         });
-        let loss: LossJson = serde_json::from_value(document).unwrap();
-        let inventory = loss.inventory_text();
+        let loss: LostGroup = serde_json::from_value(document).unwrap();
+        let inventory = inventory_text(&loss);
         for text in ["copies of 7 (2", "1 are known", "3 are deleted", "2 of 6 nodes"] {
             assert!(inventory.contains(text), "{text}: {inventory}");
         }

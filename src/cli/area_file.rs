@@ -3,7 +3,7 @@
 use std::{fs::File, io::Read as _, path::Path};
 
 use clap::ValueEnum;
-use http::{HeaderValue, Method, header};
+use http::Method;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -53,9 +53,7 @@ pub(super) fn post_geojson(
 }
 
 fn post(path: &str, action: &str, area: &Value) -> CliRequest {
-    CliRequest::new(Method::POST, path, action)
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-        .body(area.to_string())
+    CliRequest::new(Method::POST, path, action).json(area.to_string())
 }
 
 fn read<T: DeserializeOwned>(file: &Path, bytes_max: u64, advice: &str) -> Result<T, CliError> {

@@ -4,15 +4,17 @@
 use std::{fmt, ops::Deref, sync::Once, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Method, StatusCode};
-use serde::Deserialize;
+use http::{HeaderName, HeaderValue, Method, StatusCode, header::CONTENT_TYPE};
+use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
+    args::Output,
     bench::{RestBase, Scheme},
     connector::{Connector, handshake_hint, tls_problem},
     credentials::Credentials,
     error::CliError,
     format::{one_line, print_status},
+    objects::pretty,
 };
 use nomad_client::transport::{Chunks, Failure, GaveUp, Request, Response, Retry, Transport};
 pub(super) use nomad_client::transport::{Refusal as CliRefusal, encode};
@@ -77,6 +79,10 @@ impl CliRequest {
 
     pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
         Self { request: self.request.body(body), ..self }
+    }
+
+    pub(super) fn json(self, body: impl Into<Bytes>) -> Self {
+        self.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body)
     }
 
     /// Appends the parameters that have a value to the query string.
@@ -146,6 +152,20 @@ impl ApiClient {
     /// Sends a request and reads the whole response. A status other than 2xx is an error.
     pub(super) async fn send(&self, request: CliRequest) -> Result<CliResponse, CliError> {
         self.send_long_poll(request, Duration::ZERO).await
+    }
+
+    /// Requests a document, and returns it as JSON, or as `page` lays it out.
+    pub(super) async fn show<T: DeserializeOwned>(
+        &self,
+        request: CliRequest,
+        output: Output,
+        page: fn(&T) -> String,
+    ) -> Result<Vec<u8>, CliError> {
+        let response = self.send(request).await?;
+        match output {
+            Output::Json => Ok(pretty(&response.json()?)),
+            Output::Text => Ok(page(&response.json()?).into_bytes()),
+        }
     }
 
     /// Like `send`, with the timeout extended by `wait`.

@@ -100,7 +100,7 @@ commands! {
         #[command(after_help = delete::DELETE_HELP)]
         Delete(delete::DeleteArgs) => stream(delete::delete, connection),
         /// Read and change several objects in a transaction: all or nothing
-        #[command(after_help = transaction::TXN_HELP)]
+        #[command(after_help = transaction::help())]
         Txn(transaction::TransactionArgs) => call(transaction::start),
         /// Change an object's position, leaving its value and version unchanged
         #[command(after_help = move_to::MOVE_HELP)]

@@ -4,8 +4,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use http::{HeaderValue, Method, header};
-use serde::Deserialize;
-use serde_json::json;
+use serde_json::{json, value::RawValue};
 
 use super::{
     args::{ConnectionArgs, Output, ttl, version},
@@ -13,7 +12,9 @@ use super::{
     commands::run_and_print,
     error::CliError,
     objects::{check, format_result, path, pretty, quoted, result_document, value, with_expiry},
+    transaction_operation::ShortForm,
 };
+use nomad_client::wire::Incremented;
 
 pub(super) const INCREMENT_HELP: &str = "\
 Examples:
@@ -106,21 +107,15 @@ pub(super) struct TouchArgs {
     pub connection: ConnectionArgs,
 }
 
-#[derive(Deserialize)]
-struct Incremented {
-    number: i64,
-}
-
 pub(super) async fn increment(
     client: &ApiClient,
     args: &IncrementArgs,
 ) -> Result<Vec<u8>, CliError> {
     let IncrementArgs { edit, by, pointer, min, max, .. } = args;
     let body = json!({ "by": by, "pointer": pointer, "min": min, "max": max }).to_string();
-    let request = request(edit, Method::POST, "/increment", "increment")?
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let response = client.send(request.body(body)).await?;
-    let Incremented { number } = response.json()?;
+    let request = request(edit, Method::POST, "/increment", "increment")?;
+    let response = client.send(request.json(body)).await?;
+    let Incremented { number, .. } = response.json()?;
     Ok(match edit.output {
         Output::Text => format!("{number}\n").into_bytes(),
         Output::Json => {
@@ -163,4 +158,56 @@ fn request(
         Some(version) => request.header(header::IF_MATCH, quoted(version)?),
         None => request,
     })
+}
+
+/// The edits in `nomad txn`.
+pub(super) const SHORT_FORMS: [ShortForm; 3] = [
+    ShortForm {
+        usage: "increment ID [BY] [pointer=P] [min=N] [max=N]",
+        note: "",
+        past_tense: "incremented",
+        parse: |id, options| Some(short_increment(id, options)),
+    },
+    ShortForm {
+        usage: "patch ID JSON",
+        note: "",
+        past_tense: "patched",
+        parse: |id, patch| Some(short_patch(id, patch)),
+    },
+    ShortForm {
+        usage: "touch ID TIME",
+        note: "in Unix seconds; 0 = never",
+        past_tense: "touched",
+        parse: |id, time| {
+            let ttl = integer("the Unix time", time.trim());
+            Some(ttl.map(|ttl| json!({ "id": id, "ttl": ttl }).to_string()))
+        },
+    },
+];
+
+fn short_increment(id: &str, options: &str) -> Result<String, String> {
+    let mut members = serde_json::Map::from_iter([("id".to_owned(), id.into())]);
+    for option in options.split_whitespace() {
+        let (name, value) = option.split_once('=').unwrap_or(("by", option));
+        let value = match name {
+            "by" | "min" | "max" => integer(name, value)?.into(),
+            "pointer" => value.into(),
+            _ => return Err(format!("there is no {name:?}; there are pointer, min and max")),
+        };
+        if members.insert(name.to_owned(), value).is_some() {
+            return Err(format!("{name} is there twice; give it once"));
+        }
+    }
+    Ok(serde_json::Value::from(members).to_string())
+}
+
+/// Its text is passed on, so that it retains its exact numbers.
+fn short_patch(id: &str, patch: &str) -> Result<String, String> {
+    let patch: &RawValue = serde_json::from_str(patch.trim())
+        .map_err(|error| format!("the patch is not JSON: {error}"))?;
+    Ok(format!(r#"{{"id":{},"patch":{patch}}}"#, json!(id)))
+}
+
+fn integer(name: &str, text: &str) -> Result<i64, String> {
+    text.parse().map_err(|_| format!("{name} is {text:?}, but must be an integer"))
 }

@@ -1,14 +1,12 @@
 //! `nomad groups`: the groups of the network, with their states, slots and members.
 
-use serde::Deserialize;
-
 use super::{
-    args::{Output, ShowArgs},
+    args::ShowArgs,
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line, time},
-    objects::pretty,
 };
+use nomad_client::operator::{GroupSummary, Groups, MemberAddress};
 
 pub(super) const GROUPS_HELP: &str = "\
 Examples:
@@ -18,45 +16,11 @@ Examples:
 A group stays listed, whether it answers or not, until it has ended. While one does not answer, safe
 creates of the ids in its directory slots fail: bring it back, or see nomad adopt.";
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct GroupsPage {
-    network: Option<String>,
-    version: u64,
-    root: Option<String>,
-    groups: Vec<GroupJson>,
-}
-
-/// A group, as the list of groups, the status and the world describe it. Only the list has `nodes`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct GroupJson {
-    name: String,
-    state: String,
-    slots: u64,
-    member_count: u64,
-    reachable: bool,
-    unreachable_since: Option<u64>,
-    nodes: Vec<AddressJson>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct AddressJson {
-    node: String,
-    rest: String,
-    grpc: String,
-}
-
 pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let response = client.send(CliRequest::get("/nomad/v1/groups", "list the groups")).await?;
-    match args.output {
-        Output::Json => Ok(pretty(&response.json()?)),
-        Output::Text => Ok(page(&response.json()?).into_bytes()),
-    }
+    client.show(CliRequest::get("/nomad/v1/groups", "list the groups"), args.output, page).await
 }
 
-fn page(GroupsPage { network, version, root, groups }: &GroupsPage) -> String {
+fn page(Groups { network, version, root, groups, .. }: &Groups) -> String {
     let heading = match (network, root) {
         (Some(network), Some(root)) => {
             format!("network {network}, table version {version}, root {root}")
@@ -68,7 +32,7 @@ fn page(GroupsPage { network, version, root, groups }: &GroupsPage) -> String {
 }
 
 /// Lays out the groups, with one row for each member whose addresses are known.
-pub(super) fn table(groups: &[GroupJson]) -> String {
+pub(super) fn table(groups: &[GroupSummary]) -> String {
     let has_nodes = groups.iter().any(|group| !group.nodes.is_empty());
     let mut headings = vec!["group", "state", "slots", "members", "answers"];
     headings.extend(["REST", "gRPC", "node"].into_iter().filter(|_| has_nodes));
@@ -84,7 +48,7 @@ pub(super) fn table(groups: &[GroupJson]) -> String {
         if group.nodes.is_empty() {
             rows.push(head.to_vec());
         }
-        for AddressJson { node, rest, grpc } in &group.nodes {
+        for MemberAddress { node, rest, grpc } in &group.nodes {
             let member = [rest, grpc, node].map(|text| one_line(text));
             rows.push(std::mem::take(&mut head).into_iter().chain(member).collect());
         }

@@ -11,9 +11,9 @@ use super::{
     client::{ApiClient, CliRequest, CliResponse},
     error::CliError,
     format::{one_line, print_status},
-    stateful_set,
-    status::{self, StatusPage},
+    stateful_set, status,
 };
+use nomad_client::operator::Status;
 
 pub(super) const LEAVE_HELP: &str = "\
 Examples:
@@ -47,7 +47,7 @@ pub(super) async fn run(client: &ApiClient, args: &LeaveArgs) -> Result<Vec<u8>,
     if args.if_scaled_down && !stateful_set::drops_this_pod(args).await? {
         return Ok(b"the pod is to come back: its node stays in its group\n".to_vec());
     }
-    let StatusPage { group, .. } = client.send(status::status_request()).await?.json()?;
+    let Status { group, .. } = client.send(status::status_request()).await?.json()?;
     let Some(group) = group else {
         // Send the request anyway, so that the node can explain why it has no group.
         client.send(leave_request()).await?;
@@ -84,7 +84,7 @@ async fn until_left(
             *refusal = reason.as_deref().map(one_line);
         }
         if let Ok(response) = split_transient(client.send(status::status_request()).await)? {
-            let now: StatusPage = response.json()?;
+            let now: Status = response.json()?;
             if now.group.as_deref() != Some(group) {
                 return Ok(());
             }

@@ -12,6 +12,7 @@ use super::{
     objects::pretty,
     progress::Progress,
 };
+use nomad_client::operator::ObjectItem;
 
 pub(super) const LIST_HELP: &str = "\
 Examples:
@@ -91,18 +92,6 @@ pub(super) struct Found<T> {
     other_groups: u64,
 }
 
-/// An object's metadata. Times are Unix seconds.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ListedObject {
-    id: String,
-    size: u64,
-    last_modified: u64,
-    ttl: u64,
-    content_type: Option<String>,
-    version: String,
-}
-
 pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, CliError> {
     let (prefix, limit) = (args.prefix.as_deref().unwrap_or_default(), args.limit as usize);
     let scope = match &args.group {
@@ -158,7 +147,7 @@ pub(super) async fn find<T: DeserializeOwned>(
     }
 }
 
-fn table(objects: &[ListedObject]) -> String {
+fn table(objects: &[ObjectItem]) -> String {
     let at = |seconds: u64| match seconds {
         0 => "never".to_owned(),
         seconds => time(&seconds.saturating_mul(1000).into()),

@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use http::{HeaderValue, Method, header};
-use serde::Deserialize;
+use http::Method;
 use serde_json::json;
 
 use super::{
@@ -14,6 +13,7 @@ use super::{
     format::{columns, one_line, time},
     objects::{path, pretty},
 };
+use nomad_client::operator::{IntentItem, ObjectLocation};
 use nomad_core::{home::HomeEpoch, model::hlc};
 
 pub(super) const LOCATE_HELP: &str = "\
@@ -55,68 +55,6 @@ pub(super) struct MoveHomeArgs {
     pub connection: ConnectionArgs,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LocationJson {
-    home: Option<HomeJson>,
-    #[serde(rename = "onItsWay")]
-    in_transfer: Option<TransferJson>,
-    version: Option<String>,
-    replicas: Vec<ReplicaJson>,
-    holders: Vec<HolderJson>,
-    intent: Option<IntentJson>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct IntentJson {
-    primary: Option<String>,
-    lock: String,
-    started_at_ms: u64,
-    #[serde(rename = "write")]
-    is_write: bool,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct HomeJson {
-    group: String,
-    epoch: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct TransferJson {
-    from: String,
-    to: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ReplicaJson {
-    node_id: String,
-    state: String,
-    version: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct HolderJson {
-    node_id: String,
-    #[serde(rename = "answers")]
-    is_reachable: bool,
-    entries: Vec<HomeJson>,
-    record: Option<PublishedJson>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PublishedJson {
-    home: HomeJson,
-    version: String,
-    kind: String,
-}
-
 /// Shows an object's home, replicas and holders. The holders are shown even if the object does not
 /// exist.
 pub(super) async fn locate(
@@ -127,12 +65,12 @@ pub(super) async fn locate(
     let what = format!("locate {:?}", args.id);
     let request = CliRequest::get(format!("{}/location", path(&args.id)), what);
     let response = client.send(request).await?;
-    let location: LocationJson = response.json()?;
+    let location: ObjectLocation = response.json()?;
     match args.show.output {
         Output::Json => write(&pretty(&response.json()?))?,
         Output::Text => write(page(&location).as_bytes())?,
     }
-    let exists = location.home.is_some() || location.in_transfer.is_some();
+    let exists = location.home.is_some() || location.on_its_way.is_some();
     exists.then_some(()).ok_or_else(|| CliError::NoObject { id: one_line(&args.id) })
 }
 
@@ -143,8 +81,7 @@ pub(super) async fn move_home(
 ) -> Result<Vec<u8>, CliError> {
     let what = format!("move {:?}", args.id);
     let request = CliRequest::new(Method::POST, format!("{}/home", path(&args.id)), what)
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-        .body(json!({ "group": args.group }).to_string());
+        .json(json!({ "group": args.group }).to_string());
     client.send(request).await?;
     Ok(format!("{} lives in {}\n", one_line(&args.id), one_line(&args.group)).into_bytes())
 }
@@ -158,9 +95,9 @@ fn since(epoch: &str) -> String {
     }
 }
 
-fn page(location: &LocationJson) -> String {
+fn page(location: &ObjectLocation) -> String {
     let mut page = String::new();
-    let _ = match (&location.home, &location.in_transfer) {
+    let _ = match (&location.home, &location.on_its_way) {
         (Some(home), _) => {
             writeln!(page, "home: {}{}", one_line(&home.group), since(&home.epoch))
         }
@@ -177,8 +114,8 @@ fn page(location: &LocationJson) -> String {
     if let Some(version) = &location.version {
         let _ = writeln!(page, "version: {}", one_line(version));
     }
-    if let Some(IntentJson { primary, lock, started_at_ms, is_write }) = &location.intent {
-        let (kind, at) = (if *is_write { "write" } else { "read" }, time(&(*started_at_ms).into()));
+    if let Some(IntentItem { primary, lock, started_at_ms, write }) = &location.intent {
+        let (kind, at) = (if *write { "write" } else { "read" }, time(&(*started_at_ms).into()));
         let (primary, lock) = (one_line(primary.as_deref().unwrap_or("hidden")), one_line(lock));
         let _ = writeln!(page, "intent: {kind}, started {at}, primary {primary}, lock {lock}");
     }
@@ -194,8 +131,7 @@ fn page(location: &LocationJson) -> String {
             .record
             .as_ref()
             .map(|record| format!("{} {} of {}", record.kind, record.version, record.home.group));
-        let record =
-            record.unwrap_or_else(|| if one.is_reachable { "-" } else { "silent" }.to_owned());
+        let record = record.unwrap_or_else(|| if one.answers { "-" } else { "silent" }.to_owned());
         vec![one.node_id.clone(), groups.join(" "), record]
     });
     table(&mut page, &["holder", "homes", "record"], holders);
@@ -214,6 +150,7 @@ fn table(page: &mut String, headings: &[&str], rows: impl Iterator<Item = Vec<St
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nomad_client::operator::WayItem;
 
     #[test]
     fn location_page_shows_home_replicas_and_holders() {
@@ -237,12 +174,12 @@ mod tests {
         ] {
             assert!(page.contains(text), "{text}: {page}");
         }
-        let away = LocationJson {
-            in_transfer: Some(TransferJson { from: "a".into(), to: "b".into() }),
-            ..LocationJson::default()
+        let away = ObjectLocation {
+            on_its_way: Some(WayItem { from: "a".into(), to: "b".into() }),
+            ..ObjectLocation::default()
         };
         assert_eq!(super::page(&away), "on its way from a to b\n");
-        assert_eq!(super::page(&LocationJson::default()), "");
+        assert_eq!(super::page(&ObjectLocation::default()), "");
         assert_eq!(since(&HomeEpoch::FIRST.0.to_string()), ", since the object was created");
     }
 }

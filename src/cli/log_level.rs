@@ -1,8 +1,7 @@
 //! `nomad log-level`: shows or sets a node's log level.
 
 use clap::Args;
-use http::{HeaderValue, Method, header};
-use serde::Deserialize;
+use http::Method;
 use serde_json::json;
 
 use super::{
@@ -11,6 +10,7 @@ use super::{
     error::CliError,
     format::one_line,
 };
+use nomad_client::operator::LogLevel;
 
 pub(super) const LOG_LEVEL_HELP: &str = "\
 Examples:
@@ -32,18 +32,12 @@ pub(super) struct LogLevelArgs {
 
 const PATH: &str = "/nomad/v1/log-level";
 
-#[derive(Debug, Deserialize)]
-struct LogLevel {
-    level: String,
-}
-
 /// Sets the level if one is given, and returns the effective level.
 pub(super) async fn run(client: &ApiClient, args: &LogLevelArgs) -> Result<Vec<u8>, CliError> {
     let request = match &args.level {
         None => CliRequest::get(PATH, "get the log level"),
         Some(level) => CliRequest::new(Method::PUT, PATH, "set the log level")
-            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .body(json!({ "level": level }).to_string()),
+            .json(json!({ "level": level }).to_string()),
     };
     let LogLevel { level } = client.send(request).await?.json()?;
     Ok(format!("{}\n", one_line(&level)).into_bytes())

@@ -4,16 +4,16 @@ use std::fmt::Write as _;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use http::{HeaderValue, Method, header};
-use serde::Deserialize;
 
 use super::{
-    args::{ConnectionArgs, Output, ShowArgs},
+    args::{ConnectionArgs, ShowArgs},
     client::{ApiClient, CliRequest, CliResponse, encode},
     commands::run_and_print,
     error::CliError,
     format::{bytes, columns, one_line, time},
-    objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL, path, pretty},
+    objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL, path},
 };
+use nomad_client::operator::{ConflictItem, ConflictList, SideItem};
 
 pub(super) const LOST_HELP: &str = "\
 Examples:
@@ -68,46 +68,14 @@ pub(super) fn run(command: LostCommand) -> Result<(), CliError> {
 
 const HEADINGS: [&str; 6] = ["object", "found", "lost", "stayed", "cause", "entry"];
 
-/// A page of the lost-and-found.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct LostPage {
-    pub items: Vec<LostEntry>,
-    pub next: Option<String>,
+fn side(SideItem { group, version, size }: &SideItem) -> String {
+    format!("{version} ({}) of {group}", size.map_or("deleted".to_owned(), bytes))
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct LostEntry {
-    pub key: String,
-    pub id: String,
-    found_at: u64,
-    lost: LostSide,
-    stayed: LostSide,
-    cause: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct LostSide {
-    group: String,
-    version: String,
-    size: Option<u64>,
-}
-
-impl LostSide {
-    fn text(&self) -> String {
-        let size = self.size.map_or("deleted".to_owned(), bytes);
-        format!("{} ({size}) of {}", self.version, self.group)
-    }
-}
-
-impl LostPage {
-    /// The number of entries as text; `None` if there are none.
-    pub(super) fn count(&self) -> Option<String> {
-        let more = if self.next.is_some() { "more than " } else { "" };
-        (!self.items.is_empty()).then(|| format!("{more}{}", self.items.len()))
-    }
+/// The number of entries as text; `None` if there are none.
+pub(super) fn count(found: &ConflictList) -> Option<String> {
+    let more = if found.next.is_some() { "more than " } else { "" };
+    (!found.items.is_empty()).then(|| format!("{more}{}", found.items.len()))
 }
 
 pub(super) fn first_page() -> CliRequest {
@@ -115,21 +83,17 @@ pub(super) fn first_page() -> CliRequest {
 }
 
 pub(super) async fn list(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let response = client.send(first_page()).await?;
-    match args.output {
-        Output::Json => Ok(pretty(&response.json()?)),
-        Output::Text => Ok(page(&response.json()?).into_bytes()),
-    }
+    client.show(first_page(), args.output, page).await
 }
 
-fn page(found: &LostPage) -> String {
+fn page(found: &ConflictList) -> String {
     if found.items.is_empty() {
         return "the lost-and-found is empty\n".to_owned();
     }
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    for LostEntry { key, id, found_at, lost, stayed, cause } in &found.items {
+    for ConflictItem { key, id, found_at, lost, stayed, cause } in &found.items {
         let found = time(&(*found_at * 1_000).into());
-        let cells = [id.clone(), found, lost.text(), stayed.text(), cause.clone(), key.clone()];
+        let cells = [id.clone(), found, side(lost), side(stayed), cause.clone(), key.clone()];
         rows.push(cells.iter().map(|cell| one_line(cell)).collect());
     }
     let mut page = columns(&rows, HEADINGS.len()).concat();
@@ -185,11 +149,11 @@ fn entry_request(method: Method, args: &LostArgs, verb: &str) -> CliRequest {
 }
 
 /// Finds an entry by its key.
-async fn find(client: &ApiClient, key: &str) -> Result<LostEntry, CliError> {
+async fn find(client: &ApiClient, key: &str) -> Result<ConflictItem, CliError> {
     let mut cursor = None;
     loop {
         let response = client.send(first_page().query([("cursor", cursor)])).await?;
-        let LostPage { items, next } = response.json()?;
+        let ConflictList { items, next } = response.json()?;
         if let Some(found) = items.into_iter().find(|item| item.key == key) {
             return Ok(found);
         }
@@ -208,14 +172,14 @@ mod tests {
             "lost": { "group": "group-a", "version": "v1", "size": 3 },
             "stayed": { "group": "group-b", "version": "v2", "size": null }, "cause": "merged",
         }], "next": "k-1" });
-        let lost: LostPage = serde_json::from_value(document).unwrap();
-        assert_eq!(lost.count().unwrap(), "more than 1");
+        let lost: ConflictList = serde_json::from_value(document).unwrap();
+        assert_eq!(count(&lost).unwrap(), "more than 1");
         let page = page(&lost);
         for text in
             ["item:1", "v1 (3 B) of group-a", "v2 (deleted) of group-b", "merged", "cursor=k-1"]
         {
             assert!(page.contains(text), "{text}: {page}");
         }
-        assert!(super::page(&LostPage::default()).contains("empty"));
+        assert!(super::page(&ConflictList::default()).contains("empty"));
     }
 }

@@ -67,8 +67,7 @@ pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u
     let path = format!("{}/position", path(id));
     let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
         .query([("upsert", upsert.then(|| "true".to_owned()))])
-        .body(body)
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        .json(body);
     if let Some(mode) = mode {
         request = request.header(MODE, mode.clone());
     }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use http::Method;
-use serde::Deserialize;
 
 use super::{
     args::{ConnectionArgs, duration},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::print_status,
-    status::{self, RepairJson, StatusPage},
+    status,
 };
+use nomad_client::operator::{RepairBegun, RepairStatusShown, Status};
 
 pub(super) const REPAIR_HELP: &str = "\
 Examples:
@@ -33,11 +33,6 @@ pub(super) struct RepairArgs {
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Deserialize)]
-struct RepairBegun {
-    members: u64,
-}
-
 /// Prints progress on standard error and returns the result text.
 pub(super) async fn run(client: &ApiClient, args: &RepairArgs) -> Result<Vec<u8>, CliError> {
     let before = fetch_repair_status(client).await?;
@@ -55,18 +50,18 @@ pub(super) async fn run(client: &ApiClient, args: &RepairArgs) -> Result<Vec<u8>
     Ok(text.into_bytes())
 }
 
-async fn fetch_repair_status(client: &ApiClient) -> Result<RepairJson, CliError> {
-    Ok(client.send(status::status_request()).await?.json::<StatusPage>()?.repair)
+async fn fetch_repair_status(client: &ApiClient) -> Result<RepairStatusShown, CliError> {
+    Ok(client.send(status::status_request()).await?.json::<Status>()?.repair)
 }
 
-async fn until_done(client: &ApiClient) -> Result<RepairJson, CliError> {
+async fn until_done(client: &ApiClient) -> Result<RepairStatusShown, CliError> {
     let mut last_progress = String::new();
     loop {
         let now = fetch_repair_status(client).await?;
         if now.ordered == 0 && now.left == 0 {
             return Ok(now);
         }
-        let RepairJson { ordered, left, .. } = now;
+        let RepairStatusShown { ordered, left, .. } = now;
         let progress = format!("{ordered} members left to compare with, {left} objects to repair");
         if progress != last_progress {
             print_status(&progress);

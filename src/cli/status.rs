@@ -1,21 +1,20 @@
 //! `nomad status`: renders the status document as text.
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 
 use clap::Args;
-use serde::Deserialize;
 
 use super::{
     args::{Output, ShowArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{bytes, columns, duration, one_line, pluralize},
-    groups::{self, GroupJson},
-    lost::{self, LostPage},
+    groups, lost,
     objects::pretty,
-    security::SecurityJson,
-    world::WorldJson,
+    security,
+    world::{WorldJson, point},
 };
+use nomad_client::operator::{Away, ConflictList, MemberStatus, SilentAddress, Status, WorldSides};
 
 pub(super) const STATUS_HELP: &str = "\
 Examples:
@@ -31,162 +30,6 @@ pub(super) struct StatusArgs {
     pub check: bool,
     #[command(flatten)]
     pub show: ShowArgs,
-}
-
-/// The displayed fields of the status document. Missing fields default to empty, so that nodes of
-/// other versions can be shown too.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct StatusPage {
-    pub node_id: String,
-    name: Option<String>,
-    role: String,
-    state: String,
-    pub group: Option<String>,
-    awaited_group: Option<String>,
-    epoch: u64,
-    term: u64,
-    super_peer: Option<String>,
-    majority: bool,
-    tolerates: u64,
-    ready: bool,
-    pub reason: Option<String>,
-    pub members: Vec<MemberJson>,
-    change: Option<ChangeJson>,
-    capacity: u64,
-    world: Option<WorldJson>,
-    position: PositionJson,
-    away: Option<AwayJson>,
-    settings: SettingsJson,
-    store: StoreJson,
-    outbox: OutboxJson,
-    under_replicated_objects: Option<u64>,
-    ledger: LedgerJson,
-    pub repair: RepairJson,
-    network: String,
-    overlay: Vec<String>,
-    silent_bootstrap: Vec<SilentAddress>,
-    known_groups: u64,
-    groups: Vec<GroupJson>,
-    security: Option<SecurityJson>,
-    warnings: Vec<String>,
-    version: String,
-    pub at: u64,
-    pid: u64,
-    uptime_seconds: u64,
-    resident_bytes: u64,
-    #[serde(rename = "requestsInHand")]
-    requests_in_flight: u64,
-    connections: u64,
-    connections_max: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct MemberJson {
-    pub node_id: String,
-    pub name: Option<String>,
-    role: String,
-    state: String,
-    voter: bool,
-    pub rest: String,
-    peer: String,
-    pub storage: String,
-    position: PositionJson,
-    last_seen: Option<u64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ChangeJson {
-    joining: Vec<String>,
-    leaving: Vec<String>,
-    lost: Vec<String>,
-    waits_for: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct SilentAddress {
-    address: String,
-    since: u64,
-    reason: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct PositionJson {
-    x: f64,
-    y: f64,
-}
-
-impl PositionJson {
-    /// Rounds to at most four decimals, for a table.
-    pub(super) fn rounded(&self) -> Self {
-        let round = |number: f64| (number * 1e4).round() / 1e4;
-        Self { x: round(self.x), y: round(self.y) }
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct AwayJson {
-    cell: String,
-    full: bool,
-}
-
-impl fmt::Display for PositionJson {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { x, y } = self;
-        write!(f, "({x}, {y})")
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct SettingsJson {
-    storage_mode: String,
-    retrieval_mode: String,
-    migration: bool,
-    replication_factor: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct StoreJson {
-    state: String,
-    durability: String,
-    writes: u64,
-    fsyncs: u64,
-    waiting: u64,
-    disk_bytes: u64,
-    live_bytes: u64,
-    recoveries: u64,
-    damaged: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct OutboxJson {
-    entries: u64,
-    bytes: u64,
-    oldest: Option<u64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct RepairJson {
-    pub ordered: u64,
-    pub differing: u64,
-    pub repaired: u64,
-    pub left: u64,
-    oldest: Option<u64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LedgerJson {
-    under_replicated_since: Option<u64>,
 }
 
 pub(super) fn status_request() -> CliRequest {
@@ -207,13 +50,13 @@ pub(super) async fn run(client: &ApiClient, args: &StatusArgs) -> Result<Vec<u8>
         Output::Text => {
             // The lost-and-found is group-wide. A node without a group has none.
             let lost = client.send(lost::first_page()).await.ok();
-            let lost = lost.and_then(|response| response.json::<LostPage>().ok());
+            let lost = lost.and_then(|response| response.json::<ConflictList>().ok());
             Ok(page(&response.json()?, &lost.unwrap_or_default()).into_bytes())
         }
     }
 }
 
-fn page(status: &StatusPage, lost: &LostPage) -> String {
+fn page(status: &Status, lost: &ConflictList) -> String {
     let mut page = String::new();
     let mut row = |name: &str, text: String| {
         let _ = writeln!(page, "{name:<10} {}", one_line(&text));
@@ -236,7 +79,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
             duration(status.uptime_seconds),
             status.version,
             bytes(status.resident_bytes),
-            pluralize(status.requests_in_flight, "request"),
+            pluralize(status.requests_in_hand, "request"),
             status.connections,
             status.connections_max
         ),
@@ -251,14 +94,14 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
         let age = duration(status.at.saturating_sub(*since) / 1000);
         row("bootstrap", format!("no node answers at {address}, for {age}: {reason}"));
     }
-    if let Some(world) = &status.world {
-        row("world", world.to_string());
+    if status.world != WorldSides::default() {
+        row("world", WorldJson::from(&status.world).to_string());
     }
-    let away = status.away.as_ref().map(|AwayJson { cell, full }| {
+    let away = status.away.as_ref().map(|Away { cell, full }| {
         let then = if *full { "which is full: the node stays" } else { "where the node is to go" };
         format!(", in the cell of {cell}, {then}")
     });
-    row("position", format!("{}{}", status.position, away.unwrap_or_default()));
+    row("position", format!("{}{}", point(&status.position), away.unwrap_or_default()));
     let super_peer = match &status.super_peer {
         Some(id) if *id == status.node_id => "led by this node".to_owned(),
         Some(id) => format!("led by {id}"),
@@ -346,14 +189,13 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     };
     let repairs = format!("{under}, {} to repair{}", repair.left, since(status.at, repair.oldest));
     row("replicas", repairs);
-    if let Some(count) = lost.count() {
+    if let Some(count) = lost::count(lost) {
         row("lost", format!("{count} values lost a conflict: nomad lost list"));
     }
-    if let Some(security) = &status.security {
-        row("security", security.summary());
+    if !status.security.mode.is_empty() {
+        row("security", security::summary(&status.security));
     }
-    let exposure = status.security.as_ref().and_then(SecurityJson::warning);
-    for warning in exposure.iter().chain(&status.warnings) {
+    for warning in security::warning(&status.security).iter().chain(&status.warnings) {
         row("warning", warning.clone());
     }
     if !status.members.is_empty() {
@@ -373,7 +215,7 @@ fn named(name: Option<&str>, id: &str) -> String {
 }
 
 /// Describes how many voters are up and how many failures the group tolerates.
-fn majority(status: &StatusPage) -> String {
+fn majority(status: &Status) -> String {
     let voters = status.members.iter().filter(|member| member.voter);
     let (up, all) = voters.fold((0, 0), |(up, all), member| {
         // A node always reports itself as alive.
@@ -407,11 +249,11 @@ fn since(now: u64, oldest: Option<u64>) -> String {
 }
 
 /// The members as a table, the super-peer first and this node with a star.
-fn members(status: &StatusPage) -> String {
+fn members(status: &Status) -> String {
     const HEADINGS: [&str; 9] =
         ["member", "state", "votes", "position", "seen", "REST", "peer", "storage", "node"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    let is_leader = |member: &&MemberJson| member.role == "super-peer";
+    let is_leader = |member: &&MemberStatus| member.role == "super-peer";
     let (leading, others): (Vec<_>, Vec<_>) = status.members.iter().partition(is_leader);
     for member in leading.into_iter().chain(others) {
         let is_this = member.node_id == status.node_id;
@@ -424,7 +266,7 @@ fn members(status: &StatusPage) -> String {
             format!("{}{}", member.role, if is_this { " *" } else { "" }),
             member.state.clone(),
             if member.voter { "yes" } else { "no" }.to_owned(),
-            member.position.to_string(),
+            point(&member.position),
             seen,
             member.rest.clone(),
             member.peer.clone(),
@@ -500,7 +342,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
             "nodeId": "n", "role": "peer", "state": "discovering", "group": null, "superPeer": null,
             "ready": false, "reason": "looking for a group", "members": [], "awaitedGroup": "group-x"
         });
-        let page = page(&serde_json::from_value(document).unwrap(), &LostPage::default());
+        let page = page(&serde_json::from_value(document).unwrap(), &ConflictList::default());
         for line in [
             "role       peer, discovering",
             "ready      no: looking for a group",
@@ -518,7 +360,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
             { "name": "a", "state": "active", "slots": 16_384, "memberCount": 1, "reachable": true },
             { "name": "b", "state": "lost" },
         ] });
-        let page = page(&serde_json::from_value(document).unwrap(), &LostPage::default());
+        let page = page(&serde_json::from_value(document).unwrap(), &ConflictList::default());
         let end = "\
 warning    too few members
 
@@ -532,7 +374,7 @@ b      lost    0      0        -
     #[test]
     fn page_tolerates_missing_fields() {
         let node = serde_json::from_str(r#"{"nodeId":"n"}"#).unwrap();
-        let page = page(&node, &LostPage::default());
+        let page = page(&node, &ConflictList::default());
         assert!(page.starts_with("node       n\n"), "{page}");
     }
 }

@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Args;
-use http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderName, HeaderValue, Method};
 use rand::{TryRngCore as _, rngs::OsRng};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -16,36 +15,40 @@ use super::{
     error::CliError,
     format::one_line,
     objects::{self, pretty},
-    transaction_operation,
+    transaction_operation::{self, ShortForm},
 };
-use nomad_client::transport::Retry;
+use nomad_client::{
+    transport::Retry,
+    wire::{CommittedTransaction, OperationResult},
+};
 use nomad_core::model::{
     byte_order_mark,
     trace::{TraceContext, TraceId},
 };
 
-pub(super) const TXN_HELP: &str = "\
+const EXAMPLES: &str = "\
 Examples:
   nomad txn 'increment gold:ada -30 min=0' 'increment gold:bob 30' 'put sword:7 ada'
   nomad txn 'get gold:ada' 'get gold:bob'            a consistent read
   nomad txn --file trade.json
   echo '{\"operations\":[{\"delete\":{\"id\":\"bid:1\",\"mustExist\":true}}]}' | nomad txn
 
-Up to 64 operations, each of them one argument:
-  get ID
-  check ID VERSION|absent|present
-  put ID VALUE
-  delete ID
-  increment ID [BY] [pointer=P] [min=N] [max=N]
-  patch ID JSON
-  touch ID TIME                                      in Unix seconds; 0 = never
+Up to 64 operations, each of them one argument:";
 
+const RULES: &str = "\
 A put creates or replaces; a check before it is its condition. Ids with spaces, binary values and positions
 need the JSON form, which is the body of POST /nomad/v1/transaction.
 
 If an operation is refused, nothing changes and the exit code is 3. Without a response, the command sends
 the transaction twice more with the same idempotency key, so that it commits at most once. If the outcome
 is still unknown, the exit code is 4, and the error names the --request-id with which to repeat it.";
+
+pub(super) fn help() -> String {
+    let line =
+        |form: &ShortForm| format!("  {:<51}{}", form.usage, form.note).trim_end().to_owned();
+    let forms: Vec<_> = transaction_operation::forms().map(line).collect();
+    format!("{EXAMPLES}\n{}\n\n{RULES}", forms.join("\n"))
+}
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 const RETRY: Retry = Retry {
@@ -85,25 +88,6 @@ struct TargetJson {
     id: String,
 }
 
-#[derive(Deserialize)]
-struct ResponseJson {
-    results: Vec<ResultJson>,
-    replayed: bool,
-}
-
-#[derive(Deserialize)]
-struct ResultJson {
-    status: u16,
-    version: Option<String>,
-    number: Option<i64>,
-    object: Option<ObjectJson>,
-}
-
-#[derive(Deserialize)]
-struct ObjectJson {
-    value: String,
-}
-
 fn request_id(text: &str) -> Result<TraceId, String> {
     let context = TraceContext::parse_request_id(text);
     context.map(|it| it.trace).ok_or("it must be 32 lower-case hex digits, not all 0".to_owned())
@@ -131,7 +115,7 @@ async fn run(client: &ApiClient, args: &TransactionArgs, body: &[u8]) -> Result<
         document.insert("requestId".into(), key.to_string().into());
         return Ok(pretty(&document.into()));
     }
-    let ResponseJson { results, replayed } = response.json()?;
+    let CommittedTransaction { results, replayed } = response.json()?;
     // The node has accepted the body, so it parses.
     let request = serde_json::from_slice(byte_order_mark::strip(body).unwrap_or(body));
     let operations = request.map(|it: RequestJson| it.operations).unwrap_or_default();
@@ -155,24 +139,18 @@ fn random_key() -> Result<TraceId, CliError> {
 async fn send(client: &ApiClient, key: TraceId, body: &[u8]) -> Result<CliResponse, CliError> {
     let digits = HeaderValue::from_bytes(&key.digits()).map_err(CliError::setup("send the key"))?;
     let request = CliRequest::new(Method::POST, "/nomad/v1/transaction", "commit the transaction")
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
         .header(REQUEST_ID, digits)
-        .body(body.to_vec());
+        .json(body.to_vec());
     let if_unknown = |cause| CliError::OutcomeUnknown { key, cause: Box::new(cause) };
     client.send_with_retry(request, RETRY, if_unknown).await
 }
 
-fn describe(verb: &str, id: &str, result: &ResultJson) -> String {
+fn describe(verb: &str, id: &str, result: &OperationResult) -> String {
     let what = match (verb, &result.version) {
         ("delete", _) => "deleted",
         (_, None) => "absent",
-        _ if result.status == StatusCode::CREATED => "created",
-        ("get", _) => "read",
-        ("check", _) => "checked",
-        ("increment", _) => "incremented",
-        ("patch", _) => "patched",
-        ("touch", _) => "touched",
-        _ => "replaced",
+        _ if result.status == 201 => "created",
+        _ => transaction_operation::form(verb).map_or(verb, |form| form.past_tense),
     };
     let mut line = format!("{what} {id}");
     if let Some(version) = &result.version {
@@ -181,8 +159,8 @@ fn describe(verb: &str, id: &str, result: &ResultJson) -> String {
     if let Some(number) = result.number {
         let _ = write!(line, ": {number}");
     }
-    if let Some(value) = result.object.as_ref().and_then(|it| STANDARD.decode(&it.value).ok()) {
-        let _ = write!(line, ": {}", String::from_utf8_lossy(&value));
+    if let Some(object) = &result.object {
+        let _ = write!(line, ": {}", String::from_utf8_lossy(&object.value.0));
     }
     line
 }
@@ -191,6 +169,7 @@ fn describe(verb: &str, id: &str, result: &ResultJson) -> String {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use http::StatusCode;
     use warp::Filter as _;
 
     use super::*;

@@ -1,64 +1,83 @@
 //! The short form of a transaction's operation on the command line, such as `increment gold -30`.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::{json, value::RawValue};
+use serde_json::json;
 
+use super::edits;
 use nomad_core::model::object::Version;
 
-const FORMS: &str = "write get ID, check ID VERSION|absent|present, put ID VALUE, delete ID, \
-                     increment ID [BY] [pointer=P] [min=N] [max=N], patch ID JSON or touch ID TIME, \
-                     each in quotes as one argument; a file of operations goes after --file";
+/// One kind of operation.
+pub(super) struct ShortForm {
+    /// The verb and its arguments.
+    pub usage: &'static str,
+    /// What the help says beside them.
+    pub note: &'static str,
+    /// What it did to an existing object.
+    pub past_tense: &'static str,
+    /// Converts the id and the text after it to a JSON object. `None` if that has another form.
+    pub parse: fn(&str, &str) -> Option<Result<String, String>>,
+}
+
+const PLAIN_FORMS: [ShortForm; 4] = [
+    ShortForm { usage: "get ID", note: "", past_tense: "read", parse: only_id },
+    ShortForm {
+        usage: "check ID VERSION|absent|present",
+        note: "",
+        past_tense: "checked",
+        parse: check,
+    },
+    ShortForm { usage: "put ID VALUE", note: "", past_tense: "replaced", parse: put },
+    ShortForm { usage: "delete ID", note: "", past_tense: "deleted", parse: only_id },
+];
+
+pub(super) fn forms() -> impl Iterator<Item = &'static ShortForm> {
+    PLAIN_FORMS.iter().chain(&edits::SHORT_FORMS)
+}
+
+pub(super) fn form(verb: &str) -> Option<&'static ShortForm> {
+    forms().find(|form| first_word(form.usage).0 == verb)
+}
 
 /// Converts an operation to its JSON form.
 pub(super) fn parse(text: &str) -> Result<String, String> {
     let (verb, rest) = first_word(text);
     let (id, rest) = first_word(rest);
-    let members = match (verb, rest.trim()) {
-        _ if id.is_empty() => return Err(FORMS.into()),
-        ("get" | "delete", "") => json!({ "id": id }),
-        ("check", "absent") => json!({ "id": id, "mustNotExist": true }),
-        ("check", "present") => json!({ "id": id, "mustExist": true }),
-        ("check", version) if version.trim_matches('"').parse::<Version>().is_ok() => {
-            json!({ "id": id, "version": version.trim_matches('"') })
+    let members = form(verb).filter(|_| !id.is_empty()).and_then(|form| (form.parse)(id, rest));
+    let members = members.ok_or_else(|| {
+        let mut usages: Vec<_> = forms().map(|form| form.usage).collect();
+        let (last, others) = (usages.pop().unwrap_or_default(), usages.join(", "));
+        format!(
+            "write {others} or {last}, each in quotes as one argument; a file of operations goes after --file"
+        )
+    })??;
+    Ok(format!(r#"{{"{verb}":{members}}}"#))
+}
+
+fn only_id(id: &str, rest: &str) -> Option<Result<String, String>> {
+    rest.trim().is_empty().then(|| Ok(json!({ "id": id }).to_string()))
+}
+
+fn check(id: &str, condition: &str) -> Option<Result<String, String>> {
+    let members = match condition.trim() {
+        "absent" => json!({ "id": id, "mustNotExist": true }),
+        "present" => json!({ "id": id, "mustExist": true }),
+        version => {
+            let version =
+                Some(version.trim_matches('"')).filter(|it| it.parse::<Version>().is_ok());
+            json!({ "id": id, "version": version? })
         }
-        ("put", _) => json!({ "id": id, "value": STANDARD.encode(rest) }),
-        ("increment", options) => increment(id, options)?,
-        ("touch", time) => json!({ "id": id, "ttl": integer("the Unix time", time)? }),
-        // Its text is passed on, so that it retains its exact numbers.
-        ("patch", patch) => {
-            let patch: &RawValue = serde_json::from_str(patch)
-                .map_err(|error| format!("the patch is not JSON: {error}"))?;
-            return Ok(format!(r#"{{"patch":{{"id":{},"patch":{patch}}}}}"#, json!(id)));
-        }
-        _ => return Err(FORMS.into()),
     };
-    Ok(json!({ verb: members }).to_string())
+    Some(Ok(members.to_string()))
+}
+
+fn put(id: &str, value: &str) -> Option<Result<String, String>> {
+    Some(Ok(json!({ "id": id, "value": STANDARD.encode(value) }).to_string()))
 }
 
 /// Returns the first word, and what follows the space after it.
 fn first_word(text: &str) -> (&str, &str) {
     let text = text.trim_start();
     text.split_once(char::is_whitespace).unwrap_or((text, ""))
-}
-
-fn increment(id: &str, options: &str) -> Result<serde_json::Value, String> {
-    let mut members = serde_json::Map::from_iter([("id".to_owned(), id.into())]);
-    for option in options.split_whitespace() {
-        let (name, value) = option.split_once('=').unwrap_or(("by", option));
-        let value = match name {
-            "by" | "min" | "max" => integer(name, value)?.into(),
-            "pointer" => value.into(),
-            _ => return Err(format!("there is no {name:?}; there are pointer, min and max")),
-        };
-        if members.insert(name.to_owned(), value).is_some() {
-            return Err(format!("{name} is there twice; give it once"));
-        }
-    }
-    Ok(members.into())
-}
-
-fn integer(name: &str, text: &str) -> Result<i64, String> {
-    text.parse().map_err(|_| format!("{name} is {text:?}, but must be an integer"))
 }
 
 #[cfg(test)]

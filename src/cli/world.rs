@@ -3,19 +3,18 @@
 use std::fmt;
 
 use clap::Args;
-use http::{HeaderValue, Method, header};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use http::Method;
+use serde::{Deserialize, Serialize};
 
 use super::{
-    args::{ConnectionArgs, Output, ShowArgs},
+    args::{ConnectionArgs, ShowArgs},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line},
-    groups::{self, GroupJson},
-    objects::pretty,
+    groups,
     point::{LonLatArgs, PointArg},
-    status::PositionJson,
 };
+use nomad_client::operator::{self, Cell, PlacedNode, PositionStatus, WorldSides};
 use nomad_core::world::{Bounds, Geometry, Position, World};
 
 pub(super) const WORLD_HELP: &str = "\
@@ -47,7 +46,7 @@ pub(super) struct PositionArgs {
 const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];
 
-/// The kind and the dimensions of a node's world. An older node reports only the last two.
+/// The kind and the dimensions of a world, as a snapshot stores them. An older node reports only the last two.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct WorldJson {
@@ -61,18 +60,25 @@ pub(super) struct WorldJson {
 impl WorldJson {
     /// Asks a node for its world.
     pub(super) async fn fetch(client: &ApiClient) -> Result<Self, CliError> {
-        #[derive(Deserialize)]
-        struct Page {
-            world: WorldJson,
-        }
         let request = || CliRequest::get("/nomad/v1/world", "get the size of the world");
-        Ok(crate::snapshot::send_with_retry(client, request).await?.json::<Page>()?.world)
+        let page: operator::World =
+            crate::snapshot::send_with_retry(client, request).await?.json()?;
+        if page.world == WorldSides::default() {
+            return Err(client.unexpected("the response has no world"));
+        }
+        Ok(Self::from(&page.world))
     }
 
     pub(super) fn to_world(&self) -> World {
         let (min, width, height) =
             (Position { x: self.min_x, y: self.min_y }, self.width, self.height);
         World { geometry: self.kind.parse().unwrap_or(Geometry::Plane), min, width, height }
+    }
+}
+
+impl From<&WorldSides> for WorldJson {
+    fn from(&WorldSides { ref kind, min_x, min_y, width, height }: &WorldSides) -> Self {
+        Self { kind: kind.clone(), min_x, min_y, width, height }
     }
 }
 
@@ -89,43 +95,8 @@ impl fmt::Display for WorldJson {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct WorldPage {
-    world: WorldJson,
-    cells: Vec<CellJson>,
-    groups: Vec<GroupJson>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct CellJson {
-    group: String,
-    members: u64,
-    capacity: u64,
-    site: PositionJson,
-    /// Empty if the group has no cell.
-    corners: Option<Vec<IgnoredAny>>,
-    nodes: Option<Vec<NodeJson>>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NodeJson {
-    node_id: String,
-    name: Option<String>,
-    role: String,
-    state: String,
-    position: PositionJson,
-    cell: Option<String>,
-}
-
 pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let response = client.send(CliRequest::get("/nomad/v1/world", "show the world")).await?;
-    match args.output {
-        Output::Json => Ok(pretty(&response.json()?)),
-        Output::Text => Ok(page(&response.json()?).into_bytes()),
-    }
+    client.show(CliRequest::get("/nomad/v1/world", "show the world"), args.output, page).await
 }
 
 /// Sets the node's position if one is given, and returns the current position.
@@ -134,25 +105,32 @@ pub(super) async fn position(client: &ApiClient, args: &PositionArgs) -> Result<
     let request = match args.lon_lat.or_point(args.to) {
         None => CliRequest::get(PATH, "get the position"),
         Some(to) => CliRequest::new(Method::PUT, PATH, "set the position")
-            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .body(serde_json::json!({ "x": to.x, "y": to.y }).to_string()),
+            .json(serde_json::json!({ "x": to.x, "y": to.y }).to_string()),
     };
-    let position: PositionJson = client.send(request).await?.json()?;
-    Ok(format!("{position}\n").into_bytes())
+    let position: PositionStatus = client.send(request).await?.json()?;
+    Ok(format!("{}\n", point(&position)).into_bytes())
 }
 
-fn page(world: &WorldPage) -> String {
+pub(super) fn point(PositionStatus { x, y }: &PositionStatus) -> String {
+    format!("({x}, {y})")
+}
+
+/// Shows at most four decimals, for a table.
+fn rounded(at: &PositionStatus) -> String {
+    let round = |number: f64| (number * 1e4).round() / 1e4;
+    point(&PositionStatus { x: round(at.x), y: round(at.y) })
+}
+
+fn page(world: &operator::World) -> String {
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    for CellJson { group, members, capacity, site, corners, nodes } in &world.cells {
-        let has_cell = corners.as_ref().is_none_or(|corners| !corners.is_empty());
-        let note = if has_cell { "" } else { ", no cell" };
-        let site = format!("{}{note}", site.rounded());
+    for Cell { group, members, capacity, site, corners, nodes, .. } in &world.cells {
+        let note = if corners.is_empty() { ", no cell" } else { "" };
+        let site = format!("{}{note}", rounded(site));
         let mut head = [one_line(group), site, format!("{members} of {capacity}")];
-        let silent = NodeJson { node_id: "not reported".into(), ..NodeJson::default() };
+        let silent = PlacedNode { node_id: "not reported".into(), ..PlacedNode::default() };
         let listed_nodes = nodes.as_deref().unwrap_or(std::slice::from_ref(&silent));
         for node in listed_nodes {
-            let at =
-                if nodes.is_some() { node.position.rounded().to_string() } else { String::new() };
+            let at = if nodes.is_some() { rounded(&node.position) } else { String::new() };
             let name = node.name.as_ref().unwrap_or(&node.node_id);
             let cell = node.cell.as_deref().unwrap_or("");
             let texts: [&str; 5] = [name, &node.role, &node.state, &at, cell];
@@ -163,7 +141,7 @@ fn page(world: &WorldPage) -> String {
     if world.groups.len() > 1 {
         lines.extend(["\n".to_owned(), groups::table(&world.groups)]);
     }
-    lines.push(format!("\nworld: {}\n", world.world));
+    lines.push(format!("\nworld: {}\n", WorldJson::from(&world.world)));
     lines.concat()
 }
 
@@ -174,11 +152,11 @@ mod tests {
     #[test]
     fn world_renders_table_of_groups_and_nodes() {
         let document = serde_json::json!({ "world": { "minX": -5, "width": 15, "height": 4 }, "cells": [
-            { "group": "group-a", "members": 2, "capacity": 5, "site": { "x": 1.0, "y": 2.0 }, "nodes": [
+            { "group": "group-a", "members": 2, "capacity": 5, "site": { "x": 1.0, "y": 2.0 }, "corners": [{}], "nodes": [
                 { "nodeId": "n1", "name": "one", "role": "super-peer", "state": "alive", "position": { "x": 1.0, "y": 2.0 } },
                 { "nodeId": "n2", "role": "peer", "state": "dead", "position": { "x": 9.0, "y": 2.5 }, "cell": "group-b" },
             ] },
-            { "group": "group-b", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "nodes": null },
+            { "group": "group-b", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "corners": [{}], "nodes": null },
             { "group": "group-c", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "corners": [], "nodes": null },
         ], "groups": [
             { "name": "group-a", "state": "active", "slots": 9, "memberCount": 2, "reachable": true },

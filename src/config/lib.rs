@@ -18,6 +18,7 @@ mod model;
 mod node;
 mod render;
 mod secret;
+mod section;
 mod security;
 mod suggest;
 mod syntax;

@@ -7,41 +7,126 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::unit::{self, Durability};
+use super::{
+    section::sections,
+    unit::{self, Durability},
+};
 use nomad_core::world::World;
 pub use nomad_core::{
     group::{RetrievalMode, StorageMode},
     world::{Geometry, Position},
 };
 
-/// Section `node`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct NodeConfig {
-    /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
-    #[serde(with = "unit::text")]
-    pub name: Option<String>,
-    /// Maximum members of a group, 1 to 1024.
-    pub max_peers: usize,
-    /// Directory for the node's identity and objects; `None` = the first `nomad-data/node-N` that
-    /// no running process has locked.
-    #[serde(with = "unit::text")]
-    pub data_dir: Option<PathBuf>,
-    /// The address that every listener binds.
-    pub listen: IpAddr,
-    /// The ports of the listeners.
-    pub ports: PortsConfig,
-    /// Choice of group, and migration.
-    pub group: GroupingConfig,
-    /// Replication and the local store.
-    pub storage: StorageConfig,
-    /// The addresses advertised to other nodes.
-    pub network_hostnames: HostnamesConfig,
-    /// The virtual world.
-    pub world: WorldConfig,
-    /// This node's position, which must be inside the world.
-    #[serde(with = "PositionFields")]
-    pub position: Position,
+sections! {
+    /// Section `node`.
+    pub struct NodeConfig {
+        /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
+        #[serde(with = "unit::text")]
+        pub name: Option<String>,
+        /// Maximum members of a group, 1 to 1024.
+        pub max_peers: usize = 5,
+        /// Directory for the node's identity and objects; `None` = the first `nomad-data/node-N` that
+        /// no running process has locked.
+        #[serde(with = "unit::text")]
+        pub data_dir: Option<PathBuf>,
+        /// The address that every listener binds.
+        pub listen: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST),
+        /// The ports of the listeners.
+        pub ports: PortsConfig,
+        /// Choice of group, and migration.
+        pub group: GroupingConfig,
+        /// Replication and the local store.
+        pub storage: StorageConfig,
+        /// The addresses advertised to other nodes.
+        pub network_hostnames: HostnamesConfig,
+        /// The virtual world.
+        pub world: WorldConfig,
+        /// This node's position, which must be inside the world.
+        #[serde(with = "PositionFields")]
+        pub position: Position = WorldConfig::default().centre(),
+    }
+
+    /// Section `node.ports`: 0 = a random free port. Other ports must be distinct.
+    #[derive(Eq)]
+    pub struct PortsConfig {
+        /// REST; random in 8080-9999.
+        pub rest: u16,
+        /// gRPC between nodes; random in 5001-8999.
+        pub peer: u16,
+        /// gRPC of the storage services; random in 5001-8999.
+        pub storage: u16,
+        /// libp2p.
+        pub overlay: u16,
+    }
+
+    /// Section `node.group`.
+    #[derive(Eq)]
+    pub struct GroupingConfig {
+        /// Whether nodes migrate to the group of their cell.
+        pub migration: bool,
+        /// Whether to join the group of the nearest super-peer; otherwise the first with a free slot.
+        pub voronoi_grouping: bool,
+    }
+
+    /// Section `node.storage`.
+    #[derive(Eq)]
+    pub struct StorageConfig {
+        /// Replicas per object in its group, 1 to 64.
+        pub replication_factor: usize = 3,
+        /// The default write mode.
+        pub storage_mode: StorageMode = StorageMode::Fast,
+        /// The default mode of a write with an explicit condition.
+        pub conditional_mode: ConditionalMode = ConditionalMode::Safe,
+        /// The default read mode.
+        pub retrieval_mode: RetrievalMode = RetrievalMode::Fast,
+        /// When a write reaches the disk.
+        #[serde(with = "unit::durability")]
+        pub durability: Durability = Durability::Always,
+        /// Maximum size of an object's value, 1 KiB to 64 MiB.
+        #[serde(with = "unit::size")]
+        pub max_object_bytes: u64 = 4 * unit::MIB,
+        /// Size of the store's read cache, 1 MiB to 64 GiB.
+        #[serde(with = "unit::size")]
+        pub cache_bytes: u64 = 32 * unit::MIB,
+        /// Below this much free disk space, the only writes accepted are deletions; 0 to 1 TiB.
+        #[serde(with = "unit::size")]
+        pub min_free_bytes: u64 = 64 * unit::MIB,
+    }
+
+    /// Section `node.networkHostnames`: advertised addresses, each `host` or `host:port`; `None` = the
+    /// bound address.
+    #[derive(Eq)]
+    pub struct HostnamesConfig {
+        /// Address of the peer listener.
+        #[serde(with = "unit::text")]
+        pub peer_server: Option<String>,
+        /// Address of the storage listener, for the overlay tier.
+        #[serde(with = "unit::text")]
+        pub peer_storage_server: Option<String>,
+        /// Address of the overlay listener.
+        #[serde(with = "unit::text")]
+        pub overlay_hostname: Option<String>,
+        /// Address of the peer listener while this node is a super-peer.
+        #[serde(with = "unit::text")]
+        pub super_peer_server: Option<String>,
+        /// Address of the storage listener, for the group tier.
+        #[serde(with = "unit::text")]
+        pub group_storage_server: Option<String>,
+    }
+
+    /// Section `node.world`: a rectangle on a plane, or the Earth.
+    pub struct WorldConfig {
+        /// On Earth, the other fields have no effect.
+        pub kind: Geometry = Geometry::Plane,
+        /// Extent along y, above 0 and at most 1e9.
+        pub height: f64 = 10.0,
+        /// Extent along x, above 0 and at most 1e9.
+        pub width: f64 = 10.0,
+        /// The lowest x, from -1e9 to 1e9.
+        pub min_x: f64 = 0.0,
+        /// The lowest y, from -1e9 to 1e9.
+        pub min_y: f64 = 0.0,
+    }
 }
 
 /// The mode of a write that has an explicit condition and names no mode.
@@ -60,133 +145,6 @@ pub enum ConditionalMode {
 struct PositionFields {
     x: f64,
     y: f64,
-}
-
-impl Default for NodeConfig {
-    fn default() -> Self {
-        let world = WorldConfig::default();
-        Self {
-            name: None,
-            max_peers: 5,
-            data_dir: None,
-            listen: IpAddr::V4(Ipv4Addr::LOCALHOST),
-            ports: PortsConfig::default(),
-            group: GroupingConfig::default(),
-            storage: StorageConfig::default(),
-            network_hostnames: HostnamesConfig::default(),
-            position: world.centre(),
-            world,
-        }
-    }
-}
-
-/// Section `node.ports`: 0 = a random free port. Other ports must be distinct.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct PortsConfig {
-    /// REST; random in 8080-9999.
-    pub rest: u16,
-    /// gRPC between nodes; random in 5001-8999.
-    pub peer: u16,
-    /// gRPC of the storage services; random in 5001-8999.
-    pub storage: u16,
-    /// libp2p.
-    pub overlay: u16,
-}
-
-/// Section `node.group`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct GroupingConfig {
-    /// Whether nodes migrate to the group of their cell.
-    pub migration: bool,
-    /// Whether to join the group of the nearest super-peer; otherwise the first with a free slot.
-    pub voronoi_grouping: bool,
-}
-
-/// Section `node.storage`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct StorageConfig {
-    /// Replicas per object in its group, 1 to 64.
-    pub replication_factor: usize,
-    /// The default write mode.
-    pub storage_mode: StorageMode,
-    /// The default mode of a write with an explicit condition.
-    pub conditional_mode: ConditionalMode,
-    /// The default read mode.
-    pub retrieval_mode: RetrievalMode,
-    /// When a write reaches the disk.
-    #[serde(with = "unit::durability")]
-    pub durability: Durability,
-    /// Maximum size of an object's value, 1 KiB to 64 MiB.
-    #[serde(with = "unit::size")]
-    pub max_object_bytes: u64,
-    /// Size of the store's read cache, 1 MiB to 64 GiB.
-    #[serde(with = "unit::size")]
-    pub cache_bytes: u64,
-    /// Below this much free disk space, the only writes accepted are deletions; 0 to 1 TiB.
-    #[serde(with = "unit::size")]
-    pub min_free_bytes: u64,
-}
-
-impl Default for StorageConfig {
-    fn default() -> Self {
-        Self {
-            replication_factor: 3,
-            storage_mode: StorageMode::Fast,
-            conditional_mode: ConditionalMode::Safe,
-            retrieval_mode: RetrievalMode::Fast,
-            durability: Durability::Always,
-            max_object_bytes: 4 * unit::MIB,
-            cache_bytes: 32 * unit::MIB,
-            min_free_bytes: 64 * unit::MIB,
-        }
-    }
-}
-
-/// Section `node.networkHostnames`: advertised addresses, each `host` or `host:port`; `None` = the
-/// bound address.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct HostnamesConfig {
-    /// Address of the peer listener.
-    #[serde(with = "unit::text")]
-    pub peer_server: Option<String>,
-    /// Address of the storage listener, for the overlay tier.
-    #[serde(with = "unit::text")]
-    pub peer_storage_server: Option<String>,
-    /// Address of the overlay listener.
-    #[serde(with = "unit::text")]
-    pub overlay_hostname: Option<String>,
-    /// Address of the peer listener while this node is a super-peer.
-    #[serde(with = "unit::text")]
-    pub super_peer_server: Option<String>,
-    /// Address of the storage listener, for the group tier.
-    #[serde(with = "unit::text")]
-    pub group_storage_server: Option<String>,
-}
-
-/// Section `node.world`: a rectangle on a plane, or the Earth.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct WorldConfig {
-    /// On Earth, the other fields have no effect.
-    pub kind: Geometry,
-    /// Extent along y, above 0 and at most 1e9.
-    pub height: f64,
-    /// Extent along x, above 0 and at most 1e9.
-    pub width: f64,
-    /// The lowest x, from -1e9 to 1e9.
-    pub min_x: f64,
-    /// The lowest y, from -1e9 to 1e9.
-    pub min_y: f64,
-}
-
-impl Default for WorldConfig {
-    fn default() -> Self {
-        Self { kind: Geometry::Plane, height: 10.0, width: 10.0, min_x: 0.0, min_y: 0.0 }
-    }
 }
 
 impl WorldConfig {

@@ -15,7 +15,10 @@ impl Config {
     pub fn to_yaml(&self) -> String {
         let mut tree = serde_yaml_ng::to_value(self).expect("a configuration always serialises");
         tree.get_mut("security").into_iter().for_each(hide_secrets);
-        serde_yaml_ng::to_string(&tree).expect("a configuration always serialises")
+        let yaml = serde_yaml_ng::to_string(&tree).expect("a configuration always serialises");
+        // The emitter indents after these, which are line breaks in YAML 1.1. The parser reads them as text.
+        let parts = yaml.split_inclusive(['\u{2028}', '\u{2029}']);
+        parts.map(|part| part.trim_start_matches(' ')).collect()
     }
 }
 

@@ -4,57 +4,77 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{Config, secret::KeySource, unit};
+use super::{Config, secret::KeySource, section::sections, unit};
 
-/// Section `security`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct SecurityConfig {
-    /// The mode; `None` = `auto`. [`Self::mode()`] returns the effective one.
-    #[serde(serialize_with = "serialize_mode", deserialize_with = "deserialize_mode")]
-    pub mode: Option<SecurityMode>,
-    /// The network key, with which the node issues its own certificate.
-    #[serde(serialize_with = "serialize_key", deserialize_with = "unit::text::deserialize")]
-    pub network_key: Option<KeySource>,
-    /// The file of the trusted authorities' certificates, in addition to the network key's.
-    #[serde(with = "unit::text")]
-    pub authority: Option<PathBuf>,
-    /// The file of the node's certificate chain, instead of a network key.
-    #[serde(with = "unit::text")]
-    pub certificate: Option<PathBuf>,
-    /// The file of that certificate's private key.
-    #[serde(with = "unit::text")]
-    pub key: Option<PathBuf>,
-    /// The lifetime of the certificate that the node issues to itself, 1 s to 3650 days.
-    #[serde(with = "unit::duration")]
-    pub certificate_lifetime: Duration,
-    /// Further DNS names and IP addresses in that certificate, at most 64.
-    pub hostnames: Vec<String>,
-    /// TLS on the REST and storage listeners.
-    pub clients: ClientTlsConfig,
-    /// The tokens of an identity provider.
-    pub tokens: TokensConfig,
-    /// Roles as `NAME=GRANT GRANT ...`, at most 64.
-    pub roles: Vec<String>,
-    /// Operations per second for each subject on this node, up to 1,000,000,000; 0 = no limit.
-    pub rate_limit: u64,
-}
+sections! {
+    /// Section `security`.
+    #[derive(Eq)]
+    pub struct SecurityConfig {
+        /// The mode; `None` = `auto`. [`Self::mode()`] returns the effective one.
+        #[serde(serialize_with = "serialize_mode", deserialize_with = "deserialize_mode")]
+        pub mode: Option<SecurityMode>,
+        /// The network key, with which the node issues its own certificate.
+        #[serde(serialize_with = "serialize_key", deserialize_with = "unit::text::deserialize")]
+        pub network_key: Option<KeySource>,
+        /// The file of the trusted authorities' certificates, in addition to the network key's.
+        #[serde(with = "unit::text")]
+        pub authority: Option<PathBuf>,
+        /// The file of the node's certificate chain, instead of a network key.
+        #[serde(with = "unit::text")]
+        pub certificate: Option<PathBuf>,
+        /// The file of that certificate's private key.
+        #[serde(with = "unit::text")]
+        pub key: Option<PathBuf>,
+        /// The lifetime of the certificate that the node issues to itself, 1 s to 3650 days.
+        #[serde(with = "unit::duration")]
+        pub certificate_lifetime: Duration = Duration::from_secs(30 * 24 * 3600),
+        /// Further DNS names and IP addresses in that certificate, at most 64.
+        pub hostnames: Vec<String>,
+        /// TLS on the REST and storage listeners.
+        pub clients: ClientTlsConfig,
+        /// The tokens of an identity provider.
+        pub tokens: TokensConfig,
+        /// Roles as `NAME=GRANT GRANT ...`, at most 64.
+        pub roles: Vec<String>,
+        /// Operations per second for each subject on this node, up to 1,000,000,000; 0 = no limit.
+        pub rate_limit: u64 = 1000,
+    }
 
-impl Default for SecurityConfig {
-    fn default() -> Self {
-        Self {
-            mode: None,
-            network_key: None,
-            authority: None,
-            certificate: None,
-            key: None,
-            certificate_lifetime: Duration::from_secs(30 * 24 * 3600),
-            hostnames: Vec::new(),
-            clients: ClientTlsConfig::default(),
-            tokens: TokensConfig::default(),
-            roles: Vec::new(),
-            rate_limit: 1000,
-        }
+    /// Section `security.clients`.
+    #[derive(Eq)]
+    pub struct ClientTlsConfig {
+        /// Whether clients must use TLS in mode `enforced`.
+        pub tls: bool = true,
+        /// The file of the certificate chain for clients; `None` = the node's.
+        #[serde(with = "unit::text")]
+        pub certificate: Option<PathBuf>,
+        /// The file of that certificate's private key.
+        #[serde(with = "unit::text")]
+        pub key: Option<PathBuf>,
+        /// Whether the handshake asks a client for an optional certificate.
+        pub request_certificate: bool = true,
+        /// Whether it asks a browser's first WebSocket too, which then fails unless the browser has chosen a certificate.
+        pub always_request_certificate: bool = false,
+    }
+
+    /// Section `security.tokens`.
+    #[derive(Eq)]
+    pub struct TokensConfig {
+        /// The files of the provider's public keys, PEM or JWKS, at most 64.
+        pub keys: Vec<String>,
+        /// The required `iss` of its tokens.
+        #[serde(with = "unit::text")]
+        pub issuer: Option<String>,
+        /// The required `aud` of its tokens.
+        #[serde(with = "unit::text")]
+        pub audience: Option<String>,
+        /// The claim that lists a token's roles; a dotted path selects a nested one.
+        pub role_claim: String = "roles".to_owned(),
+        /// The claim that names a token's subject; a dotted path selects a nested one.
+        pub subject_claim: String = "sub".to_owned(),
+        /// How long before the issue of a token the provider sets its `iat`, up to an hour.
+        #[serde(with = "unit::duration")]
+        pub backdate: Duration = Duration::ZERO,
     }
 }
 
@@ -104,70 +124,6 @@ impl SecurityMode {
 impl fmt::Display for SecurityMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
-    }
-}
-
-/// Section `security.clients`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct ClientTlsConfig {
-    /// Whether clients must use TLS in mode `enforced`.
-    pub tls: bool,
-    /// The file of the certificate chain for clients; `None` = the node's.
-    #[serde(with = "unit::text")]
-    pub certificate: Option<PathBuf>,
-    /// The file of that certificate's private key.
-    #[serde(with = "unit::text")]
-    pub key: Option<PathBuf>,
-    /// Whether the handshake asks a client for an optional certificate.
-    pub request_certificate: bool,
-    /// Whether it asks a browser's first WebSocket too, which then fails unless the browser has chosen a certificate.
-    pub always_request_certificate: bool,
-}
-
-impl Default for ClientTlsConfig {
-    fn default() -> Self {
-        Self {
-            tls: true,
-            certificate: None,
-            key: None,
-            request_certificate: true,
-            always_request_certificate: false,
-        }
-    }
-}
-
-/// Section `security.tokens`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct TokensConfig {
-    /// The files of the provider's public keys, PEM or JWKS, at most 64.
-    pub keys: Vec<String>,
-    /// The required `iss` of its tokens.
-    #[serde(with = "unit::text")]
-    pub issuer: Option<String>,
-    /// The required `aud` of its tokens.
-    #[serde(with = "unit::text")]
-    pub audience: Option<String>,
-    /// The claim that lists a token's roles; a dotted path selects a nested one.
-    pub role_claim: String,
-    /// The claim that names a token's subject; a dotted path selects a nested one.
-    pub subject_claim: String,
-    /// How long before the issue of a token the provider sets its `iat`, up to an hour.
-    #[serde(with = "unit::duration")]
-    pub backdate: Duration,
-}
-
-impl Default for TokensConfig {
-    fn default() -> Self {
-        Self {
-            keys: Vec::new(),
-            issuer: None,
-            audience: None,
-            role_claim: "roles".to_owned(),
-            subject_claim: "sub".to_owned(),
-            backdate: Duration::ZERO,
-        }
     }
 }
 

@@ -347,13 +347,14 @@ fn load(database: &Database, options: &RaftOptions) -> Result<PersistedLog, LogO
         }
         _ => return Err(damaged("the format record is missing".into())),
     }
-    let persisted = Loader { records }.load(options).map_err(|wrong| match wrong {
-        LoadError::Damaged(what) => damaged(what),
-        LoadError::Owner(owner) => {
-            LogOpenError::WrongOwner { dir: dir.clone(), owner, node: options.node }
+    let mut loader = Loader { records };
+    match loader.take_metadata::<NodeId>(KEY_NODE).map_err(damaged)? {
+        Some(node) if node == options.node => loader.load().map_err(damaged),
+        Some(owner) => {
+            Err(LogOpenError::WrongOwner { dir: dir.clone(), owner, node: options.node })
         }
-    })?;
-    Ok(persisted)
+        None => Err(damaged("the owner record is missing".into())),
+    }
 }
 
 fn prepare(database: &Database, options: &RaftOptions) -> Result<(), LogOpenError> {
@@ -366,24 +367,8 @@ struct Loader {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-enum LoadError {
-    Damaged(String),
-    Owner(NodeId),
-}
-
-impl From<String> for LoadError {
-    fn from(what: String) -> Self {
-        Self::Damaged(what)
-    }
-}
-
 impl Loader {
-    fn load(mut self, options: &RaftOptions) -> Result<PersistedLog, LoadError> {
-        match self.take_metadata::<NodeId>(KEY_NODE)? {
-            Some(node) if node == options.node => {}
-            Some(other) => return Err(LoadError::Owner(other)),
-            None => return Err(LoadError::Damaged("the owner record is missing".into())),
-        }
+    fn load(mut self) -> Result<PersistedLog, String> {
         let mut persisted = PersistedLog {
             binding: self.take_metadata(KEY_BINDING)?,
             credentials: self.take_metadata(KEY_CREDENTIALS)?.map(Arc::new),
@@ -405,16 +390,14 @@ impl Loader {
             };
             let index = index.ok_or_else(|| format!("unexpected record {key:02x?}"))?;
             if index != next {
-                return Err(LoadError::Damaged(format!("entry {next} of the log is missing")));
+                return Err(format!("entry {next} of the log is missing"));
             }
             let entry = codec::decode_persisted(value)
                 .or_else(|why| decode_released_force(value).ok_or(why))
                 .map_err(|why| format!("entry {index} of the log is corrupt: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
-                return Err(LoadError::Damaged(format!(
-                    "entry {index} of the log has index {found}"
-                )));
+                return Err(format!("entry {index} of the log has index {found}"));
             }
             persisted.log.insert(index, (entry, value.len()));
         }

@@ -7,6 +7,8 @@
 pub mod access;
 pub mod boot;
 pub mod feed;
+#[cfg(test)]
+mod fixtures;
 pub mod group;
 pub mod home;
 pub mod ledger;
@@ -14,6 +16,7 @@ pub mod live;
 pub mod membership;
 pub mod model;
 pub mod network;
+pub mod network_node;
 pub mod outbox;
 pub mod overlay;
 pub mod position;

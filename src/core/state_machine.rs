@@ -1,11 +1,8 @@
 //! The interface between the pure state machines and the driver that runs each as an actor.
 
-use crate::{
-    group::clock_skew::ClockStatus,
-    model::{
-        hlc::Skew,
-        time::{MonotonicUs, UnixMs},
-    },
+use crate::model::{
+    hlc::{ClockStatus, Skew},
+    time::{MonotonicUs, UnixMs},
 };
 
 /// A pure state machine: it consumes events and emits effects.

@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::{Node, WriteReceipt};
-use nomad_core::model::{
-    change::{Change, Condition, Written},
-    edit::{Edit, Increment, ValueEdit},
-    time::Expiry,
+use crate::{Node, Transaction, WriteReceipt};
+use nomad_core::{
+    model::{
+        change::{Change, Condition, Written},
+        edit::{Edit, Increment, ValueEdit},
+        time::Expiry,
+    },
+    transaction::Operation,
 };
 use nomad_service::{ServiceError, WriteOptions};
 
@@ -65,5 +68,27 @@ impl Node {
         let condition = options.condition.unwrap_or(Condition::Any);
         let edit = Edit::new(value, options.expires_at.map(Some), condition);
         self.execute(kind, id, Change::Edit(Box::new(edit)), options).await
+    }
+}
+
+impl Transaction {
+    /// Adds to an integer. A missing object or member counts as 0.
+    pub fn increment(self, id: &str, increment: Increment) -> Self {
+        self.edit(id, ValueEdit::Increment(increment), None)
+    }
+
+    /// Applies a JSON merge patch (RFC 7396) to an existing object.
+    pub fn patch(self, id: &str, patch: impl Into<Bytes>) -> Self {
+        self.edit(id, ValueEdit::Patch(patch.into()), None)
+    }
+
+    /// Gives an existing object a new expiry; `None` means never.
+    pub fn touch(self, id: &str, expires_at: Option<Expiry>) -> Self {
+        self.edit(id, ValueEdit::Keep, Some(expires_at))
+    }
+
+    fn edit(self, id: &str, value: ValueEdit, expiry: Option<Option<Expiry>>) -> Self {
+        let edit = Edit::new(value, expiry, Condition::Any);
+        self.push(id, Operation::Change(Change::Edit(Box::new(edit))))
     }
 }

@@ -16,7 +16,7 @@ use nomad_consensus::RaftConsensus;
 use nomad_core::group::view::View;
 use nomad_network::Links;
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, TaskScope, Traceable, Worker,
+    ActorContext, HandlerResult, Outcome, TaskScope, Worker, actor_message,
     supervisor::stop_sibling,
 };
 
@@ -25,13 +25,7 @@ pub enum FencingMsg {
     Superseded { reason: Arc<str> },
 }
 
-impl Traceable for FencingMsg {
-    fn kind(&self) -> &'static str {
-        "Superseded"
-    }
-}
-
-impl ActorMessage for FencingMsg {}
+actor_message!(FencingMsg, kind: |_| "Superseded");
 
 #[derive(Clone)]
 pub struct FencingArgs {

@@ -5,8 +5,10 @@ use libp2p_identity::{Keypair, ed25519};
 
 use super::DataDirError;
 use nomad_core::{
-    group::credentials::{GroupCredentials, certificate_payload},
-    membership::group_name,
+    group::{
+        credentials::{GroupCredentials, certificate_payload},
+        group_name,
+    },
     model::node_id::NodeId,
 };
 use nomad_ports::{Entropy, Files};

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use crate::{data_dir::DataDirError, state_file::StateFile};
 use nomad_actors::network_table::TableStore;
-use nomad_core::network::update::SignedTable;
+use nomad_core::network_node::update::SignedTable;
 use nomad_ports::Files;
 
 const NAME: &str = "network-table";

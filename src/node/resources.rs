@@ -131,7 +131,7 @@ impl Resources {
         let raft_options = raft_options(&config, &system, &identity, &sequences, dir);
         let raft_options = RaftOptions { memory: log_disk, ..raft_options };
         let raft_times = raft_options.times;
-        let log = RaftConsensus::open(raft_options, peer_links.clone()).await?;
+        let log = RaftConsensus::open(raft_options, links.clone()).await?;
         let incarnation = current_incarnation(&files, &log).await?;
         let machine = (&files, &*boot_markers);
         let boot =

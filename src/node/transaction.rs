@@ -8,9 +8,7 @@ use crate::{Node, client_api::end};
 use nomad_core::{
     model::{
         change::{Change, Condition, Content, Written},
-        edit::{Edit, Increment, ValueEdit},
         object::{Object, ObjectId, Version},
-        time::Expiry,
     },
     transaction::{Operation, OperationOutput},
 };
@@ -84,21 +82,6 @@ impl Transaction {
         self.push(id, Operation::Change(Change::Delete { condition: Condition::Any }))
     }
 
-    /// Adds to an integer. A missing object or member counts as 0.
-    pub fn increment(self, id: &str, increment: Increment) -> Self {
-        self.edit(id, ValueEdit::Increment(increment), None)
-    }
-
-    /// Applies a JSON merge patch (RFC 7396) to an existing object.
-    pub fn patch(self, id: &str, patch: impl Into<Bytes>) -> Self {
-        self.edit(id, ValueEdit::Patch(patch.into()), None)
-    }
-
-    /// Gives an existing object a new expiry; `None` means never.
-    pub fn touch(self, id: &str, expires_at: Option<Expiry>) -> Self {
-        self.edit(id, ValueEdit::Keep, Some(expires_at))
-    }
-
     /// Sets the condition of the operation that was added last.
     ///
     /// # Panics
@@ -114,12 +97,7 @@ impl Transaction {
         Self { timeout: Some(timeout), ..self }
     }
 
-    fn edit(self, id: &str, value: ValueEdit, expiry: Option<Option<Expiry>>) -> Self {
-        let edit = Edit::new(value, expiry, Condition::Any);
-        self.push(id, Operation::Change(Change::Edit(Box::new(edit))))
-    }
-
-    fn push(mut self, id: &str, operation: Operation) -> Self {
+    pub(crate) fn push(mut self, id: &str, operation: Operation) -> Self {
         self.operations.push((id.to_owned(), operation));
         self
     }

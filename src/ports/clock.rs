@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use crate::Entropy;
 use nomad_core::{
-    group::clock_skew::{ClockComparison, ClockFault, ClockSample, ClockStatus, PeerClocks},
+    group::clock_skew::{ClockComparison, ClockFault, ClockSample, PeerClocks},
     model::{
-        hlc::Skew,
+        hlc::{ClockStatus, Skew},
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
     },

@@ -19,7 +19,7 @@ use nomad_core::{
         position::{ObjectPosition, Spot},
         time::{UnixMs, UnixSecs},
     },
-    register::{Ballot, GroupVersionVector, Register, ShardState, Value},
+    register::{Ballot, GroupVersionVector, Register, RegisterWrites, ShardState, Value, shard_of},
     spatial::{Density, Positions, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
@@ -97,9 +97,34 @@ pub enum StoreJob {
 /// Completion callback, called once a job is durable or has failed.
 pub type JobDone = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
+/// The commits of one or more shards, applied in order. Each succeeds or fails by itself.
+pub struct RegisterJob {
+    pub commits: Vec<ShardWrites>,
+    /// Whether small objects may be stored inside their registers' records. Release 28ebe2e5 cannot open such a store.
+    pub may_inline: bool,
+    /// An `Err` concerns all commits.
+    pub done: Box<dyn FnOnce(Result<FailedCommits, StoreError>) + Send>,
+}
+
+/// The index and error of each commit that has failed, in order.
+pub type FailedCommits = Vec<(usize, StoreError)>;
+
+impl RegisterJob {
+    /// Returns a job with one commit.
+    pub fn single(commit: ShardWrites, done: JobDone) -> Self {
+        let done = Box::new(|result: Result<FailedCommits, _>| {
+            done(
+                result.and_then(|mut failed| failed.pop().map_or(Ok(()), |(_, error)| Err(error))),
+            );
+        });
+        Self { commits: vec![commit], may_inline: true, done }
+    }
+}
+
 /// A shard's writes, applied atomically regardless of size. Each value is stored as the object of
 /// the group tier, and the store's clock advances to at least its version.
-pub struct RegisterJob {
+#[derive(Debug, Default)]
+pub struct ShardWrites {
     pub shard: u8,
     /// Whether to delete, before `writes`, all registers and objects of the shard, including
     /// objects without a register. Also deletes the shard's state if `state` is `None`.
@@ -107,8 +132,14 @@ pub struct RegisterJob {
     /// The shard's own state; `None` leaves it unchanged.
     pub state: Option<ShardState>,
     /// `None` deletes a register with its object. Of several writes to one object, the last wins.
-    pub writes: Vec<(ObjectId, Option<Register>)>,
-    pub done: JobDone,
+    pub writes: RegisterWrites,
+}
+
+impl ShardWrites {
+    /// Returns the commit of one register.
+    pub fn of(id: ObjectId, register: Option<Register>) -> Self {
+        Self { shard: shard_of(&id), writes: [(id, register)].into(), ..Self::default() }
+    }
 }
 
 /// An atomic change of the outbox.
@@ -161,7 +192,7 @@ impl fmt::Debug for StoreJob {
             Self::Write(job) => write!(f, "Write({})", job.id),
             Self::Sweep { limit, .. } => write!(f, "Sweep(at most {limit})"),
             Self::Registers(job) => {
-                write!(f, "Registers({} of shard {})", job.writes.len(), job.shard)
+                write!(f, "Registers({} commits)", job.commits.len())
             }
             Self::Outbox(job) => {
                 write!(f, "Outbox({} in, {} out)", job.change.put.len(), job.change.remove.len())
@@ -186,8 +217,8 @@ impl StoreJob {
             }),
             Self::Sweep { done, .. } => done(Err(error)),
             Self::Holder(job) => (job.done)(Err(error)),
-            Self::Registers(RegisterJob { done, .. })
-            | Self::Outbox(OutboxJob { done, .. })
+            Self::Registers(job) => (job.done)(Err(error)),
+            Self::Outbox(OutboxJob { done, .. })
             | Self::Cleanup(CleanupJob { done, .. })
             | Self::Checkpoint(CheckpointJob { done, .. })
             | Self::Flush(done) => done(Err(error)),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
+use strum::FromRepr;
 use thiserror::Error;
 
 use nomad_core::{
@@ -14,7 +15,8 @@ use nomad_core::{
 
 /// The service that a message is addressed to. The numbers are part of the wire format and must not
 /// change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, FromRepr)]
+#[repr(u32)]
 pub enum Service {
     /// The group's log.
     Log = 1,
@@ -55,31 +57,6 @@ pub enum Service {
 }
 
 impl Service {
-    /// Returns the service with this number.
-    pub fn from_number(number: u32) -> Option<Self> {
-        let all = [
-            Self::Log,
-            Self::Membership,
-            Self::Replica,
-            Self::Ledger,
-            Self::Repair,
-            Self::Listing,
-            Self::Home,
-            Self::Spatial,
-            Self::Location,
-            Self::Network,
-            Self::NetworkMember,
-            Self::Feed,
-            Self::RemoteFeed,
-            Self::Live,
-            Self::RemoteLive,
-            Self::Revocations,
-            Self::RemoteRevocations,
-            Self::Publisher,
-        ];
-        all.into_iter().find(|service| *service as u32 == number)
-    }
-
     /// Returns whether the service is for nodes of other groups.
     pub fn is_between_groups(self) -> bool {
         matches!(

@@ -5,8 +5,11 @@
 
 use std::marker::PhantomData;
 
-use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
+use prost::{Message, bytes::BufMut as _};
+use tonic::{
+    Status,
+    codec::{BufferSettings, Codec, EncodeBuf, Encoder},
+};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
 /// Initial buffer capacity.
@@ -34,5 +37,43 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for SmallCodec<
 
     fn decoder(&mut self) -> Self::Decoder {
         ProstCodec::<T, U>::raw_decoder(BufferSettings::new(BUFFER_BYTES, SEND_BYTES))
+    }
+}
+
+/// Like `SmallCodec`, for responses that are encoded already.
+pub struct EncodedCodec<U>(PhantomData<U>);
+
+impl<U> Default for EncodedCodec<U> {
+    fn default() -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<U: Message + Default + 'static> Codec for EncodedCodec<U> {
+    type Encode = Vec<u8>;
+    type Decode = U;
+    type Encoder = Self;
+    type Decoder = ProstDecoder<U>;
+
+    fn encoder(&mut self) -> Self {
+        Self::default()
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        SmallCodec::<(), U>::default().decoder()
+    }
+}
+
+impl<U> Encoder for EncodedCodec<U> {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        to.put_slice(&message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, SEND_BYTES)
     }
 }

@@ -9,14 +9,12 @@
 
 mod codec;
 
+#[doc(hidden)]
+pub use codec::EncodedCodec;
+
 /// Package `grpc.models`.
 pub mod models {
     tonic::include_proto!("grpc.models");
-}
-
-/// Package `grpc.groupstorage`.
-pub mod groupstorage {
-    tonic::include_proto!("grpc.groupstorage");
 }
 
 /// Package `grpc.peerstorage`.
@@ -45,10 +43,16 @@ pub mod nomad {
 }
 pub use nomad::spatial::v1 as spatial;
 
-/// Re-exports at the module paths that the generated code of other packages expects.
+/// Packages at the module paths that generated code expects.
 pub mod grpc {
     pub use super::models;
+
+    /// Package `grpc.groupstorage`.
+    pub mod groupstorage {
+        tonic::include_proto!("grpc.groupstorage");
+    }
 }
+pub use grpc::groupstorage;
 
 /// Package `nomad.link.v1`.
 pub mod link {

@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -39,7 +42,14 @@ struct AddressInner<M: ActorMessage> {
     stats: Arc<ActorStats>,
     clock: Arc<dyn Clock>,
     /// `None` until the first generation starts.
-    current: ArcSwapOption<ActorRef<Envelope<M>>>,
+    current: ArcSwapOption<Mailbox<M>>,
+}
+
+/// The mailbox of one generation.
+pub(crate) struct Mailbox<M: ActorMessage> {
+    actor: ActorRef<Envelope<M>>,
+    /// The messages that are in it, or about to be. Unlike the stats, this is exact across a restart.
+    pub queued: AtomicUsize,
 }
 
 impl<M: ActorMessage> Clone for Address<M> {
@@ -63,10 +73,12 @@ impl<M: ActorMessage> Address<M> {
     }
 
     /// Directs messages to a new generation. The previous one's mailbox ended with it.
-    pub(crate) fn bind(&self, actor: ActorRef<Envelope<M>>) {
+    pub(crate) fn bind(&self, actor: ActorRef<Envelope<M>>) -> Arc<Mailbox<M>> {
         let stats = self.stats();
         stats.taken.store(stats.sent.load(Relaxed), Relaxed);
-        self.inner.current.store(Some(Arc::new(actor)));
+        let mailbox = Arc::new(Mailbox { actor, queued: AtomicUsize::new(0) });
+        self.inner.current.store(Some(Arc::clone(&mailbox)));
+        mailbox
     }
 
     pub fn name(&self) -> &Arc<str> {
@@ -86,11 +98,12 @@ impl<M: ActorMessage> Address<M> {
     pub fn tell(&self, from: &Arc<str>, request: RequestContext, message: M) -> bool {
         let inner = &*self.inner;
         let current = inner.current.load();
-        let Some(actor) = current.as_ref() else { return false };
+        let Some(mailbox) = current.as_ref() else { return false };
         let sent = inner.clock.monotonic();
         inner.stats.sent.fetch_add(1, Relaxed);
         let envelope = Envelope { request, from: Arc::clone(from), sent, message };
-        let is_delivered = actor.send_message(envelope).is_ok();
+        mailbox.queued.fetch_add(1, Relaxed);
+        let is_delivered = mailbox.actor.send_message(envelope).is_ok();
         if !is_delivered {
             inner.stats.taken.fetch_add(1, Relaxed);
         }

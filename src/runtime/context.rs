@@ -6,8 +6,10 @@ use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 
 use crate::{
-    ActorMessage, Address, Reply, RequestContext, TaskScope, TraceRecorder, stats::ActorRegistry,
+    ActorMessage, Address, Outcome, Reply, RequestContext, StepGuard, TaskScope, TraceRecorder,
+    Traceable, stats::ActorRegistry,
 };
+use nomad_core::model::trace::TraceContext;
 use nomad_ports::{Clock, Entropy};
 
 /// The resources that all actors of a node share.
@@ -41,6 +43,24 @@ impl<M: ActorMessage> ActorContext<'_, M> {
     /// Returns the same context for another request.
     pub fn with_request(&self, request: RequestContext) -> ActorContext<'_, M> {
         ActorContext { request, ..*self }
+    }
+
+    /// Handles one part of a batch as a step of its own request. `from` names the batch's sender.
+    pub fn handle_part<P: Traceable>(
+        &self,
+        (from, trace): (&Arc<str>, TraceContext),
+        part: P,
+        handle: impl FnOnce(&ActorContext<'_, M>, P) -> Outcome,
+    ) {
+        let (request, times) =
+            (RequestContext { trace, deadline: None }, (self.system.clock.monotonic(), None));
+        let mut step =
+            StepGuard::begin(self.system, self.me.stats(), request, Arc::clone(from), times, &part);
+        let span = step.enter(trace, part.kind());
+        let request = RequestContext { trace: trace.child(step.span()), ..request };
+        let outcome = handle(&self.with_request(request), part);
+        drop(span);
+        step.end(outcome);
     }
 
     /// Sends a message as part of the current request. Returns `false` if the actor is down.

@@ -31,7 +31,17 @@ pub enum DriverMessage<N> {
     /// The node's view of its group has changed.
     ViewChanged,
     /// The timer has fired.
-    Tick,
+    Tick { generation: u64 },
+}
+
+impl<N> DriverMessage<N> {
+    /// Returns the generation that sent it, which tells the drivers of one actor apart.
+    pub fn generation(&self) -> Option<u64> {
+        match self {
+            Self::Completed { generation, .. } | Self::Tick { generation } => Some(*generation),
+            Self::ViewChanged => None,
+        }
+    }
 }
 
 impl<N: Traceable> Traceable for DriverMessage<N> {
@@ -39,21 +49,21 @@ impl<N: Traceable> Traceable for DriverMessage<N> {
         match self {
             Self::Completed { completion, .. } => completion.kind(),
             Self::ViewChanged => "ViewChanged",
-            Self::Tick => "Tick",
+            Self::Tick { .. } => "Tick",
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Completed { completion, .. } => completion.object(),
-            Self::ViewChanged | Self::Tick => None,
+            Self::ViewChanged | Self::Tick { .. } => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
             Self::Completed { completion, .. } => completion.detail(),
-            Self::ViewChanged | Self::Tick => self.kind().to_owned(),
+            Self::ViewChanged | Self::Tick { .. } => self.kind().to_owned(),
         }
     }
 }
@@ -139,6 +149,10 @@ impl<C: StateMachine> Driver<C> {
         cx.tasks.spawn(watch);
     }
 
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
     pub fn machine(&self) -> &C {
         &self.machine
     }
@@ -156,7 +170,7 @@ impl<C: StateMachine> Driver<C> {
             }
             DriverMessage::Completed { completion, .. } => Ok(DriverEvent::Completed(completion)),
             DriverMessage::ViewChanged => Ok(DriverEvent::ViewChanged),
-            DriverMessage::Tick => {
+            DriverMessage::Tick { .. } => {
                 self.timer = None;
                 let now = cx.system.clock.monotonic();
                 if self.next_due().is_none_or(|due| now < due) {
@@ -275,7 +289,8 @@ impl<C: StateMachine> Driver<C> {
             return;
         }
         let delay = Duration::from_micros(due.since(cx.system.clock.monotonic()));
-        let task = cx.tick_after(delay, M::from_driver(DriverMessage::Tick));
+        let task = cx
+            .tick_after(delay, M::from_driver(DriverMessage::Tick { generation: self.generation }));
         self.timer = Some((due, AbortOnDropHandle::new(task)));
     }
 }
@@ -324,8 +339,8 @@ mod tests {
     use super::*;
     use crate::{
         ActorSystem, HandlerResult, Reply, Worker,
-        supervisor::{RootSupervisor, nested},
-        testing::test_system,
+        supervisor::RootSupervisor,
+        testing::{start_tree, test_system},
         trace_recorder::TraceFilter,
         worker,
     };
@@ -386,15 +401,7 @@ mod tests {
         }
     }
 
-    impl ActorMessage for TimerMsg {}
-
-    impl DrivenMessage for TimerMsg {
-        type Completion = Label;
-
-        fn from_driver(driver_message: DriverMessage<Label>) -> Self {
-            Self::Driver(driver_message)
-        }
-    }
+    crate::actor_message!(TimerMsg, completion: Label);
 
     struct TimerActor {
         driver: Driver<TimerMachine>,
@@ -453,8 +460,7 @@ mod tests {
         async fn start() -> Self {
             let system = test_system();
             let (actor, spec) = worker::<TimerActor>(&system, "timer", "storage", ());
-            let storage = nested(&system, "storage", "node", vec![spec]);
-            let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+            let root = start_tree(&system, "storage", vec![spec]).await;
             Self { system, actor, root, from: "test".into() }
         }
 

@@ -2,7 +2,8 @@
 //!
 //! Each worker type is a ractor actor type of its own, whose mailbox carries the worker's message enum
 //! in an [`Envelope`]. The host drops a message that is late or abandoned, and handles the others
-//! inside a span that leaves a trace record.
+//! inside a span that leaves a trace record. A worker may buffer the output of several messages, which the host has it flush
+//! once no more of them wait.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -12,8 +13,12 @@ use tokio_util::sync::DropGuard;
 
 use crate::{
     ActorContext, ActorMessage, ActorSystem, Address, Outcome, RequestContext, StepGuard,
-    TaskScope, Traceable as _, message::Envelope, restart::RestartIntensity, supervisor::ChildSpec,
+    TaskScope, Traceable as _, address::Mailbox, message::Envelope, restart::RestartIntensity,
+    supervisor::ChildSpec,
 };
+
+/// Maximum number of messages that are handled between buffering output and flushing it.
+const UNFLUSHED_MAX: u32 = 128;
 
 /// The outcome of a handler for the trace, or the reason why the actor must be restarted.
 pub type HandlerResult = Result<Outcome, String>;
@@ -30,6 +35,14 @@ pub trait Worker: Sized + Send + 'static {
     /// Handles one message without blocking. A failure of the request goes into its reply; an
     /// `Err` means that the state can no longer be trusted, and restarts the actor.
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult;
+
+    /// Returns whether output waits for [`flush`](Self::flush).
+    fn has_buffered(&self) -> bool {
+        false
+    }
+
+    /// Sends the buffered output. It is lost if the actor ends first.
+    fn flush(&mut self, _: &ActorContext<'_, Self::Msg>) {}
 }
 
 /// Registers a worker. Returns its address, and the spec by which its supervisor starts it.
@@ -66,8 +79,13 @@ struct WorkerHost<W: Worker> {
 }
 
 /// One run of a worker, from a start to a failure or a stop.
-struct Generation<W> {
+struct Generation<W: Worker> {
     worker: W,
+    mailbox: Arc<Mailbox<W::Msg>>,
+    /// The messages that were handled while output was buffered.
+    unflushed: u32,
+    /// Whether the other tasks have had a turn since then.
+    has_yielded: bool,
     tasks: TaskScope,
     _cancel_tasks: DropGuard,
 }
@@ -84,9 +102,18 @@ impl<W: Worker> Actor for WorkerHost<W> {
     ) -> Result<Self::State, ActorProcessingErr> {
         let (tasks, cancel_tasks) = TaskScope::new(myself.get_cell());
         // Bound first, so that a worker can send to itself while it starts.
-        self.address.bind(myself);
-        let worker = W::start(&args, &self.context(self.system.new_context(), &tasks))?;
-        Ok(Generation { worker, tasks, _cancel_tasks: cancel_tasks })
+        let mailbox = self.address.bind(myself);
+        let cx = self.context(self.system.new_context(), &tasks);
+        let mut worker = W::start(&args, &cx)?;
+        worker.flush(&cx);
+        Ok(Generation {
+            worker,
+            mailbox,
+            unflushed: 0,
+            has_yielded: false,
+            tasks,
+            _cancel_tasks: cancel_tasks,
+        })
     }
 
     async fn handle(
@@ -95,7 +122,23 @@ impl<W: Worker> Actor for WorkerHost<W> {
         envelope: Self::Msg,
         generation: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        Ok(self.deliver(generation, envelope)?)
+        generation.mailbox.queued.fetch_sub(1, Relaxed);
+        self.deliver(generation, envelope)?;
+        let Generation { worker, mailbox, unflushed, has_yielded, tasks, .. } = generation;
+        if !worker.has_buffered() {
+            return Ok(());
+        }
+        *unflushed += 1;
+        let is_drained = || mailbox.queued.load(Relaxed) == 0;
+        if is_drained() && !std::mem::replace(has_yielded, true) {
+            // tokio runs an actor right after the task that woke it, ahead of others that have messages for it too.
+            tokio::task::yield_now().await;
+        }
+        if is_drained() || *unflushed >= UNFLUSHED_MAX {
+            worker.flush(&self.context(RequestContext::default(), tasks));
+            (*unflushed, *has_yielded) = (0, false);
+        }
+        Ok(())
     }
 }
 
@@ -152,9 +195,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        AskError, Reply, Traceable,
-        supervisor::{RootSupervisor, nested},
-        testing::{test_system, until_restarted},
+        AskError, Reply,
+        supervisor::RootSupervisor,
+        testing::{start_tree, test_system, until_restarted},
     };
 
     /// Stores the numbers that it receives.
@@ -167,13 +210,7 @@ mod tests {
         Run(Box<dyn FnOnce(&TaskScope) + Send>),
     }
 
-    impl Traceable for CollectorMsg {
-        fn kind(&self) -> &'static str {
-            "Test"
-        }
-    }
-
-    impl ActorMessage for CollectorMsg {}
+    crate::actor_message!(CollectorMsg, kind: |_| "Test");
 
     impl Worker for Collector {
         type Msg = CollectorMsg;
@@ -208,8 +245,7 @@ mod tests {
         async fn start() -> Self {
             let system = test_system();
             let (address, spec) = worker::<Collector>(&system, "collector", "storage", ());
-            let children = vec![nested(&system, "storage", "node", vec![spec])];
-            let root = RootSupervisor::start(&system, "node", children).await.unwrap();
+            let root = start_tree(&system, "storage", vec![spec]).await;
             Self { system, address, root }
         }
 
@@ -269,5 +305,46 @@ mod tests {
         assert!(matches!(cancelled, Ok(Err(_))), "{cancelled:?}");
         assert_eq!(finished.await, Ok(()));
         harness.root.stop().await;
+    }
+
+    /// Reports how many messages each flush follows.
+    struct Batcher(u32, tokio::sync::mpsc::Sender<u32>);
+
+    impl Worker for Batcher {
+        type Msg = CollectorMsg;
+        type Args = tokio::sync::mpsc::Sender<u32>;
+
+        fn start(sizes: &Self::Args, _: &ActorContext<'_, CollectorMsg>) -> Result<Self, String> {
+            Ok(Self(0, sizes.clone()))
+        }
+
+        fn handle(&mut self, _: &ActorContext<'_, CollectorMsg>, _: CollectorMsg) -> HandlerResult {
+            self.0 += 1;
+            Ok(Outcome::Done("buffered"))
+        }
+
+        fn has_buffered(&self) -> bool {
+            self.0 > 0
+        }
+
+        fn flush(&mut self, _: &ActorContext<'_, CollectorMsg>) {
+            self.1.try_send(std::mem::take(&mut self.0)).unwrap();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn output_is_flushed_when_the_mailbox_is_empty_or_at_the_limit() {
+        let (system, (sender, mut sizes)) = (test_system(), tokio::sync::mpsc::channel(4));
+        let (address, spec) = worker::<Batcher>(&system, "batcher", "storage", sender);
+        let root = start_tree(&system, "storage", vec![spec]).await;
+        assert_eq!(sizes.recv().await, Some(0), "the start is flushed too");
+        let tell = |request| address.tell(&"test".into(), request, CollectorMsg::Push(0));
+        (0..UNFLUSHED_MAX + 5).for_each(|_| assert!(tell(RequestContext::default())));
+        // The last message never reaches the handler.
+        tell(RequestContext { deadline: Some(system.clock.monotonic()), ..Default::default() });
+        assert_eq!([sizes.recv().await, sizes.recv().await], [Some(UNFLUSHED_MAX), Some(5)]);
+        tell(RequestContext::default());
+        assert_eq!(sizes.recv().await, Some(1));
+        root.stop().await;
     }
 }

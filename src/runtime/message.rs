@@ -57,3 +57,31 @@ impl<T> Reply<T> {
         self.0.is_closed()
     }
 }
+
+/// Implements [`ActorMessage`] for a message enum.
+///
+/// - `completion` is the type in its variant `Driver`, if the actor has a [`Driver`](crate::driver::Driver).
+/// - `asks` are the variants that are dropped unhandled once their `reply` is closed.
+/// - `kind` names a message for traces, if it concerns no object and has no detail.
+#[macro_export]
+macro_rules! actor_message {
+    ($name:ty $(, completion: $completion:ty)? $(, asks: $($ask:ident)|+)? $(, kind: $kind:expr)?) => {
+        impl $crate::ActorMessage for $name {$(
+            fn is_abandoned(&self) -> bool {
+                $(matches!(self, Self::$ask { reply, .. } if reply.is_closed()))||+
+            }
+        )?}
+        $(impl $crate::driver::DrivenMessage for $name {
+            type Completion = $completion;
+
+            fn from_driver(message: $crate::driver::DriverMessage<$completion>) -> Self {
+                Self::Driver(message)
+            }
+        })?
+        $(impl $crate::Traceable for $name {
+            fn kind(&self) -> &'static str {
+                ($kind)(self)
+            }
+        })?
+    };
+}

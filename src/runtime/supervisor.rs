@@ -408,7 +408,7 @@ impl RootSupervisor {
 #[cfg(test)]
 mod tests {
     use crate::{
-        ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker,
+        ActorContext, HandlerResult, Outcome, Worker,
         stats::{ActorSnapshot, ActorState},
         supervisor::{DynamicChildren, RootSupervisor, dynamic, nested},
         testing::test_system,
@@ -420,13 +420,7 @@ mod tests {
 
     struct Poke;
 
-    impl ActorMessage for Poke {}
-
-    impl Traceable for Poke {
-        fn kind(&self) -> &'static str {
-            "Poke"
-        }
-    }
+    crate::actor_message!(Poke, kind: |_| "Poke");
 
     impl Worker for FailsOnStart {
         type Msg = Poke;

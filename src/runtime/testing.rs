@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::{ActorSystem, TraceRecorder, stats::ActorState};
+use crate::{
+    ActorSystem, TraceRecorder,
+    stats::ActorState,
+    supervisor::{ChildSpec, RootSupervisor, nested},
+};
 use nomad_core::model::time::{MonotonicUs, UnixMs};
 use nomad_ports::{Clock, OsEntropy};
 
@@ -37,6 +41,16 @@ pub fn test_system() -> ActorSystem {
     let entropy = Arc::new(OsEntropy);
     let recorder = TraceRecorder::new(1_000, Arc::clone(&clock), entropy.clone());
     ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
+}
+
+/// Starts workers under the supervisor `parent`, and that under the root `node`.
+pub async fn start_tree(
+    system: &ActorSystem,
+    parent: &str,
+    workers: Vec<ChildSpec>,
+) -> RootSupervisor {
+    let children = vec![nested(system, parent, "node", workers)];
+    RootSupervisor::start(system, "node", children).await.expect("the tree starts")
 }
 
 /// Waits until an actor is running after at least `times` restarts.

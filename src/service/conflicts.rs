@@ -8,14 +8,14 @@
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -53,7 +53,7 @@ use nomad_core::{
     transaction::{LockedObject, TransactionId},
 };
 use nomad_ports::ObjectStore;
-use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
+use nomad_runtime::{ActorSystem, Address, RequestContext};
 
 /// The format version of conflict reports.
 const VERSION: u8 = 2;
@@ -116,7 +116,7 @@ pub struct ConflictResolver {
     store: Arc<dyn ObjectStore>,
     view: GroupView,
     homes: HomePath,
-    outbox: Arc<OnceLock<Address<OutboxMsg>>>,
+    outbox: Address<OutboxMsg>,
     counts: Arc<ConflictCounts>,
     usage: Arc<Mutex<Usage>>,
     /// For each shard, the last incarnation in which it was found to be current.
@@ -127,12 +127,11 @@ pub struct ConflictResolver {
 impl MergeSink for ConflictResolver {
     fn merge(
         &self,
-        tasks: &TaskScope,
         cx: RequestContext,
         id: ObjectId,
         value: Value,
         ended: PendingMerge,
-    ) {
+    ) -> BoxFuture<'static, ()> {
         let resolver = self.clone();
         // The rare paths are boxed, because each of their futures takes kilobytes.
         let merged = async move {
@@ -164,7 +163,7 @@ impl MergeSink for ConflictResolver {
                 Err(_) => MergeOutcome::NoQuorum,
             }
         };
-        tasks.spawn_to_completion(merged.map(|end| ended.end(end)));
+        merged.map(|end| ended.end(end)).boxed()
     }
 }
 
@@ -176,7 +175,7 @@ impl ConflictResolver {
         store: Arc<dyn ObjectStore>,
         view: GroupView,
         homes: HomePath,
-        (outbox, counts): (Arc<OnceLock<Address<OutboxMsg>>>, Arc<ConflictCounts>),
+        (outbox, counts): (Address<OutboxMsg>, Arc<ConflictCounts>),
     ) -> Self {
         let (usage, current_shards, from) = (Arc::default(), Arc::default(), "outbox".into());
         Self { system, store, view, homes, outbox, counts, usage, current_shards, from }
@@ -395,26 +394,13 @@ impl ConflictResolver {
         version: Version,
     ) -> Result<(), String> {
         let now = self.system.clock.wall();
-        let object = Object {
-            id,
-            value,
-            creation_time: now.secs(),
-            expires_at: None,
-            last_modified: now.secs(),
-            version,
-            content_type: None,
-            checksum: None,
-            position: None,
-        };
+        let object = Object::plain(id, value, version, now.secs());
         self.retain(cx, object, now).await
     }
 
     /// Stores an object for a week, through the outbox: durable locally at once, and replicated
     /// later.
     async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
-        let Some(outbox) = self.outbox.get() else {
-            return Err("the outbox is not ready yet".into());
-        };
         let expires_at = Some(Expiry::after(now, RETENTION_SECS));
         let (id, value) =
             (object.id.clone(), Value::Live(Object { expires_at, ..object }.with_checksum()));
@@ -424,7 +410,7 @@ impl ConflictResolver {
             version_vector: GroupVersionVector::default(),
             reply,
         };
-        match outbox.ask(&self.from, cx, make).await {
+        match self.outbox.ask(&self.from, cx, make).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(error) => Err(error.to_string()),

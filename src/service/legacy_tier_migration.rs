@@ -20,9 +20,7 @@ use nomad_core::{
     read::listing::ListingQuery,
 };
 use nomad_ports::object_store::StoreError;
-use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, RequestContext, Traceable, Worker,
-};
+use nomad_runtime::{ActorContext, HandlerResult, Outcome, RequestContext, Worker, actor_message};
 
 /// The number of objects listed at a time.
 const PAGE_SIZE: usize = 256;
@@ -36,13 +34,7 @@ pub enum LegacyMigrationMsg {
     Finished,
 }
 
-impl Traceable for LegacyMigrationMsg {
-    fn kind(&self) -> &'static str {
-        "Finished"
-    }
-}
-
-impl ActorMessage for LegacyMigrationMsg {}
+actor_message!(LegacyMigrationMsg, kind: |_| "Finished");
 
 /// The `legacy_migration` actor. A restarted one continues with the objects that are left.
 pub struct LegacyMigration;

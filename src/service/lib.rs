@@ -56,7 +56,7 @@ pub use self::{
     options::{ReadOptions, WriteOptions},
     provenance::{Provenance, Source},
     reads::ReadPath,
-    realtime::{Realtime, WatchBatches, WatchControl, WatchStats},
+    realtime::{Realtime, WatchBatches, WatchControl},
     revocations::RevocationsHandle,
     spatial::{
         group_reports::GroupReports,

@@ -2,13 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::BoxFuture};
-
 use crate::{ReadPath, ServiceCall, ServiceError, listing::visible};
-use nomad_actors::rpc::group_client::GroupService;
+use nomad_actors::rpc::group_client::{GroupService, LINK};
 use nomad_core::{
     home::GroupName,
-    model::{object::Tier, trace::TraceContext},
+    model::object::Tier,
     network::{status::NetworkError, table::NetworkTable},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     register::error::ReplicationError,
@@ -57,16 +55,7 @@ impl ServiceCall {
 }
 
 /// RPC handler for other groups' read-only requests.
-pub struct GroupReadRpcHandler {
-    reads: ReadPath,
-    from: Arc<str>,
-}
-
-impl GroupReadRpcHandler {
-    pub fn new(reads: ReadPath) -> Self {
-        Self { reads, from: "link".into() }
-    }
-}
+pub struct GroupReadRpcHandler(pub ReadPath);
 
 impl GroupService for GroupReadRpcHandler {
     type Request = GroupReadRequest;
@@ -74,19 +63,15 @@ impl GroupService for GroupReadRpcHandler {
 
     const IS_READ_ONLY: bool = true;
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: GroupReadRequest,
-    ) -> BoxFuture<'static, Result<GroupReadResponse, String>> {
-        let (reads, from) = (self.reads.clone(), Arc::clone(&self.from));
-        async move {
-            let deadline = Some(reads.deadline_after_us(SERVE_TIMEOUT_US));
-            let served = reads.serve(&from, RequestContext { trace, deadline }, request).await;
-            served.map_err(|error| error.to_string())
-        }
-        .boxed()
+    ) -> Result<GroupReadResponse, String> {
+        let cx =
+            RequestContext { deadline: Some(self.0.deadline_after_us(SERVE_TIMEOUT_US)), ..cx };
+        self.0.serve(&LINK, cx, request).await.map_err(|error| error.to_string())
     }
 }
 

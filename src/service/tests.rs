@@ -27,7 +27,7 @@ use test_group::{TestGroup, TestMember, advance, node, persist};
 use test_tree::object;
 
 // The two included files import these modules from their parent.
-use nomad_actors::{ledger, local_store, repair_sweeper, replica_reader, shared};
+use nomad_actors::{ledger, local_store, repair_sweeper, replica_reader, rpc, shared};
 
 #[path = "../actors/test_group.rs"]
 #[expect(dead_code, reason = "the actors' tests use all of it")]
@@ -43,7 +43,7 @@ fn homes(member: &TestMember) -> HomePath {
         Arc::clone(&member.system.clock),
     );
     let transactions = nomad_runtime::Address::new(&member.system, "transactions", "storage");
-    HomePath::new(router, Arc::clone(&member.view), Arc::default(), transactions)
+    HomePath::new(router, Arc::clone(&member.view), None, transactions)
 }
 
 fn reads(member: &TestMember) -> ReadPath {
@@ -202,17 +202,7 @@ async fn listing_includes_own_fast_writes() {
     let later = Version { time: 1_000, node: 1 };
     let at = group.write_at(&[], "p/x", None);
     let live_value = |id: &str, version| {
-        Value::Live(Object {
-            id: object(id),
-            value: "waits".into(),
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version,
-            content_type: None,
-            checksum: None,
-            position: None,
-        })
+        Value::Live(Object::plain(object(id), "waits".into(), version, UnixSecs(1)))
     };
     queue(&group, 2, "p/b", Value::Tombstone(Tombstone { version: later }));
     for id in ["p/", "p/bb", "r"] {

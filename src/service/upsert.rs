@@ -101,7 +101,7 @@ impl ServiceCall {
         expires_at: Option<Expiry>,
     ) -> Ended {
         let (value, spot) = (Bytes::new(), Some(spot));
-        let content = Content { value, creation_time: None, expires_at, content_type: None, spot };
+        let content = Content { expires_at, spot, ..Content::of(value) };
         let change = Change::Write { content, condition: Condition::Absent };
         self.check_change(id, &change)?;
         self.change(cx, Tier::Group, id, change, Some(StorageMode::Safe)).await

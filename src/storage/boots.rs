@@ -1,10 +1,6 @@
 //! Persisted boot records of other nodes (rule 17), one per node.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-
-use super::table::RecordTable;
+use super::table::{RecordChanges, RecordTable};
 use nomad_core::{
     boot::{BootChanges, BootRecord},
     model::node_id::NodeId,
@@ -19,20 +15,20 @@ pub fn key(node: NodeId) -> Vec<u8> {
 }
 
 /// Adds the changed records to a batch, and returns the revision that they cover.
-pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, boots: &dyn BootChangeSource) -> u64 {
+pub fn add(batch: &mut RecordChanges, boots: &dyn BootChangeSource) -> u64 {
     let BootChanges { known, forgotten, revision } = boots.changes();
-    batch.extend(forgotten.into_iter().map(|node| (key(node), None)));
+    batch.extend(forgotten.into_iter().map(|node| (key(node).into(), None)));
     for known in known {
         // Encoding integers and a 32-byte key cannot fail.
         let record = postcard::to_extend(&known, vec![RECORD_FORMAT]).unwrap_or_default();
-        batch.insert(key(known.node), Some(record.into()));
+        batch.insert(key(known.node).into(), Some(record.into()));
     }
     revision
 }
 
 /// Returns the batch that removes all boot records.
-pub fn removals(table: &impl RecordTable) -> Result<BTreeMap<Vec<u8>, Option<Bytes>>, StoreError> {
-    Ok(read(table)?.into_iter().map(|known| (key(known.node), None)).collect())
+pub fn removals(table: &impl RecordTable) -> Result<RecordChanges, StoreError> {
+    Ok(read(table)?.into_iter().map(|known| (key(known.node).into(), None)).collect())
 }
 
 /// Reads all boot records. The error names the node whose record is corrupt.

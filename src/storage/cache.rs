@@ -1,140 +1,114 @@
-//! Cache of recently read object and register records. An engine lookup searches several sorted
-//! tables, and a write reads the same records several times on each replica.
+//! Cache of decoded registers, shared by the shards, the writer and fast reads. While an object is in it, a write reads and
+//! decodes nothing.
 //!
 //! Invariant: a read returns what the engine would return at some moment during that read. So the
-//! cache is bypassed for a key while a batch is writing it, and a value read from the engine is not
+//! cache is bypassed for an object while a batch is writing it, and a register read from the engine is not
 //! cached if a batch intervened.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     hash::{BuildHasher as _, RandomState},
-    ops::Range,
-    sync::Arc,
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::{Weighter, sync::Cache};
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{
-    engine::Engine,
-    format::tier_tag,
-    records::TAG_REGISTER,
-    table::{RecordResult, RecordTable},
+use super::reader::StoredRegister;
+use nomad_core::{
+    model::{compact_bytes, object::ObjectId, position::ObjectPosition},
+    register::{Register, Value},
+    transaction::Intent,
 };
-use nomad_core::model::object::Tier;
 use nomad_ports::object_store::StoreError;
 
-/// Maximum size of a cached record. For larger ones the lookup is a minor cost.
-const RECORD_BYTES_MAX: usize = 4 << 10;
-/// Per-entry overhead in addition to its bytes.
-const ENTRY_BYTES: u64 = 160;
-/// Number of key stripes. During a batch, reads bypass the cache for the stripes of its keys.
+/// Maximum size of a cached register's records. For larger ones the lookup is a minor cost.
+const RECORD_BYTES_MAX: u32 = 8 << 10;
+/// The memory of an entry in the table, with the overhead of its allocations.
+const ENTRY_BYTES: usize = size_of::<CachedRegister>() + 128;
+/// Number of stripes. During a batch, reads bypass the cache for the stripes of its objects.
 const STRIPES: usize = 4_096;
 
 /// The cache of one database.
-pub struct RecordCache {
-    /// Keyed by the hash of the object id.
-    entries: Cache<u64, CachedRecords, ByBytes>,
-    hasher: RandomState,
+pub struct RegisterCache {
+    /// Keyed by the hash of the id.
+    entries: Cache<u64, CachedRegister, ByBytes>,
+    /// Random, so that no client can choose ids that collide.
+    seed: u64,
     /// Per-stripe seqlock counters: odd while a batch is being written.
     stripes: Box<[Mutex<u64>]>,
 }
 
-/// The key of a record that can be cached.
-#[derive(Clone, Copy)]
-struct RecordKey<'a> {
-    id: &'a [u8],
-    is_register: bool,
-}
-
-/// An id, its object record and its register record in one allocation. A round reads both, and each
-/// further entry or allocation would miss the CPU's caches.
+/// An id and what is stored under it, if anything.
 #[derive(Clone)]
-struct CachedRecords {
-    bytes: Arc<[u8]>,
-    id_len: usize,
-    object: RecordState,
-    register: RecordState,
+struct CachedRegister(ObjectId, Option<StoredRegister>);
+
+/// The effect of a batch on an object's entry.
+#[derive(Debug)]
+pub enum CacheUpdate {
+    Set(StoredRegister),
+    Evict,
 }
 
-#[derive(Clone, Copy)]
-enum RecordState {
-    Uncached,
-    Absent,
-    Present { len: u16 },
-}
-
-impl CachedRecords {
-    /// Returns an entry with `record`, and the id's other record from `old`; `None` if it is empty.
-    fn with(old: Option<&Self>, key: RecordKey<'_>, record: Option<&Bytes>) -> Option<Self> {
-        let this = match record {
-            None => (RecordState::Absent, &[][..]),
-            Some(record) if record.len() > RECORD_BYTES_MAX => (RecordState::Uncached, &[][..]),
-            Some(record) => (RecordState::Present { len: record.len() as u16 }, &record[..]),
-        };
-        let other = old.and_then(|old| {
-            let (state, range) = old.find(RecordKey { is_register: !key.is_register, ..key })?;
-            Some((state, old.bytes.get(range)?))
-        });
-        if matches!((this.0, other), (RecordState::Uncached, None)) {
-            return None;
+impl CachedRegister {
+    /// Returns `None` for a register that is large or damaged.
+    fn new(id: ObjectId, mut stored: Option<StoredRegister>) -> Option<Self> {
+        if let Some(StoredRegister { register, record_len, object_len }) = &mut stored {
+            let len = record_len.unwrap_or(0).saturating_add(object_len.unwrap_or(0));
+            if len > RECORD_BYTES_MAX || register.value.is_damaged() {
+                return None;
+            }
+            copy_bytes(&id, &mut register.value);
+            if let Some(mut intent) = register.history.intent().cloned() {
+                intent.next.iter_mut().for_each(|next| copy_bytes(&id, next));
+                register.history.set_intent(Some(intent));
+            }
         }
-        let other = other.unwrap_or((RecordState::Uncached, &[]));
-        let (object, register) = if key.is_register { (other, this) } else { (this, other) };
-        // Copy, because the engine's value may pin a whole block.
-        let bytes = [key.id, object.1, register.1].concat().into();
-        Some(Self { bytes, id_len: key.id.len(), object: object.0, register: register.0 })
+        Some(Self(id, stored))
     }
+}
 
-    /// Returns a record's state and its range in `bytes`; `None` if it is not cached, or on a hash
-    /// collision.
-    fn find(&self, key: RecordKey<'_>) -> Option<(RecordState, Range<usize>)> {
-        let state = if key.is_register { self.register } else { self.object };
-        let len = match state {
-            RecordState::Uncached => return None,
-            RecordState::Absent => 0,
-            RecordState::Present { len } => usize::from(len),
-        };
-        let start = if key.is_register { self.bytes.len() - len } else { self.id_len };
-        (self.bytes.get(..self.id_len) == Some(key.id)).then_some((state, start..start + len))
-    }
-
-    /// Returns the cached result of a lookup.
-    fn into_record(self, key: RecordKey<'_>) -> Option<Option<Bytes>> {
-        let (state, range) = self.find(key)?;
-        let is_present = matches!(state, RecordState::Present { .. });
-        Some(is_present.then(|| Bytes::from_owner(self.bytes).slice(range)))
+/// Gives a value memory of its own, because it may pin a whole block of the engine or a request's buffer.
+fn copy_bytes(id: &ObjectId, value: &mut Value) {
+    let Value::Live(object) = value else { return };
+    (object.id, object.value) = (id.clone(), compact_bytes::copy(&object.value));
+    if let Some(spot) = object.position.as_mut().and_then(|position| position.spot.as_mut()) {
+        spot.detail = compact_bytes::copy(&spot.detail);
     }
 }
 
 #[derive(Clone)]
 struct ByBytes;
 
-impl Weighter<u64, CachedRecords> for ByBytes {
-    fn weight(&self, _: &u64, records: &CachedRecords) -> u64 {
-        ENTRY_BYTES + records.bytes.len() as u64
+impl Weighter<u64, CachedRegister> for ByBytes {
+    fn weight(&self, _: &u64, CachedRegister(id, stored): &CachedRegister) -> u64 {
+        let register_bytes = stored.as_ref().map_or(0, |stored| {
+            let Register { value, history, .. } = &stored.register;
+            let object_bytes = value.object().map_or(0, |object| {
+                let position = object.position.as_ref().map(|_| 2 * size_of::<ObjectPosition>());
+                let content_type = object.content_type.as_deref().map_or(0, str::len);
+                object.value.len() + content_type + position.unwrap_or(0)
+            });
+            let intent_bytes = size_of::<Intent>() + stored.record_len.unwrap_or(0) as usize;
+            object_bytes + history.memory_bytes() + history.intent().map_or(0, |_| intent_bytes)
+        });
+        (ENTRY_BYTES + id.as_str().len() + register_bytes) as u64
     }
 }
 
-impl fmt::Debug for RecordCache {
+impl fmt::Debug for RegisterCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RecordCache({} bytes)", self.entries.weight())
+        write!(f, "RegisterCache({} bytes)", self.entries.weight())
     }
 }
 
-impl RecordCache {
+impl RegisterCache {
     /// Creates a cache of at most `bytes`.
     pub fn new(bytes: u64) -> Self {
-        let entries = Cache::with_weighter((bytes / (2 * ENTRY_BYTES)) as usize, bytes, ByBytes);
+        let entries = Cache::with_weighter(bytes as usize / (2 * ENTRY_BYTES), bytes, ByBytes);
         let stripes = (0..STRIPES).map(|_| Mutex::new(0)).collect();
-        Self { entries, hasher: RandomState::new(), stripes }
-    }
-
-    /// Returns a table that reads the engine through this cache.
-    pub fn table<'a>(&'a self, engine: &'a Engine) -> CachedTable<'a, Engine> {
-        CachedTable { cache: self, table: engine }
+        Self { entries, seed: RandomState::new().hash_one(0), stripes }
     }
 
     /// Empties the cache. There must be no concurrent reads or writes.
@@ -142,30 +116,61 @@ impl RecordCache {
         self.entries.clear();
     }
 
-    /// Parses a key, and returns its hash and stripe too; `None` for keys that are not cached.
-    fn slot<'k>(&self, key: &'k [u8]) -> Option<(RecordKey<'k>, u64, &Mutex<u64>)> {
-        let key = match key {
-            // The shard follows from the id.
-            [TAG_REGISTER, _shard, id @ ..] => RecordKey { id, is_register: true },
-            [tag, id @ ..] if *tag == tier_tag(Tier::Group) => RecordKey { id, is_register: false },
-            _ => return None,
-        };
-        let hash = self.hasher.hash_one(key.id);
-        Some((key, hash, self.stripes.get(hash as usize % STRIPES)?))
+    fn slot(&self, id: &ObjectId) -> (u64, &Mutex<u64>) {
+        let hash = xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
+        let stripe = self.stripes.get(hash as usize % STRIPES);
+        (hash, stripe.unwrap_or_else(|| unreachable!("every remainder has a stripe")))
     }
 
-    /// Marks the keys of a batch as being written. Only one batch may be in progress.
-    pub fn begin(&self, batch: &BTreeMap<Vec<u8>, Option<Bytes>>) -> CacheWrite<'_> {
-        let mut write = CacheWrite { cache: self, changed: Vec::new(), is_written: false };
-        for (key, record) in batch {
-            let Some((key, hash, stripe)) = self.slot(key) else { continue };
+    /// Returns an object's register, which `read` supplies unless it is cached.
+    pub fn get(
+        &self,
+        id: &ObjectId,
+        read: impl FnOnce() -> Result<Option<StoredRegister>, StoreError>,
+    ) -> Result<Option<StoredRegister>, StoreError> {
+        let (hash, stripe) = self.slot(id);
+        let (before, cached) = {
+            let count = stripe.lock();
+            let before = Some(*count).filter(|count| count & 1 == 0);
+            (before, before.and_then(|_| self.entries.get(&hash)))
+        };
+        if let Some(CachedRegister(_, stored)) = cached.filter(|cached| cached.0 == *id) {
+            return Ok(stored);
+        }
+        let stored = read()?;
+        let count = stripe.lock();
+        if before == Some(*count)
+            && let Some(cached) = CachedRegister::new(id.clone(), stored.clone())
+        {
+            self.entries.insert(hash, cached);
+        }
+        Ok(stored)
+    }
+
+    /// Returns an object's entry, if it has one. Only for the writer, between two batches.
+    pub fn peek(&self, id: &ObjectId) -> Option<Option<StoredRegister>> {
+        let cached = self.entries.peek(&self.slot(id).0);
+        cached.filter(|cached| cached.0 == *id).map(|cached| cached.1)
+    }
+
+    /// Marks the objects of a batch as being written. Only one batch may be in progress.
+    pub fn begin(
+        &self,
+        updates: impl IntoIterator<Item = (ObjectId, CacheUpdate)>,
+    ) -> CacheWrite<'_> {
+        let mut write = CacheWrite { cache: self, changed: SmallVec::new(), is_written: false };
+        for (id, update) in updates {
+            let (hash, stripe) = self.slot(&id);
             *stripe.lock() |= 1;
             write.changed.push((hash, stripe));
-            if let Some(old) = self.entries.peek(&hash).filter(|old| old.find(key).is_some()) {
-                match CachedRecords::with(Some(&old), key, record.as_ref()) {
-                    Some(records) => self.entries.insert(hash, records),
-                    None => drop(self.entries.remove(&hash)),
-                }
+            let cached = match update {
+                CacheUpdate::Set(stored) => CachedRegister::new(id, Some(stored)),
+                CacheUpdate::Evict => None,
+            };
+            match cached {
+                // An object that is not cached stays so.
+                Some(cached) => drop(self.entries.replace(hash, cached, true)),
+                None => drop(self.entries.remove(&hash)),
             }
         }
         write
@@ -173,10 +178,10 @@ impl RecordCache {
 }
 
 /// Guard for a batch being written. Dropping it without [`written`](Self::written) means failure,
-/// and evicts the batch's keys.
+/// and evicts the batch's objects.
 pub struct CacheWrite<'a> {
-    cache: &'a RecordCache,
-    changed: Vec<(u64, &'a Mutex<u64>)>,
+    cache: &'a RegisterCache,
+    changed: SmallVec<[(u64, &'a Mutex<u64>); 32]>,
     is_written: bool,
 }
 
@@ -199,154 +204,95 @@ impl Drop for CacheWrite<'_> {
     }
 }
 
-/// A table with cached point reads. A batch may commit between two reads.
-pub struct CachedTable<'a, T> {
-    cache: &'a RecordCache,
-    table: &'a T,
-}
-
-impl<T: RecordTable> RecordTable for CachedTable<'_, T> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let Some((parsed, hash, stripe)) = self.cache.slot(key) else { return self.table.get(key) };
-        let (before, cached) = {
-            let count = stripe.lock();
-            let before = Some(*count).filter(|count| count & 1 == 0);
-            (before, before.and_then(|_| self.cache.entries.get(&hash)))
-        };
-        if let Some(record) = cached.and_then(|cached| cached.into_record(parsed)) {
-            return Ok(record);
-        }
-        let record = self.table.get(key)?;
-        let count = stripe.lock();
-        if before == Some(*count)
-            && let Some(cached) = CachedRecords::with(
-                self.cache.entries.peek(&hash).as_ref(),
-                parsed,
-                record.as_ref(),
-            )
-        {
-            self.cache.entries.insert(hash, cached);
-        }
-        Ok(record)
-    }
-
-    fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
-        self.table.range(start, end)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::cell::{Cell, RefCell};
+    use bytes::Bytes;
 
     use super::*;
-    use crate::table::Map;
+    use nomad_core::model::{
+        object::{Object, Version},
+        time::UnixSecs,
+    };
 
-    const KEY: &[u8] = &[TAG_REGISTER, 0, b'a'];
-
-    /// Counts reads, and can run a callback right after one.
-    #[derive(Default)]
-    struct CountingTable<'a> {
-        records: RefCell<Map>,
-        reads: Cell<u32>,
-        then: Cell<Option<&'a dyn Fn()>>,
+    fn id() -> ObjectId {
+        ObjectId::parse("a").unwrap()
     }
 
-    impl RecordTable for CountingTable<'_> {
-        fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-            self.reads.set(self.reads.get() + 1);
-            let record = self.records.borrow().get(key).cloned();
-            self.then.take().inspect(|then| then());
-            Ok(record)
-        }
-
-        fn range(&self, _: Vec<u8>, _: Vec<u8>) -> impl Iterator<Item = RecordResult> {
-            std::iter::empty()
-        }
+    fn stored(value: impl Into<Bytes>) -> StoredRegister {
+        let object = Object::plain(id(), value.into(), Version::default(), UnixSecs(1));
+        let record_len = Some(object.value.len() as u32);
+        let register = Register { value: Value::Live(object), ..Register::default() };
+        StoredRegister { register, record_len, object_len: None }
     }
 
-    impl CountingTable<'_> {
-        fn set(&self, record: Option<Bytes>) {
-            *self.records.borrow_mut() = record.map(|it| (KEY.to_vec(), it)).into_iter().collect();
-        }
+    fn begin<'a>(cache: &'a RegisterCache, stored: &StoredRegister) -> CacheWrite<'a> {
+        cache.begin([(id(), CacheUpdate::Set(stored.clone()))])
     }
 
-    fn batch(record: Option<Bytes>) -> BTreeMap<Vec<u8>, Option<Bytes>> {
-        [(KEY.to_vec(), record)].into()
+    /// Returns the cached entry; `None` if the engine would be read.
+    fn hit(cache: &RegisterCache) -> Option<Option<StoredRegister>> {
+        cache.get(&id(), || Err(StoreError::Closed)).ok()
+    }
+
+    fn cache_of_absent_object() -> RegisterCache {
+        let cache = RegisterCache::new(1 << 20);
+        assert_eq!((cache.get(&id(), || Ok(None)), hit(&cache)), (Ok(None), Some(None)));
+        cache
     }
 
     #[test]
     fn cache_hit_skips_engine_and_follows_commits() {
-        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
-        let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
-        let mut before = None;
-        assert_eq!((read(), read(), table.reads.get()), (None, None, 1));
-        for record in [Some(Bytes::from("one")), Some(Bytes::new()), None] {
-            let write = cache.begin(&batch(record.clone()));
-            assert_eq!(read(), before, "it is not durable yet");
-            table.set(record.clone());
-            assert_eq!(read(), record);
+        let cache = cache_of_absent_object();
+        for next in [stored("one"), stored("")] {
+            let write = begin(&cache, &next);
+            assert_eq!(hit(&cache), None, "it is not durable yet");
+            assert_eq!(cache.get(&id(), || Ok(None)), Ok(None));
             write.written();
-            let reads = table.reads.get();
-            assert_eq!((read(), table.reads.get()), (record.clone(), reads));
-            before = record;
+            assert_eq!(hit(&cache), Some(Some(next)));
         }
+        cache.begin([(id(), CacheUpdate::Evict)]).written();
+        assert_eq!(hit(&cache), None);
     }
 
     #[test]
-    fn failed_batch_and_large_record_bypass_cache() {
-        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
-        let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
-        assert_eq!(read(), None);
-        drop(cache.begin(&batch(Some("never".into()))));
-        assert_eq!(read(), None);
-        let large = Some(Bytes::from(vec![1; RECORD_BYTES_MAX + 1]));
-        let write = cache.begin(&batch(large.clone()));
-        table.set(large.clone());
-        write.written();
-        assert_eq!((read(), cache.entries.len()), (large, 0));
+    fn failed_batch_and_large_or_damaged_register_bypass_cache() {
+        let cache = cache_of_absent_object();
+        drop(begin(&cache, &stored("never")));
+        assert_eq!(hit(&cache), None);
+        let mut damaged = stored("");
+        damaged.register.value = Value::Damaged(Version::default());
+        for uncached in [stored(vec![1; RECORD_BYTES_MAX as usize + 1]), damaged] {
+            let cache = cache_of_absent_object();
+            begin(&cache, &uncached).written();
+            assert_eq!(cache.get(&id(), || Ok(Some(uncached.clone()))), Ok(Some(uncached)));
+            assert_eq!(cache.entries.len(), 0);
+        }
     }
 
     #[test]
     fn read_racing_with_batch_is_not_cached() {
-        let cache = RecordCache::new(1 << 20);
-        let overtake = || cache.begin(&batch(Some("new".into()))).written();
-        let table = CountingTable::default();
-        table.then.set(Some(&overtake));
-        let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
-        assert_eq!(read(), None);
-        table.set(Some("new".into()));
-        assert_eq!(read(), Some("new".into()));
+        let cache = RegisterCache::new(1 << 20);
+        let overtaken = || {
+            begin(&cache, &stored("new")).written();
+            Ok(None)
+        };
+        assert_eq!((cache.get(&id(), overtaken), hit(&cache)), (Ok(None), None));
     }
 
     #[test]
-    fn object_and_register_share_an_entry_and_change_independently() {
-        let keys = [KEY.to_vec(), vec![tier_tag(Tier::Group), b'a']];
-        let sizes = [None, Some(0), Some(3), Some(RECORD_BYTES_MAX), Some(RECORD_BYTES_MAX + 1)];
-        let steps: Vec<_> = keys.iter().flat_map(|key| sizes.map(|size| (key, size))).collect();
-        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
-        let pairs = steps.iter().flat_map(|one| steps.iter().flat_map(move |other| [one, other]));
-        for (number, &(key, size)) in pairs.enumerate() {
-            let record = size.map(|size| Bytes::from(vec![number as u8; size]));
-            cache.begin(&[(key.clone(), record.clone())].into()).written();
-            table.records.borrow_mut().remove(key);
-            table.records.borrow_mut().extend(record.map(|record| (key.clone(), record)));
-            for (turn, key) in keys.iter().chain(&keys).enumerate() {
-                let (stored, reads) = (table.records.borrow().get(key).cloned(), table.reads.get());
-                assert_eq!(CachedTable { cache: &cache, table: &table }.get(key).unwrap(), stored);
-                let is_large = stored.is_some_and(|record| record.len() > RECORD_BYTES_MAX);
-                assert!(turn < keys.len() || table.reads.get() - reads == u32::from(is_large));
-            }
-            assert!(cache.entries.len() <= 1);
-        }
+    fn entry_does_not_pin_the_buffer_of_its_value() {
+        let (cache, buffer) = (cache_of_absent_object(), Bytes::from(vec![1; 1 << 16]));
+        begin(&cache, &stored(buffer.slice(..8))).written();
+        assert_eq!(hit(&cache), Some(Some(stored(vec![1; 8]))));
+        assert!(buffer.is_unique());
     }
 
     #[test]
     fn cache_stays_within_size_limit() {
-        let (cache, table) = (RecordCache::new(1 << 19), Map::new());
-        for number in 0..20_000_u32 {
-            let key = [KEY, &number.to_be_bytes()].concat();
-            CachedTable { cache: &cache, table: &table }.get(&key).unwrap();
+        let cache = RegisterCache::new(1 << 19);
+        for number in 0..20_000 {
+            let id = ObjectId::parse(&number.to_string()).unwrap();
+            cache.get(&id, || Ok(Some(stored(vec![1; 100])))).unwrap();
         }
         assert!((1 << 18..=1 << 19).contains(&cache.entries.weight()), "{cache:?}");
     }

@@ -11,11 +11,7 @@ use std::{fs, thread, time::Duration};
 
 use tracing::{debug, warn};
 
-use super::{
-    engine::Engine,
-    fjall_store::StoreShared,
-    format::{FORMAT, KEY_FORMAT},
-};
+use super::{engine::Engine, fjall_store::StoreShared, format::KEY_NOTHING};
 
 /// Tolerated table size in addition to twice the live bytes.
 const TABLE_SLACK_BYTES: u64 = 16 << 20;
@@ -108,8 +104,7 @@ impl StoreShared {
 
 /// Has the engine remove replaced tables, which it does once it has flushed something after them.
 fn release_tables(engine: &Engine) -> Result<(), String> {
-    let inserted = engine.objects.insert(KEY_FORMAT, [FORMAT]);
-    inserted.map_err(|error| error.to_string())?;
+    engine.objects.remove(KEY_NOTHING).map_err(|error| error.to_string())?;
     flush(engine)
 }
 

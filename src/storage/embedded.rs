@@ -198,8 +198,7 @@ impl Store {
         condition: Condition,
     ) -> Result<Version, StoreWriteError> {
         let expires_at = ttl.map(Expiry::from);
-        let content =
-            Content { value, creation_time: None, expires_at, content_type: None, spot: None };
+        let content = Content { expires_at, ..Content::of(value) };
         match self.change(id, Change::Write { content, condition }).await? {
             Written::Stored { version, .. } | Written::Incremented { version, .. } => Ok(version),
             Written::Removed => unreachable!("a write of content never removes the object"),

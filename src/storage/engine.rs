@@ -2,7 +2,6 @@
 //! commit.
 
 use std::{
-    collections::BTreeMap,
     fs,
     os::unix::fs::MetadataExt as _,
     path::Path,
@@ -14,14 +13,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode, Snapshot};
 use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::{
     FaultInjector, FaultPoint, Sequence, batch::StagedBatch, commit_record, format,
-    journal_check::journals, table_check::TableDamage,
+    journal_check::journals, table::RecordChanges, table_check::TableDamage,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
@@ -129,11 +127,7 @@ impl Engine {
     }
 
     /// Writes records without advancing the durable sequence number.
-    pub fn write_unnumbered(
-        &self,
-        records: BTreeMap<Vec<u8>, Option<Bytes>>,
-        sync: bool,
-    ) -> Result<(), String> {
+    pub fn write_unnumbered(&self, records: RecordChanges, sync: bool) -> Result<(), String> {
         self.wait_flushed(SEALED_MAX)?;
         let mut batch = self.db.batch();
         self.put_all(&mut batch, records);
@@ -141,10 +135,10 @@ impl Engine {
         self.apply(batch.durability(Some(mode))).map_err(|error| error.to_string())
     }
 
-    fn put_all(&self, batch: &mut OwnedWriteBatch, records: BTreeMap<Vec<u8>, Option<Bytes>>) {
+    fn put_all(&self, batch: &mut OwnedWriteBatch, records: RecordChanges) {
         for (key, record) in records {
             match record {
-                Some(record) => batch.insert(&self.objects, key, &*record),
+                Some(record) => batch.insert(&self.objects, key, record),
                 None => batch.remove(&self.objects, key),
             }
         }
@@ -169,12 +163,15 @@ impl Engine {
             return Ok(false);
         }
         self.wait_flushed(SEALED_MAX).map_err(CommitError::NotBegun)?;
-        let mut batch = self.db.batch();
+        if staged.ops.contains_key(format::KEY_FORMAT) {
+            self.is_format_old.store(false, Relaxed);
+        }
+        let mut batch = OwnedWriteBatch::with_capacity(self.db.clone(), staged.ops.len() + 1);
         self.put_all(&mut batch, std::mem::take(&mut staged.ops));
         let (number, sequence) = self.sequence.next();
         let record =
             commit_record::encode(&sequence, (clock.last(), now), staged.metadata.live_bytes);
-        batch.insert(&self.objects, commit_record::KEY_COMMIT, record);
+        batch.insert(&self.objects, commit_record::KEY_COMMIT, &record[..]);
         if let Some(faults) = faults {
             let failed = |error: std::io::Error| CommitError::Failed(error.to_string());
             faults(FaultPoint::Write).map_err(failed)?;

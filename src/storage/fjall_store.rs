@@ -19,11 +19,12 @@ use super::{
     NodeStore, StoreOpenError, StoreOptions,
     batch::QueuedJob,
     boots,
-    cache::RecordCache,
+    cache::RegisterCache,
     corruption::CorruptionTracker,
     dir_check::DirIdentity,
     engine::Engine,
-    location_records,
+    indexer::Indexer,
+    listing, location_records,
     locks::{LockIndex, LockKind},
     reader::{self, StoreMetadata},
     recovery,
@@ -76,7 +77,7 @@ pub(super) struct StoreShared {
     pub options: StoreOptions,
     /// `None` while the database is being reopened, and after closing.
     pub engine: RwLock<Option<Engine>>,
-    pub cache: RecordCache,
+    pub cache: RegisterCache,
     pub health: RwLock<StoreHealth>,
     /// Health implied by low disk space, as opposed to a failure.
     pub shortage: RwLock<StoreHealth>,
@@ -120,7 +121,7 @@ impl FjallStore {
             .map_err(|source| StoreOpenError::Dir { dir: options.dir.clone(), source })?;
         let clock = HybridClock::new(options.node_tag, found.clock);
         let shared = Arc::new(StoreShared {
-            cache: RecordCache::new(options.record_cache_bytes()),
+            cache: RegisterCache::new(options.register_cache_bytes()),
             options,
             damage: Arc::clone(&engine.damage),
             engine: RwLock::new(Some(engine)),
@@ -142,13 +143,15 @@ impl FjallStore {
             boots: OnceLock::new(),
         });
         let (queue, jobs) = sync_channel(QUEUE_MAX);
-        let mut writer = Writer::new(Arc::clone(&shared), clock);
+        let no_thread = |source| StoreOpenError::Dir { dir: shared.options.dir.clone(), source };
+        let indexer = Indexer::start(Arc::clone(&shared)).map_err(no_thread)?;
+        let mut writer = Writer::new(Arc::clone(&shared), clock, indexer);
         writer.measure();
         writer.load_spatial_index();
         let writer = thread::Builder::new()
             .name("nomad-writer".into())
             .spawn(move || writer.run(&jobs))
-            .map_err(|source| StoreOpenError::Dir { dir: shared.options.dir.clone(), source })?;
+            .map_err(no_thread)?;
         Ok(Self { shared, queue: Mutex::new(Some(queue)), writer: Mutex::new(Some(writer)) })
     }
 
@@ -229,9 +232,13 @@ impl ObjectStore for FjallStore {
 
     fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let now = self.shared.latest_ms(now);
-        let StoreShared { corruption, cache, .. } = &*self.shared;
-        let object =
-            self.shared.with_engine(|engine| corruption.object(&cache.table(engine), tier, id))?;
+        let object = self.shared.with_engine(|engine| {
+            match (tier == Tier::Group).then(|| self.shared.intact_register(engine, id)).flatten() {
+                Some(Some(Register { value: Value::Live(object), .. })) => Ok(Some(object)),
+                Some(_) => Ok(None),
+                None => self.shared.corruption.object(&RecordSnapshot::of(engine), tier, id),
+            }
+        })?;
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
@@ -242,22 +249,18 @@ impl ObjectStore for FjallStore {
         now: UnixMs,
     ) -> Result<ListingPage, StoreError> {
         let now = self.shared.latest_ms(now);
-        self.shared.with_engine(|engine| reader::list(engine, tier, query, now))
+        self.shared
+            .with_engine(|engine| listing::list(&RecordSnapshot::of(engine), tier, query, now))
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
-        let is_loose = self.shared.metadata.lock().is_loose;
-        let StoreShared { corruption, cache, .. } = &*self.shared;
-        self.shared.with_engine(|engine| {
-            // A batch between reading the register and its object makes them mismatch like
-            // corruption, so retry on a snapshot.
-            if !is_loose
-                && let Ok(register) = reader::register(&cache.table(engine), id, false)
-                && register.as_ref().is_none_or(|register| !register.value.is_damaged())
-            {
-                return Ok(register);
+        self.shared.with_engine(|engine| match self.shared.intact_register(engine, id) {
+            Some(register) => Ok(register),
+            None => {
+                let snapshot = RecordSnapshot::of(engine);
+                let is_loose = self.shared.metadata.lock().is_loose;
+                self.shared.corruption.register(&snapshot, id, is_loose)
             }
-            corruption.register(&RecordSnapshot::of(engine), id, is_loose)
         })
     }
 
@@ -425,6 +428,20 @@ impl StoreShared {
     ) -> Result<T, StoreError> {
         let slot = self.engine.try_read().ok_or(StoreError::Reopening)?;
         slot.as_ref().map_or(Err(StoreError::Reopening), read)
+    }
+
+    /// Reads a register through the cache. `None` if it appears corrupt: a batch between the reads of a register and its object
+    /// has that effect too, so the caller must retry on a snapshot.
+    fn intact_register(&self, engine: &Engine, id: &ObjectId) -> Option<Option<Register>> {
+        let read = || {
+            let is_loose = self.metadata.lock().is_loose;
+            match is_loose {
+                true => reader::stored_register(&RecordSnapshot::of(engine), id, true),
+                false => reader::stored_register(engine, id, false),
+            }
+        };
+        let register = self.cache.get(id, read).ok()?.map(|stored| stored.register);
+        register.as_ref().is_none_or(|it| !it.value.is_damaged()).then_some(register)
     }
 
     /// Returns the health, regardless of the free space.

@@ -5,7 +5,7 @@
 //!                               (see `commit_record`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
-//! 05 shard id                -> a register, without its object   } see `records`
+//! 05 shard id                -> a register, and a small object   } see `records`
 //! 06 shard                   -> a shard's state                  }
 //! 07 id                      -> an outbox entry                  }
 //! 08 expires_at(be) id       -> a version: expiry index of objects with a register
@@ -24,12 +24,14 @@
 //! - Up to format 5 there is no network table, so shard states have no table floor and no register
 //!   is a directory entry. Published copies are signed one by one, and there are no intents.
 //!   "batch", "clock" and "live" stand for "commit".
+//! - Up to format 6 every object has a record of its own. A directory gets format 7 with its first inline object.
 //!
 //! Indexes and registers store the expiry rounded up to a whole second.
 
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use nomad_core::model::{
     checksum::Checksum,
@@ -39,8 +41,9 @@ use nomad_core::model::{
 };
 use nomad_ports::object_store::StoreError;
 
-/// The directory format that is written, and the oldest that is read.
+/// The format of a directory without inline objects, of one with them, and the oldest that is read.
 pub const FORMAT: u8 = 6;
+pub const FORMAT_INLINE: u8 = 7;
 pub const FORMAT_MIN: u8 = 1;
 /// Object record formats: with a checksum, and without (directory format 2 and older).
 const OBJECT_FORMAT: u8 = 2;
@@ -57,6 +60,8 @@ pub const KEY_CLOCK: &[u8] = b"\x01clock";
 pub const KEY_LOOSE: &[u8] = b"\x01loose";
 /// Total bytes of all records except store metadata.
 pub const KEY_LIVE: &[u8] = b"\x01live";
+/// Has no record. Removing it is a write that changes nothing.
+pub const KEY_NOTHING: &[u8] = b"\x01nothing";
 pub const TAG_METADATA: u8 = 1;
 pub const TAG_EXPIRY: u8 = 4;
 
@@ -105,8 +110,8 @@ pub fn decode_version(bytes: &[u8]) -> Option<Version> {
 }
 
 /// Encodes the greatest version known and the latest time seen.
-pub fn encode_clock(version: Version, latest: UnixMs) -> Vec<u8> {
-    [&encode_version(version)[..], &latest.0.to_be_bytes()[..]].concat()
+pub fn encode_clock(version: Version, latest: UnixMs) -> SmallVec<[u8; 24]> {
+    encode_version(version).into_iter().chain(latest.0.to_be_bytes()).collect()
 }
 
 /// Decodes the clock. Format 1 has only the version, which is always this node's own there.
@@ -121,15 +126,22 @@ pub fn decode_clock(bytes: &[u8]) -> Option<(Version, UnixMs)> {
 }
 
 pub fn encode_object(object: &Object) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_object(&mut out, object, object.position.as_deref());
+    out
+}
+
+/// Appends an object's record, with `position` in place of its own.
+pub fn put_object(out: &mut Vec<u8>, object: &Object, position: Option<&ObjectPosition>) {
     let content_type = object.content_type.as_deref().unwrap_or_default().as_bytes();
     // invariant: the APIs reject content types over 255 bytes; a longer one would be truncated, not
     // misread.
     let content_type = content_type.get(..usize::from(u16::MAX)).unwrap_or(content_type);
     let header_bytes = HEADER_BYTES + CHECKSUM_BYTES + MS_BYTES;
-    let mut out = Vec::with_capacity(header_bytes + content_type.len() + object.value.len());
+    out.reserve(header_bytes + content_type.len() + object.value.len());
     let expiry = object.expires_at.unwrap_or_default();
     let format = match object.checksum {
-        _ if object.position.is_some() => OBJECT_FORMAT_POSITIONED,
+        _ if position.is_some() => OBJECT_FORMAT_POSITIONED,
         _ if expiry.ms > 0 => OBJECT_FORMAT_MS,
         Some(_) => OBJECT_FORMAT,
         None => OBJECT_FORMAT_BARE,
@@ -148,19 +160,16 @@ pub fn encode_object(object: &Object) -> Vec<u8> {
         out.extend_from_slice(&expiry.ms.to_be_bytes());
     }
     out.extend_from_slice(content_type);
-    if let Some(position) = &object.position {
-        put_position(&mut out, position);
+    if let Some(position) = position {
+        put_position(out, position);
     }
     out.extend_from_slice(&object.value);
-    out
 }
 
 /// Appends an encoded position.
 pub fn put_position(out: &mut Vec<u8>, position: &ObjectPosition) {
     // invariant: postcard can encode every position. A missing one would fail to decode.
-    if let Ok(bytes) = postcard::to_allocvec(position) {
-        out.extend_from_slice(&bytes);
-    }
+    let _ = postcard::to_io(position, out);
 }
 
 /// Decodes a position and returns the remaining bytes.

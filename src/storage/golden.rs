@@ -46,7 +46,7 @@ fn keys_match() {
         format::object_key(Tier::Overlay, id.as_str()),
         format::expiry_key(at, Tier::Group, id.as_str()),
         format::expiry_key(at, Tier::Overlay, id.as_str()),
-        records::register_key(&id),
+        records::register_key(&id).to_vec(),
         records::shard_key(3),
         records::outbox_key(&id),
         records::outbox_key(&id.of_move()),
@@ -74,7 +74,7 @@ fn objects_match_and_decode() {
 
 #[test]
 fn registers_match_and_decode() {
-    let encode = |register: Register| RegisterRecord::of(&register).encode().unwrap();
+    let encode = |register: Register| RegisterRecord::of(&register).encoded();
     check_type("store-register", FORMAT, encode);
     let without_history = samples::<Value>().into_iter().map(|value| {
         let promised = Ballot { epoch: 1, counter: 2, node: 3 };
@@ -85,6 +85,21 @@ fn registers_match_and_decode() {
     for record in ["store-register", "store-register-no-history"].into_iter().flat_map(all_versions)
     {
         RegisterRecord::decode(&id(), &record).unwrap();
+    }
+}
+
+#[test]
+fn inline_objects_match_and_decode() {
+    check_type("store-register-inline", format::FORMAT_INLINE, |object: Object| {
+        let (object, mut out) = (intact(object), Vec::new());
+        let record = RegisterRecord::loose(&object);
+        record.encode_inline(&mut out, |out| format::put_object(out, &object, None)).unwrap();
+        out
+    });
+    for record in all_versions("store-register-inline") {
+        let table = Map::from([(records::register_key(&id()).to_vec(), record.into())]);
+        let register = crate::reader::register(&table, &id(), false).unwrap().unwrap();
+        assert!(register.value.object().is_some_and(Object::is_intact));
     }
 }
 
@@ -201,7 +216,7 @@ fn peer_boots_match_and_decode() {
         let changes = BootChanges { known: vec![boot], ..BootChanges::default() };
         let mut batch = BTreeMap::new();
         boots::add(&mut batch, &Fixed(changes));
-        batch.into_values().flatten().next().unwrap()
+        batch.into_values().flatten().next().unwrap().to_vec()
     };
     check_type("store-peer-boot", FORMAT, encode);
     // Set by name, so that a swap of these fields fails even together with a rename.

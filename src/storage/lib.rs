@@ -26,7 +26,9 @@ mod embedded;
 mod engine;
 mod fjall_store;
 mod format;
+mod indexer;
 mod journal_check;
+mod listing;
 mod location_records;
 mod locks;
 mod memory;
@@ -84,7 +86,7 @@ pub struct StoreOptions {
     pub dir: PathBuf,
     /// The fsync policy.
     pub durability: Durability,
-    /// Size of the record and block caches together, in bytes.
+    /// Size of the register and block caches together, in bytes.
     pub cache_bytes: u64,
     /// Writes are refused while the disk has less free space than this. Deletes are allowed down to
     /// the space that the store itself needs.
@@ -106,8 +108,8 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// The record cache's share of `cache_bytes`. The rest is the engine's block cache.
-    fn record_cache_bytes(&self) -> u64 {
+    /// The register cache's share of `cache_bytes`. The rest is the engine's block cache.
+    fn register_cache_bytes(&self) -> u64 {
         self.cache_bytes / 2
     }
 

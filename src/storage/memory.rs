@@ -13,10 +13,11 @@ use super::{
     boots,
     corruption::CorruptionTracker,
     format::{KEY_CLOCK, encode_clock, object_key},
-    location_records,
+    listing, location_records,
     locks::{LockIndex, LockKind},
     memory_disk,
     reader::{self, StoreMetadata},
+    records::{inline_object, register_key},
     recovery,
     spatial_index::SpatialIndex,
     table::Map,
@@ -132,10 +133,7 @@ impl MemoryStore {
         if let Some((revision, source)) = piggybacked {
             source.on_written(revision);
         }
-        let batch_len = staged.responses.len();
-        for response in staged.responses {
-            response.send(None, 0, batch_len);
-        }
+        staged.respond(None, 0);
     }
 
     /// Makes the store refuse writes, or accept them again.
@@ -146,7 +144,10 @@ impl MemoryStore {
     /// Flips a bit in the last byte of a group-tier object, to simulate disk corruption.
     pub fn corrupt(&self, id: &ObjectId) {
         let mut state = self.state();
-        if let Some(record) = state.records.get_mut(&object_key(Tier::Group, id.as_str())) {
+        let key = register_key(id).to_vec();
+        let is_inline = state.records.get(&key).and_then(inline_object).is_some();
+        let key = if is_inline { key } else { object_key(Tier::Group, id.as_str()) };
+        if let Some(record) = state.records.get_mut(&key) {
             let mut bytes = record.to_vec();
             if let Some(last) = bytes.last_mut() {
                 *last ^= 1;
@@ -183,6 +184,8 @@ impl State {
         }
         let stage = BatchBuilder {
             table: &self.records,
+            cache: None,
+            buffer: &mut Vec::new(),
             clock: &mut self.versions,
             now,
             sweep_from: &mut self.sweep_from,
@@ -197,12 +200,9 @@ impl State {
         if !staged.is_empty() {
             self.counts.batches += 1;
             let clock = encode_clock(self.versions.last(), self.latest).to_vec();
-            staged.ops.insert(KEY_CLOCK.to_vec(), Some(clock.into()));
-            memory_disk::commit(
-                &mut self.records,
-                mem::take(&mut staged.ops),
-                Some(&self.sequence),
-            );
+            staged.ops.insert(KEY_CLOCK.into(), Some(clock.into()));
+            let changes = memory_disk::copied(mem::take(&mut staged.ops));
+            memory_disk::commit(&mut self.records, changes, Some(&self.sequence));
         }
         self.metadata = staged.metadata;
         self.departed_at = self.departed_at.max(staged.departed_at);
@@ -222,7 +222,7 @@ impl NodeStore for MemoryStore {
     fn clear_boot_records(&self) -> Result<(), StoreError> {
         let records = &mut self.state().records;
         let removals = boots::removals(records)?;
-        memory_disk::commit(records, removals, None);
+        memory_disk::commit(records, memory_disk::copied(removals), None);
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl ObjectStore for MemoryStore {
     ) -> Result<ListingPage, StoreError> {
         let mut state = self.state();
         let now = state.latest(now);
-        reader::list(&state.records, tier, query, now)
+        listing::list(&state.records, tier, query, now)
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {

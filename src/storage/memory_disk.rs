@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fmt, io, path::Path, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Sequence, table::Map};
+use super::{
+    Sequence,
+    table::{Map, RecordChanges},
+};
 use nomad_ports::{Files, object_store::StoreError};
 
 /// The records of one database, or the files of a directory. Clones share them.
@@ -38,6 +41,10 @@ impl MemoryDisk {
     ) {
         commit(&mut self.0.lock(), changes, sequence);
     }
+}
+
+pub(super) fn copied(changes: RecordChanges) -> impl Iterator<Item = (Vec<u8>, Option<Bytes>)> {
+    changes.into_iter().map(|(key, record)| (key.to_vec(), record.map(Bytes::from_owner)))
 }
 
 pub(super) fn commit(

@@ -7,9 +7,7 @@ use tracing::error;
 
 use super::{
     commit_record,
-    format::{
-        self, KEY_LOOSE, TAG_METADATA, decode_object, decode_unchecked, object_key, tier_tag,
-    },
+    format::{self, KEY_LOOSE, TAG_METADATA, decode_object, object_key, tier_tag},
     location_records::{self, TAG_HOLDER},
     records::{
         self, RegisterRecord, TAG_EXPIRING, TAG_OUTBOX, TAG_REGISTER, damaged_head, register_key,
@@ -20,17 +18,15 @@ use nomad_core::{
     model::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
-        time::{UnixMs, UnixSecs},
+        time::UnixSecs,
     },
     register::{GroupVersionVector, Register, ShardState, Value, shard_of},
 };
 use nomad_ports::{
     holders::LocationUsage,
-    object_store::{Expired, ListingPage, ListingQuery, RegisterHead, StoreError},
+    object_store::{Expired, RegisterHead, StoreError},
 };
 
-/// Maximum number of records scanned per listing page, including expired ones.
-const SCAN_MAX: usize = 100_000;
 /// A page of the outbox ends once it has this many bytes.
 const OUTBOX_PAGE_BYTES: usize = 4 << 20;
 
@@ -41,6 +37,8 @@ pub struct StoreMetadata {
     pub has_registers: bool,
     /// Whether there may be objects of the group tier without a register.
     pub is_loose: bool,
+    /// Whether a register has ever had an inline object.
+    pub has_inline: bool,
     /// Number and bytes of outbox entries.
     pub outbox_entries: u64,
     pub outbox_bytes: u64,
@@ -61,6 +59,7 @@ impl StoreMetadata {
         let mut metadata = Self {
             has_registers: first.is_some(),
             is_loose: table.get(KEY_LOOSE)?.is_some(),
+            has_inline: has_inline(table)?,
             live_bytes: counted
                 .map_or_else(|| live_bytes(table), |live| Ok(u64::from_be_bytes(live)))?,
             held: location_records::sum(table)?,
@@ -86,84 +85,66 @@ fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
         .sum()
 }
 
-/// Reads an object, expired or not. If it has ever had a position, the newest one may be only in
-/// its register.
+/// Returns whether the directory's format allows inline objects.
+pub fn has_inline(table: &impl RecordTable) -> Result<bool, StoreError> {
+    Ok(table.get(format::KEY_FORMAT)?.is_some_and(|found| found[..] == [format::FORMAT_INLINE]))
+}
+
+/// A register, and the lengths of its records.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoredRegister {
+    pub register: Register,
+    /// `None` for an object without a register.
+    pub record_len: Option<u32>,
+    /// `None` unless the object has a record of its own.
+    pub object_len: Option<u32>,
+}
+
+/// Reads an object, expired or not. No batch may commit meanwhile.
 pub fn object(
     table: &impl RecordTable,
     tier: Tier,
     id: &ObjectId,
 ) -> Result<Option<Object>, StoreError> {
-    let Some(mut object) = written_object(table, tier, id)? else { return Ok(None) };
-    if tier == Tier::Group
-        && object.position.is_some()
-        && let Some(record) = table.get(&register_key(id))?
-    {
-        let register = RegisterRecord::decode(id, &record)?;
-        let moved = register.position().map(|position| Box::new(position.clone()));
-        object.position = ObjectPosition::newer(object.position, moved);
-    }
-    Ok(Some(object))
-}
-
-/// Reads an object's own record, without position updates from its register.
-fn written_object(
-    table: &impl RecordTable,
-    tier: Tier,
-    id: &ObjectId,
-) -> Result<Option<Object>, StoreError> {
     let record = table.get(&object_key(tier, id.as_str()))?;
-    record.map(|record| decode_object(id, record)).transpose()
+    let object = record.map(|record| decode_object(id, record)).transpose()?;
+    // If it has ever had a position, the newest one may be only in its register.
+    if tier == Tier::Overlay || object.as_ref().is_some_and(|object| object.position.is_none()) {
+        return Ok(object);
+    }
+    Ok(match register(table, id, false)?.map(|register| register.value) {
+        Some(Value::Live(object)) => Some(object),
+        _ => object,
+    })
 }
 
-pub fn list(
-    table: &impl RecordTable,
-    tier: Tier,
-    ListingQuery { prefix, after, limit }: &ListingQuery,
-    now: UnixMs,
-) -> Result<ListingPage, StoreError> {
-    let mut start = object_key(tier, prefix);
-    if let Some(after) = after {
-        start = start.max(key_after(object_key(tier, after)));
-    }
-    let mut page = ListingPage::default();
-    let mut last = None;
-    for (scanned, entry) in table.range(start, vec![tier_tag(tier) + 1]).enumerate() {
-        let (key, record) = entry?;
-        let id = parse_id(&key, 1)?;
-        if !id.as_str().starts_with(prefix) {
-            break;
-        }
-        if page.items.len() == *limit || scanned == SCAN_MAX {
-            page.next = last;
-            break;
-        }
-        // A corrupt object is still listed; reading it reports the corruption.
-        let object = decode_unchecked(&id, record)?;
-        if !object.is_expired(now) {
-            page.items.push(object.meta());
-        }
-        last = Some(id);
-    }
-    Ok(page)
-}
-
-/// Reads a register and its object. The caller must ensure that no batch commits between the two
-/// reads.
+/// Reads a register and its object. If a batch commits meanwhile, they may appear corrupt.
 pub fn register(
     table: &impl RecordTable,
     id: &ObjectId,
     is_loose: bool,
 ) -> Result<Option<Register>, StoreError> {
-    let record = match table.get(&register_key(id))? {
-        Some(record) => RegisterRecord::decode(id, &record)?,
-        None if is_loose => {
-            let Some(object) = written_object(table, Tier::Group, id)? else { return Ok(None) };
-            return RegisterRecord::loose(&object).into_register(id, Some(object)).map(Some);
-        }
-        None => return Ok(None),
+    Ok(stored_register(table, id, is_loose)?.map(|stored| stored.register))
+}
+
+/// Like [`register`], with the lengths of the records.
+pub fn stored_register(
+    table: &impl RecordTable,
+    id: &ObjectId,
+    is_loose: bool,
+) -> Result<Option<StoredRegister>, StoreError> {
+    let bytes = table.get(&register_key(id))?;
+    let record = bytes.as_ref().map(|bytes| RegisterRecord::decode(id, bytes)).transpose()?;
+    let inline = bytes.as_ref().and_then(records::inline_object);
+    let is_separate = inline.is_none() && record.as_ref().map_or(is_loose, RegisterRecord::is_live);
+    let separate =
+        if is_separate { table.get(&object_key(Tier::Group, id.as_str()))? } else { None };
+    let [record_len, object_len] = [&bytes, &separate].map(|it| Some(it.as_ref()?.len() as u32));
+    let object = inline.or(separate).map(|bytes| decode_object(id, bytes)).transpose()?;
+    let Some(record) = record.or_else(|| object.as_ref().map(RegisterRecord::loose)) else {
+        return Ok(None);
     };
-    let object = if record.is_live() { written_object(table, Tier::Group, id)? } else { None };
-    record.into_register(id, object).map(Some)
+    Ok(Some(StoredRegister { register: record.into_register(id, object)?, record_len, object_len }))
 }
 
 /// Returns the readable part of a corrupt register. Its ballots count only if it has accepted a
@@ -345,12 +326,12 @@ pub fn outbox(
 }
 
 /// The smallest key after `key`.
-fn key_after(mut key: Vec<u8>) -> Vec<u8> {
+pub fn key_after(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
 
-fn parse_id(key: &[u8], skip: usize) -> Result<ObjectId, StoreError> {
+pub fn parse_id(key: &[u8], skip: usize) -> Result<ObjectId, StoreError> {
     ObjectId::read(key.get(skip..).unwrap_or_default())
         .map_err(|error| StoreError::Engine(error.to_string()))
 }

@@ -5,14 +5,16 @@
 //!                  kind: 0 absent, 1 object, 2 tombstone, 3 unrecoverable, 4 damaged
 //!               03 the same, with the object's position after the checksum
 //!               01 the same, without checksum and check (older directories)
+//!               04 object_length(2 bytes) register(02 or 03) object
 //! shard state   01 postcard
 //! outbox entry  01 kind [vector] (the object's record | version)
 //! ```
 //!
 //! A ballot is epoch, counter, node; all numbers are big-endian. The history and the version vector
 //! are postcard. 128 is added to the kind if there is a history, and 64 if it has a version vector,
-//! an ownership or an intent (see [`History`]). A register's object is a separate record, so
-//! that a promise does not rewrite it. The register stores the object's version and checksum (0 if
+//! an ownership or an intent (see [`History`]). A small object is inline, without its position, so that
+//! a write is one record. A larger one is a separate record, so that a promise or a move does not rewrite it.
+//! The register stores the object's version and checksum (0 if
 //! none), which reveals a mismatch when one of the two is corrupt. The check is the XXH3 of all
 //! preceding bytes.
 //!
@@ -21,6 +23,8 @@
 //! while the directory of a standalone group works with both.
 
 use bytes::Bytes;
+use fjall::Slice;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
@@ -51,7 +55,11 @@ pub const TAG_EXPIRING: u8 = 8;
 const RECORD_FORMAT: u8 = 1;
 const REGISTER_FORMAT: u8 = 2;
 /// Register of an object with a position.
-pub const REGISTER_FORMAT_POSITIONED: u8 = 3;
+const REGISTER_FORMAT_POSITIONED: u8 = 3;
+/// Register that is followed by its object.
+const REGISTER_FORMAT_INLINE: u8 = 4;
+/// Maximum size of the value of an inline object.
+pub const INLINE_BYTES_MAX: usize = 256;
 const CHECK_BYTES: usize = 8;
 const KIND_ABSENT: u8 = 0;
 const KIND_LIVE: u8 = 1;
@@ -213,9 +221,26 @@ impl RegisterRecord {
         }
     }
 
-    /// Encodes the register. An error indicates a bug in its types.
-    pub fn encode(&self) -> Result<Vec<u8>, StoreError> {
-        let mut out = Vec::with_capacity(2 + 6 * 8 + VERSION_BYTES + 2 * 8 + 32 + CHECK_BYTES);
+    /// Appends the register with the object that `put_object` appends. An error indicates a bug in its types.
+    pub fn encode_inline(
+        &self,
+        out: &mut Vec<u8>,
+        put_object: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), StoreError> {
+        out.extend_from_slice(&[REGISTER_FORMAT_INLINE, 0, 0]);
+        let register_at = out.len();
+        self.encode(out)?;
+        let object_at = out.len();
+        put_object(out);
+        let object_len = u16::try_from(out.len() - object_at)
+            .map_err(|_| StoreError::Engine("an inline object is too large".into()))?;
+        out.splice(register_at - 2..register_at, object_len.to_be_bytes());
+        Ok(())
+    }
+
+    /// Appends the register without its object. An error indicates a bug in its types.
+    pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let start = out.len();
         let kind = match self.value {
             RecordedValue::Absent => KIND_ABSENT,
             RecordedValue::Live { .. } => KIND_LIVE,
@@ -244,7 +269,7 @@ impl RegisterRecord {
                 out.extend_from_slice(&expires_at.unwrap_or_default().0.to_be_bytes());
                 out.extend_from_slice(&checksum.map_or(0, Checksum::number).to_be_bytes());
                 if let Some(position) = position {
-                    put_position(&mut out, position);
+                    put_position(out, position);
                 }
             }
             RecordedValue::Tombstone { version }
@@ -254,7 +279,7 @@ impl RegisterRecord {
             }
         }
         if !self.history.is_empty() {
-            out = postcard::to_extend(&self.history, out).map_err(|error| {
+            postcard::to_io(&self.history, &mut *out).map_err(|error| {
                 StoreError::Engine(format!("cannot encode a register's history: {error}"))
             })?;
         }
@@ -263,9 +288,16 @@ impl RegisterRecord {
             // single-group registers keep the older layout.
             out.pop();
         }
-        let check = xxh3_64(&out);
+        let check = xxh3_64(out.get(start..).unwrap_or_default());
         out.extend_from_slice(&check.to_be_bytes());
-        Ok(out)
+        Ok(())
+    }
+
+    #[cfg(test)]
+    pub fn encoded(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode(&mut out).unwrap();
+        out
     }
 
     /// Decodes a register and verifies its check.
@@ -339,6 +371,23 @@ impl RegisterRecord {
     }
 }
 
+/// Splits a record into its register and its inline object; `None` if it has none.
+fn split_inline(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let [REGISTER_FORMAT_INLINE, high, low, rest @ ..] = record else { return None };
+    Some(rest.split_at(rest.len().checked_sub(u16::from_be_bytes([*high, *low]).into())?))
+}
+
+/// Returns the object's record within a register's, if it is inline.
+pub fn inline_object(record: &Bytes) -> Option<Bytes> {
+    split_inline(record).map(|(_, object)| record.slice(record.len() - object.len()..))
+}
+
+/// Returns whether a register's record has a position, without verifying it.
+pub fn has_position(record: &[u8]) -> bool {
+    let register = split_inline(record).map_or(record, |(register, _)| register);
+    register.first() == Some(&REGISTER_FORMAT_POSITIONED)
+}
+
 /// The optional fields that a record's format has.
 #[derive(Debug, Clone, Copy)]
 struct RecordParts {
@@ -352,7 +401,8 @@ fn open_register<'a>(
     id: &ObjectId,
     record: &'a [u8],
 ) -> Result<(u8, &'a [u8], RecordParts), StoreError> {
-    let Some((body, check)) = record.split_last_chunk::<CHECK_BYTES>() else {
+    let register = split_inline(record).map_or(record, |(register, _)| register);
+    let Some((body, check)) = register.split_last_chunk::<CHECK_BYTES>() else {
         return open_unchecked(id, record);
     };
     let &[format @ (REGISTER_FORMAT | REGISTER_FORMAT_POSITIONED), kind, ref rest @ ..] = body
@@ -415,8 +465,10 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
     }
 }
 
-pub fn register_key(id: &ObjectId) -> Vec<u8> {
-    [&[TAG_REGISTER, shard_of(id)][..], id.as_str().as_bytes()].concat()
+pub fn register_key(id: &ObjectId) -> Slice {
+    let mut key = SmallVec::<[u8; 128]>::from_slice(&[TAG_REGISTER, shard_of(id)]);
+    key.extend_from_slice(id.as_str().as_bytes());
+    Slice::new(&key)
 }
 
 /// The half-open key range of a shard's registers.
@@ -632,7 +684,7 @@ mod tests {
             history.record_change(&Value::Absent, top.map(|top| Ownership { top, ..Ownership::default() }));
             let (promised, accepted) = (ballot(promised), ballot(accepted));
             let record = RegisterRecord { promised, accepted, value, history };
-            let bytes = record.encode().unwrap();
+            let bytes = record.encoded();
             prop_assert_eq!(RegisterRecord::decode(&id, &bytes), Ok(record));
             for at in 0..bytes.len() {
                 prop_assert!(RegisterRecord::decode(&id, &bytes[..at]).is_err());
@@ -693,7 +745,7 @@ mod tests {
             let mut record = RegisterRecord { promised, accepted, value, history };
             let start = [&[2, kind][..], &numbers(&[1, 2, 3, 4, 5, 6]), &rest].concat();
             let expected = [&start[..], &u64::to_be_bytes(check)].concat();
-            assert_eq!(record.encode().unwrap(), expected);
+            assert_eq!(record.encoded(), expected);
             // Format 01, without checksums.
             let mut old = start;
             old[0] = 1;
@@ -723,7 +775,7 @@ mod tests {
         let (value, mut history) = (RecordedValue::Absent, History::default());
         history.merge_version_vector(&version_vector);
         let record = RegisterRecord { promised, accepted, value, history };
-        let bytes = record.encode().unwrap();
+        let bytes = record.encoded();
         assert_eq!((bytes[1], RegisterRecord::decode(&id, &bytes)), (0xc0, Ok(record)));
     }
 }

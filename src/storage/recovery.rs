@@ -23,7 +23,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{
     FaultPoint, Sequence, StoreOpenError, StoreOptions, commit_record,
     engine::Engine,
-    format::{self, FORMAT, FORMAT_MIN, KEY_FORMAT, KEY_LOOSE, tier_tag},
+    format::{self, FORMAT, FORMAT_INLINE, FORMAT_MIN, KEY_FORMAT, KEY_LOOSE, tier_tag},
     journal_check,
     locks::LockIndex,
     reader::StoreMetadata,
@@ -80,7 +80,7 @@ fn engine_options(options: &StoreOptions) -> EngineOptions {
         dir: options.dir.clone(),
         keyspace: "nomad",
         durable: options.durability == Durability::Always,
-        cache_bytes: options.cache_bytes - options.record_cache_bytes(),
+        cache_bytes: options.cache_bytes - options.register_cache_bytes(),
         memtable_bytes: MEMTABLE_BYTES,
         // The engine's first worker never compacts, but requeues the request. With only one other,
         // it would spin for as long as that one is busy.
@@ -255,7 +255,7 @@ pub fn reopen(options: &StoreOptions) -> Result<(Engine, RecoveredState), String
     renew(&engine_options(options))?;
     let (engine, opened) = open(options).map_err(|error| error.to_string())?;
     let mut probe = engine.db.batch();
-    probe.insert(&engine.objects, KEY_FORMAT, [FORMAT]);
+    probe.remove(&engine.objects, format::KEY_NOTHING);
     let done = probe.durability(Some(PersistMode::SyncAll)).commit();
     done.map_err(|error| error.to_string())?;
     Ok((engine, opened))
@@ -307,7 +307,7 @@ fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
     let found = engine.get(KEY_FORMAT).map_err(|error| StoreOpenError::from_read(dir, &error))?;
     let mut batch = engine.db.batch();
     match found.as_deref() {
-        Some([FORMAT]) => return Ok(()),
+        Some([FORMAT | FORMAT_INLINE]) => return Ok(()),
         // Objects of format 1 have no registers.
         Some([FORMAT_MIN]) => batch.insert(&engine.objects, KEY_LOOSE, []),
         Some([FORMAT_MIN..FORMAT]) => {
@@ -318,7 +318,7 @@ fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
             return Err(StoreOpenError::Format {
                 dir: dir.to_owned(),
                 found: other.first().copied().unwrap_or_default(),
-                expected: FORMAT,
+                expected: FORMAT_INLINE,
             });
         }
         None => {}

@@ -14,7 +14,7 @@ use std::{
 use parking_lot::RwLock;
 
 use super::{
-    records::{REGISTER_FORMAT_POSITIONED, RegisterRecord, register_keys},
+    records::{RegisterRecord, has_position, register_keys},
     table::RecordTable,
 };
 use nomad_core::{
@@ -181,7 +181,7 @@ fn read_shard(
     let mut part = Vec::with_capacity(CHUNK_LEN);
     for entry in table.range(start, end) {
         let (key, record) = entry?;
-        if record.first() != Some(&REGISTER_FORMAT_POSITIONED) {
+        if !has_position(&record) {
             continue;
         }
         let id = ObjectId::read(key.get(2..).unwrap_or_default()).ok();

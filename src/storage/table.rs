@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fjall::{Readable as _, Snapshot};
+use fjall::{Readable as _, Slice, Snapshot};
 
 use super::engine::Engine;
 use nomad_ports::object_store::StoreError;
 
 /// A record's key and its bytes.
 pub type RecordResult = Result<(Bytes, Bytes), StoreError>;
+
+/// The final value of each key that a batch changes; `None` removes its record.
+pub type RecordChanges = BTreeMap<Slice, Option<Slice>>;
 
 /// Sorted records.
 pub trait RecordTable {

@@ -21,11 +21,12 @@ use tracing::{debug, error, info};
 
 use super::{
     FaultPoint,
-    batch::{BatchBuilder, PendingResponse, QueuedJob, StagedBatch},
+    batch::{BatchBuilder, QueuedJob, StagedBatch},
     boots,
     disk_space::DiskSpace,
     engine::{CommitError, Engine},
     fjall_store::{StoreShared, WRITER_FAILED},
+    indexer::Indexer,
     recovery,
     table::RecordSnapshot,
 };
@@ -38,7 +39,7 @@ use nomad_core::{
     },
     register::Register,
 };
-use nomad_ports::object_store::{OutboxChange, StoreError, StoreHealth, StoreJob};
+use nomad_ports::object_store::{OutboxChange, ShardWrites, StoreError, StoreHealth, StoreJob};
 
 /// Limits of one batch: jobs, and bytes of values.
 const BATCH_MAX: usize = 1_024;
@@ -59,6 +60,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Writer {
     shared: Arc<StoreShared>,
     clock: HybridClock,
+    indexer: Indexer,
+    /// Space for encoding a record.
+    buffer: Vec<u8>,
     /// Time of the oldest write not yet fsynced; always `None` with [`Durability::Always`].
     unsynced_since: Option<MonotonicUs>,
     /// Time of the next recovery attempt, and the number of failed ones.
@@ -77,8 +81,8 @@ pub(super) struct Writer {
     boots_persisted_at: MonotonicUs,
 }
 
-/// Marks the store as failed if the writer thread panics.
-struct PanicGuard(Arc<StoreShared>);
+/// Marks the store as failed if the writer or the indexer panics.
+pub(super) struct PanicGuard(pub Arc<StoreShared>);
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
@@ -89,10 +93,12 @@ impl Drop for PanicGuard {
 }
 
 impl Writer {
-    pub fn new(shared: Arc<StoreShared>, clock: HybridClock) -> Self {
+    pub fn new(shared: Arc<StoreShared>, clock: HybridClock, indexer: Indexer) -> Self {
         Self {
             shared,
             clock,
+            indexer,
+            buffer: Vec::new(),
             unsynced_since: None,
             attempt_at: MonotonicUs(0),
             attempts: 0,
@@ -178,7 +184,9 @@ impl Writer {
         let clock = &self.shared.options.clock;
         let until = clock.monotonic().plus_us(LINGER_US);
         let (mut bytes, mut lingers) = (value_bytes(&first.job), can_linger(&first.job));
-        let mut batch = vec![first];
+        let waiting = self.shared.queue_depth.jobs.load(Relaxed) as usize;
+        let mut batch = Vec::with_capacity(waiting.min(BATCH_MAX));
+        batch.push(first);
         while batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
             let wait_us = if lingers { until.since(clock.monotonic()) } else { 0 };
             let next = match wait_us {
@@ -199,16 +207,18 @@ impl Writer {
         shared.queue_depth.jobs.fetch_sub(batch.len() as u64, Relaxed);
         shared.queue_depth.bytes.fetch_sub(bytes, Relaxed);
         if let StoreHealth::ReadOnly { reason } = shared.failure() {
-            return refuse_all(batch, &StoreError::ReadOnly { reason });
+            return self.refuse_all(batch, &StoreError::ReadOnly { reason });
         }
         let no_space_reason = match shared.check_space(bytes) {
             DiskSpace::Enough => None,
             DiskSpace::ForDeletions(reason) => Some(reason),
-            DiskSpace::None(reason) => return refuse_all(batch, &StoreError::ReadOnly { reason }),
+            DiskSpace::None(reason) => {
+                return self.refuse_all(batch, &StoreError::ReadOnly { reason });
+            }
         };
         let slot = shared.engine.read();
         let Some(engine) = slot.as_ref() else {
-            return refuse_all(batch, &StoreError::Reopening);
+            return self.refuse_all(batch, &StoreError::Reopening);
         };
         let clock = &shared.options.clock;
         let start = clock.monotonic();
@@ -218,8 +228,10 @@ impl Writer {
         let piggybacked = boot_source.map(|boots| (boots, boots::add(&mut staged.ops, &**boots)));
         let sync = shared.options.durability == Durability::Always || staged.needs_fsync;
         let faults = shared.options.faults.as_ref();
+        // Before the commit, or a reader could cache that an object without a register is absent.
+        shared.metadata.lock().is_loose |= staged.metadata.is_loose;
         let commit = || {
-            let write = shared.cache.begin(&staged.ops);
+            let write = shared.cache.begin(staged.cache_updates.drain(..));
             engine
                 .commit(&mut staged, (&self.clock, now), sync, faults)
                 .inspect(|_| write.written())
@@ -228,7 +240,8 @@ impl Writer {
             shared.writer_failed.store(true, Relaxed);
             // The batch may be on disk, and dropping the responses would imply that it never began.
             let unknown = StoreError::OutcomeUnknown { reason: WRITER_FAILED.into() };
-            response(std::mem::take(&mut staged), Some(&unknown), clock.monotonic().since(start));
+            self.indexer.wait();
+            std::mem::take(&mut staged).respond(Some(&unknown), clock.monotonic().since(start));
             resume_unwind(panic)
         });
         let is_swept = staged.is_sweep_finished();
@@ -252,9 +265,15 @@ impl Writer {
                     CommitError::NotBegun(_) => StoreError::ReadOnly { reason },
                     CommitError::Failed(_) => StoreError::OutcomeUnknown { reason },
                 };
-                response(staged, Some(&failure), commit_us);
+                self.indexer.wait();
+                staged.respond(Some(&failure), commit_us);
             }
         }
+    }
+
+    fn refuse_all(&self, batch: Vec<QueuedJob>, error: &StoreError) {
+        self.indexer.wait();
+        batch.into_iter().for_each(|queued| queued.job.refuse(error.clone()));
     }
 
     fn stage(
@@ -270,7 +289,9 @@ impl Writer {
             self.clock.correct_drift(clock.wall(), clock.skew());
         }
         let stage = BatchBuilder {
-            table: &self.shared.cache.table(engine),
+            table: engine,
+            cache: Some(&self.shared.cache),
+            buffer: &mut self.buffer,
             clock: &mut self.clock,
             now,
             sweep_from: &mut self.sweep_from,
@@ -292,18 +313,11 @@ impl Writer {
         counts.batches += u64::from(wrote);
         counts.fsyncs += u64::from(wrote && sync);
         drop(counts);
-        let mut staged = staged;
-        // Before the spatial index, so that a query finds the object or learns of its departure.
-        self.shared.departed_at_ms.fetch_max(staged.departed_at.0, Relaxed);
-        // Before responding, so that a client's next query sees its move.
-        self.shared.spatial_index.apply(std::mem::take(&mut staged.position_changes));
-        // After the spatial index, so that a query finds an object's lock or its new position.
-        self.shared.locks.apply(std::mem::take(&mut staged.lock_changes));
         let now = self.shared.options.clock.monotonic();
         if wrote && !sync {
             self.unsynced_since.get_or_insert(now);
         }
-        response(staged, None, now.since(start));
+        self.indexer.finish(staged, now.since(start));
         if Duration::from_micros(now.since(self.measured_at)) >= MEASURE_INTERVAL {
             self.measure();
         }
@@ -439,6 +453,7 @@ impl Writer {
         if shared.damage.reason().is_some() {
             return;
         }
+        self.indexer.wait();
         let mut slot = shared.engine.write();
         // The directory stays locked until the last handle is gone.
         *slot = None;
@@ -496,7 +511,9 @@ fn can_linger(job: &StoreJob) -> bool {
                 let unlocked = register.as_ref().filter(|it| it.history.intent().is_none());
                 unlocked.and_then(|it| it.value.latest_version()).is_some_and(HybridClock::is_fast)
             };
-            !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))
+            job.commits.iter().all(|ShardWrites { state, writes, .. }| {
+                state.is_none() && !writes.is_empty() && writes.iter().all(|(_, it)| is_fast(it))
+            })
         }
         StoreJob::Holder(_) | StoreJob::Checkpoint(_) => true,
         _ => false,
@@ -513,27 +530,14 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
         | StoreJob::Checkpoint(_) => 0,
         StoreJob::Holder(job) => job.size_bytes(),
         StoreJob::Registers(job) => {
-            let values = job.writes.iter().filter_map(|(_, register)| register.as_ref());
-            values.map(|register| register.value.len_bytes()).sum::<usize>()
-                + job.writes.len() * RECORD_BYTES
+            let registers = job.commits.iter().flat_map(|commit| &commit.writes);
+            let values = registers.map(|(_, it)| it.as_ref().map_or(0, |it| it.value.len_bytes()));
+            values.map(|len| len + RECORD_BYTES).sum()
         }
         StoreJob::Outbox(job) => {
             let change = &job.change;
             change.put.iter().map(|(_, value)| value.len_bytes()).sum::<usize>()
                 + (change.put.len() + change.remove.len()) * RECORD_BYTES
         }
-    }
-}
-
-fn refuse_all(batch: Vec<QueuedJob>, error: &StoreError) {
-    for queued in batch {
-        queued.job.refuse(error.clone());
-    }
-}
-
-fn response(staged: StagedBatch, failure: Option<&StoreError>, commit_us: u64) {
-    let batch_len = staged.responses.len();
-    for response in staged.responses {
-        PendingResponse::send(response, failure, commit_us, batch_len);
     }
 }

@@ -299,7 +299,7 @@ impl Connection {
             postcard::from_bytes(frame).map_err(|error| refused(&error.to_string()))?;
         let net = self.network.lock();
         let handlers = net.endpoints.get(&self.to).map(|endpoint| &endpoint.handlers);
-        let service = Service::from_number(frame.service);
+        let service = Service::from_repr(frame.service);
         let handler = service.and_then(|service| handlers?.get(&service).cloned());
         handler.map(|handler| (handler, frame)).ok_or_else(|| refused("it does not serve that"))
     }

@@ -83,7 +83,7 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     let (id, value, history) =
         (id.clone(), Value::Live(object.with_checksum()), History::default());
     let body = PaxosMessage::Accept { id, ballot, value, history };
-    let message = RegisterMessage { group: view.group.clone(), epoch: view.epoch, body };
+    let message = RegisterMessage { group: view.group.as_str().into(), epoch: view.epoch, body };
     let shard = shard_of(message.body.object());
     postcard::to_extend(&message, vec![codec::ENCODING, shard]).unwrap()
 }

@@ -271,8 +271,10 @@ fn corrupt_objects(cluster: &Cluster, number: usize) {
     let store = cluster.dir().join(format!("node-{number}/store"));
     let db = fjall::Database::builder(store).open().unwrap();
     let records = db.keyspace("nomad", fjall::KeyspaceCreateOptions::default).unwrap();
-    for record in records.range([2]..[3]) {
-        let (key, record) = record.into_inner().unwrap();
+    // A small object is at the end of its register's record.
+    let inline =
+        records.range([5]..[6]).map(|it| it.into_inner().unwrap()).filter(|it| it.1[0] == 4);
+    for (key, record) in records.range([2]..[3]).map(|it| it.into_inner().unwrap()).chain(inline) {
         let mut record = record.to_vec();
         *record.last_mut().unwrap() ^= 1;
         records.insert(key, record).unwrap();

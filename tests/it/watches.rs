@@ -18,9 +18,12 @@ use crate::{
     network_fixture::item_ids,
     support::{
         assert_mentions,
+        cli::nomad,
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         eventually,
         http::Http,
+        json::objects_named,
+        node::Node,
         shared::SharedCluster,
         watch::{Mirror, Mover, Point, Watcher, around, on_area, on_prefix, rectangle},
     },
@@ -363,4 +366,23 @@ fn mirror_rejects_falling_versions_and_unpaired_events() {
     assert!(!is_accepted(&[&old_move]));
     assert!(!is_accepted(&[&enter, &old_move]));
     assert!(!is_accepted(&[&enter, &exit, &old_enter]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn several_watch_actors_serve_their_streams_within_one_limit() {
+    let node = Node::builder().env("SPATIAL_WATCHACTORS", 3).env("LIMITS_WATCHES", 4).start();
+    let (http, mut watchers) = (node.http(), Vec::new());
+    for _ in 0..4 {
+        watchers.push(Watcher::start(&node.storage, on_prefix("p:")).await);
+    }
+    create(&http, "p:1", (1.0, 1.0)).await;
+    move_to(&http, "p:1", (2.0, 1.0), "live").await;
+    for watcher in &mut watchers {
+        watcher.until("the move", |mirror| mirror.position("p:1") == Some((2.0, 1.0))).await;
+    }
+    let actors = nomad(["actors", "--output", "json"]).on(&node).ok().await.json();
+    for name in ["watcher", "watcher-1", "watcher-2"] {
+        assert!(objects_named(&actors, name)[0]["handled"].as_u64().unwrap() > 1, "{name}");
+    }
+    http.get("/nomad/v1/watch?prefix=p:").await.expect(429);
 }

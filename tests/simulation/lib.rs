@@ -4,7 +4,7 @@
 //! Modelled are the disk, TCP and libp2p's mechanisms. `docs/internals/simulation.md` has the details.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failed unwrap is a failed run")]
 
-#[cfg(test)]
+#[cfg(all(test, tokio_unstable))]
 mod fault_sim;
 mod links;
 mod machine;
@@ -18,3 +18,13 @@ pub use machine::Machine;
 pub use random::Random;
 pub use runtime::run;
 pub use world::{World, base_config, until};
+
+/// The long set, a seed and a soak must not pass without the simulation.
+#[cfg(not(tokio_unstable))]
+#[test]
+fn guarantees_need_a_seeded_scheduler() {
+    for variable in ["NOMAD_LONG", "NOMAD_SEED", "NOMAD_SOAK"] {
+        assert!(std::env::var_os(variable).is_none(), "{}", runtime::NO_SEEDED_SCHEDULER);
+    }
+    println!("SKIPPED: {}", runtime::NO_SEEDED_SCHEDULER);
+}

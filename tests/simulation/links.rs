@@ -122,7 +122,7 @@ fn category(batch: &Frames, requests: &mut FxHashMap<u64, u32>) -> Category {
         Kind::Request | Kind::Notice => (frame.body.len(), frame.service),
         _ => (frame.body.len(), requests.remove(&frame.id).unwrap_or_default()),
     });
-    match services.max().and_then(|(_, number)| Service::from_number(number)) {
+    match services.max().and_then(|(_, number)| Service::from_repr(number)) {
         Some(service) => Category::Link(service),
         None if batch.beat.is_some() => Category::LinkHeartbeat,
         None => Category::LinkSetup,

@@ -75,9 +75,13 @@ fn configure(builder: &mut Builder, seed: u64, is_logged: bool) {
 }
 
 #[cfg(not(tokio_unstable))]
+pub(crate) const NO_SEEDED_SCHEDULER: &str =
+    "the simulation of whole nodes needs RUSTFLAGS=\"--cfg tokio_unstable\"";
+
+#[cfg(not(tokio_unstable))]
 fn configure(_: &mut Builder, _: u64, _: bool) {
     HOSTS.take();
-    panic!("RUSTFLAGS replaces the flags of .cargo/config.toml: add `--cfg tokio_unstable` to it");
+    panic!("{NO_SEEDED_SCHEDULER}");
 }
 
 /// Spawns a task whose log lines name a host.

@@ -284,7 +284,8 @@ fn wipe_clears_one_shard_then_applies_writes() {
         let before = test_store.heads(4, 100);
         let writes =
             vec![(mine[1].clone(), Some(live(&mine[1], 40, later))), (mine[2].clone(), None)];
-        let wipe = Registers { shard: 3, wipe: true, state: Some(state(1)), writes };
+        let wipe =
+            Registers { shard: 3, wipe: true, state: Some(state(1)), writes, is_separate: false };
         test_store.persist(wipe).unwrap();
         test_store.restart();
         let left = test_store.heads(3, 100);
@@ -584,7 +585,8 @@ fn random_job(
         };
         writes.push((id, register));
     }
-    Registers { shard, wipe, state, writes }
+    // Both forms of an object, and every change between them.
+    Registers { shard, wipe, is_separate: writes.len() % 3 == 0, state, writes }
 }
 
 /// Writes an object as the embedded store does.

@@ -47,7 +47,8 @@ fn written_len(path: &Path) -> usize {
 fn multi_register_job(ids: &[ObjectId], counter: u64) -> Registers {
     let later = Some(UnixSecs(NOW.0 + 100 + counter));
     let writes = ids.iter().map(|id| (id.clone(), Some(live(id, counter, later)))).collect();
-    Registers { shard: shard_of(&ids[0]), wipe: false, state: Some(state(counter)), writes }
+    let (shard, state) = (shard_of(&ids[0]), Some(state(counter)));
+    Registers { shard, state, writes, ..Registers::default() }
 }
 
 /// Checks that one job is present in full, and returns its counter.
@@ -186,12 +187,45 @@ fn failing_disk_reports_unknown_outcome_and_recovers() {
 }
 
 #[test]
+fn flipped_bit_in_an_inline_record_is_detected_and_repaired_by_a_write() {
+    let mut test_store = TestStore::fjall(|_| {});
+    let ids = shard_ids(2, "k", 400);
+    test_store.persist_all(ids.iter().map(|id| (id.clone(), Some(live(id, 1, None)))).collect());
+    let mut flipped = Vec::new();
+    test_store.edit_while_closed(|dir| {
+        edit(dir, |records| {
+            // One byte of each record, until every position has had its turn.
+            for (at, id) in ids.iter().enumerate() {
+                let key = [&[5, 2], id.as_str().as_bytes()].concat();
+                assert!(records.get([&[2], id.as_str().as_bytes()].concat()).unwrap().is_none());
+                let mut record = records.get(&key).unwrap().unwrap().to_vec();
+                let Some(byte) = record.get_mut(at) else { continue };
+                *byte ^= 1;
+                records.insert(key, record).unwrap();
+                flipped.push(id);
+            }
+        });
+    });
+    assert!((50..ids.len()).contains(&flipped.len()), "{}", flipped.len());
+    for (at, id) in ids.iter().enumerate() {
+        let value = test_store.store.register(id).unwrap().unwrap().value;
+        assert_eq!(matches!(value, Value::Damaged(_)), flipped.contains(&id), "byte {at}");
+    }
+    test_store.persist_all(ids.iter().map(|id| (id.clone(), Some(live(id, 2, None)))).collect());
+    for id in &ids {
+        assert_eq!(test_store.store.register(id).unwrap(), Some(live(id, 2, None)));
+    }
+    assert!(test_store.store.damaged().unwrap().is_empty());
+}
+
+#[test]
 fn corrupt_register_is_reported_and_isolated() {
     let mut test_store = TestStore::fjall(|_| {});
     let ids = shard_ids(2, "k", 7);
-    for id in &ids {
-        test_store.persist_one(id, Some(live(id, 1, Some(UnixSecs(NOW.0 + 10))))).unwrap();
-    }
+    let expiring = |id: &ObjectId| (id.clone(), Some(live(id, 1, Some(UnixSecs(NOW.0 + 10)))));
+    let writes = ids.iter().map(expiring).collect();
+    let job = Registers { shard: 2, is_separate: true, writes, ..Registers::default() };
+    test_store.persist(job).unwrap();
     let key = |tag: &[u8], id: &ObjectId| [tag, id.as_str().as_bytes()].concat();
     test_store.edit_while_closed(|dir| {
         edit(dir, |records| {
@@ -339,9 +373,9 @@ fn format_1_directory_is_upgraded() {
     assert_eq!((0..8).map(|shard| test_store.heads(shard, 3).len()).sum::<usize>(), 20);
     test_store.close();
     edit(test_store.dir(), |records| {
-        assert_eq!(&*records.get(b"\x01format").unwrap().unwrap(), [6]);
-        records.insert(b"\x01format", [7]).unwrap();
+        assert_eq!(&*records.get(b"\x01format").unwrap().unwrap(), [7]);
+        records.insert(b"\x01format", [8]).unwrap();
     });
     let newer = FjallStore::open(StoreOptions::new(test_store.dir())).unwrap_err();
-    assert!(matches!(newer, StoreOpenError::Format { found: 7, expected: 6, .. }), "{newer}");
+    assert!(matches!(newer, StoreOpenError::Format { found: 8, expected: 7, .. }), "{newer}");
 }

@@ -23,8 +23,8 @@ use nomad_doubles::ManualClock;
 use nomad_ports::{
     LocationStore,
     object_store::{
-        Completion, OutboxChange, OutboxJob, Receipt, RegisterHead, RegisterJob, StoreError,
-        StoreJob, SweepResult, WriteJob, WriteResult,
+        Completion, OutboxChange, OutboxJob, Receipt, RegisterHead, RegisterJob, ShardWrites,
+        StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
     },
 };
 use nomad_storage::{FjallStore, MemoryStore, StoreOptions};
@@ -186,14 +186,17 @@ impl Completion for ChannelCompletion {
 pub struct Registers {
     pub shard: u8,
     pub wipe: bool,
+    /// Gives every object a record of its own, as in a group that is being upgraded.
+    pub is_separate: bool,
     pub state: Option<ShardState>,
     pub writes: Vec<(ObjectId, Option<Register>)>,
 }
 
 impl Registers {
     pub fn with(self, done: nomad_ports::object_store::JobDone) -> RegisterJob {
-        let Self { shard, wipe, state, writes } = self;
-        RegisterJob { shard, wipe, state, writes, done }
+        let Self { shard, wipe, is_separate, state, writes } = self;
+        let commit = ShardWrites { shard, wipe, state, writes: writes.into() };
+        RegisterJob { may_inline: !is_separate, ..RegisterJob::single(commit, done) }
     }
 }
 

@@ -299,7 +299,7 @@ impl Cluster {
     /// Restarts stopped nodes in this order, `gap` apart, without waiting for one before starting
     /// the next.
     pub async fn start_staggered(&mut self, numbers: &[usize], gap: Duration) {
-        let builders = numbers.iter().map(|n| self.nodes[*n].builder.clone());
+        let builders = numbers.iter().map(|n| self.nodes[*n].builder.clone().with_unused_ports());
         let starts = builders.zip(0_u32..).map(async |(builder, turn)| {
             tokio::time::sleep(gap * turn).await;
             let node = builder.started().await;
@@ -369,7 +369,8 @@ impl Cluster {
     /// Restarts a fenced node with `--rejoin-as-new`.
     pub async fn start_as_new(&mut self, number: usize) {
         self.nodes[number].id.clear();
-        let node = self.nodes[number].builder.clone().arg("--rejoin-as-new").started().await;
+        let builder = self.nodes[number].builder.clone().with_unused_ports();
+        let node = builder.arg("--rejoin-as-new").started().await;
         self.history.watch(&node_id(&node), node.http());
         self.set_running(number, node);
     }
@@ -593,7 +594,12 @@ pub fn free_port() -> u16 {
         let offset = std::process::id().wrapping_mul(997).wrapping_add(GIVEN.fetch_add(1, Relaxed));
         ports.start + (offset % ports.len() as u32) as u16
     };
-    let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    // The socket does not listen: a process that is being spawned holds a copy, which would keep the node from binding.
+    let is_free = |port: &u16| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(([127, 0, 0, 1], *port).into()).is_ok()
+    };
     ports.clone().map(next).find(is_free).unwrap()
 }
 

@@ -14,7 +14,10 @@ use libp2p::{
     tcp, yamux,
 };
 use nomad_core::{
-    group::credentials::{GroupCredentials, certificate_payload},
+    group::{
+        credentials::{GroupCredentials, certificate_payload},
+        group_name,
+    },
     home::{
         HomeEpoch,
         holder::LocationRecord,
@@ -24,7 +27,6 @@ use nomad_core::{
         },
         signed_batch::SignedBatch,
     },
-    membership::group_name,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},

@@ -21,7 +21,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    RESPONSE_TIMEOUT, eventually,
+    RESPONSE_TIMEOUT,
+    cluster::free_port,
+    eventually,
     host::NetNamespace,
     http::Http,
     secure::{Credentials, SecureNetwork},
@@ -131,6 +133,15 @@ impl Builder {
     /// Sets an environment variable of the node.
     pub fn env(mut self, name: &str, value: impl ToString) -> Self {
         self.env.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Gives the REST and storage listeners unused ports from [`free_port`], unless they have theirs. Clients go on sending
+    /// to a node that was killed, and a random port may by then be another listener's.
+    pub fn with_unused_ports(mut self) -> Self {
+        for name in ["NODE_PORTS_REST", "NODE_PORTS_STORAGE"] {
+            self.env.entry(name.to_owned()).or_insert_with(|| free_port().to_string());
+        }
         self
     }
 

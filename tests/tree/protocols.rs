@@ -38,7 +38,7 @@ const PROTOCOLS: [Protocol; 5] = [
     Protocol {
         file: "transaction/transactions.md",
         rule: "Transaction rule",
-        fault_flags: ("TransactionFaults", "transaction/event.rs"),
+        fault_flags: ("TransactionFaults", "register/intent/faults.rs"),
     },
 ];
 

@@ -44,6 +44,33 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
     ),
 ];
 
+/// The modules of `core`. Each imports only those before it.
+const CORE_LAYERS: [&str; 23] = [
+    "model",
+    "state_machine",
+    "boot",
+    "world",
+    "access",
+    "group",
+    "position",
+    "revocation",
+    "network",
+    "register",
+    "ledger",
+    "home",
+    "overlay",
+    "repair",
+    "outbox",
+    "transaction",
+    "live",
+    "network_node",
+    "spatial",
+    "feed",
+    "read",
+    "watch",
+    "membership",
+];
+
 /// The part of a file before its tests: tests may use anything.
 fn without_tests(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text)
@@ -81,6 +108,47 @@ fn every_source_folder_is_a_known_crate() {
             "{name} is not a known crate"
         );
     }
+}
+
+/// Returns the first segments of a path, or of the paths in a `use` tree.
+fn first_segments(tree: &str) -> Vec<&str> {
+    let mut starts = vec![0];
+    if tree.starts_with('{') {
+        let mut depth = 0;
+        for (at, letter) in tree.char_indices() {
+            depth += i32::from(letter == '{') - i32::from(letter == '}');
+            match (depth, letter) {
+                (0, _) => break,
+                (1, '{' | ',') => starts.push(at + 1),
+                _ => {}
+            }
+        }
+    }
+    let is_end = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    starts.into_iter().filter_map(|at| tree[at..].trim_start().split(is_end).next()).collect()
+}
+
+#[test]
+fn core_modules_have_no_import_cycle() {
+    assert_eq!(first_segments("{a::{b, c}, d}; e"), ["", "a", "d"]);
+    let (core, mut wrong) = (root().join("src/core"), Vec::new());
+    let layer = |module: &str| CORE_LAYERS.iter().position(|it| *it == module);
+    for path in sources(&core) {
+        let name = path.strip_prefix(&core).unwrap().to_str().unwrap().trim_end_matches(".rs");
+        if is_test_file(&path) || name.ends_with("_tests") || ["lib", "fixtures"].contains(&name) {
+            continue;
+        }
+        let name = name.trim_end_matches("/mod");
+        let own = layer(name.split('/').next().unwrap());
+        assert!(own.is_some(), "add the module of {name} to CORE_LAYERS");
+        let text = fs::read_to_string(&path).unwrap();
+        let code = without_tests(&text).lines().filter_map(|line| line.split("//").next());
+        let code =
+            code.collect::<String>().replace(&"super::".repeat(name.split('/').count()), "crate::");
+        let imports = code.split("crate::").skip(1).flat_map(first_segments);
+        wrong.extend(imports.filter(|it| layer(it) > own).map(|it| format!("{name} imports {it}")));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]

@@ -47,6 +47,8 @@ mod nodes;
 mod object;
 mod objects;
 pub mod op;
+#[doc(hidden)]
+pub mod operator;
 mod pipeline;
 mod pipelined;
 mod positions;

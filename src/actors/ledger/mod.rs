@@ -12,7 +12,7 @@ use strum::IntoStaticStr;
 
 use super::{
     membership::ControlReply,
-    rpc::handler::{PeerMessage, RpcHandler},
+    rpc::handler::PeerMessage,
     shared::{blocking_reads::BlockingReads, group_view::GroupView},
 };
 use nomad_core::{
@@ -27,8 +27,8 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Timeout of a request between members.
@@ -99,42 +99,19 @@ impl Traceable for LedgerMsg {
     }
 }
 
-impl ActorMessage for LedgerMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::PeerRequest { reply, .. } => reply.is_closed(),
-            Self::List { reply, .. } => reply.is_closed(),
-            Self::AddReference { reply, .. } | Self::Forget { reply, .. } => reply.is_closed(),
-            _ => false,
-        }
-    }
-}
-
-impl DrivenMessage for LedgerMsg {
-    type Completion = LedgerEvent;
-
-    fn from_driver(driver_message: DriverMessage<LedgerEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(LedgerMsg, completion: LedgerEvent, asks: PeerRequest | List | AddReference | Forget);
 
 impl PeerMessage for LedgerMsg {
     type Request = LedgerRequest;
     type Response = LedgerResponse;
     const SERVICE: Service = Service::Ledger;
     const BODY_BYTES_MAX: usize = 2 * ObjectId::BYTES_MAX;
-
-    fn timeout(_: &LedgerRequest) -> Duration {
-        REQUEST_TIMEOUT
-    }
+    const TIMEOUT: Duration = REQUEST_TIMEOUT;
 
     fn from_request(from: NodeId, request: LedgerRequest, reply: Reply<LedgerResponse>) -> Self {
         Self::PeerRequest { from, request, reply }
     }
 }
-
-/// RPC handler for other members' ledger requests.
-pub type LedgerRpcHandler = RpcHandler<LedgerMsg>;
 
 #[derive(Clone)]
 pub struct LedgerArgs {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::rpc::codec;
+use crate::rpc::{codec, handler::RpcHandler};
 use crate::{
     test_group::{CLEANUP, TestGroup, TestMember, advance, node, persist, until},
     test_tree::object,
@@ -286,7 +286,7 @@ async fn rpc_handler_rejects_bad_input() {
     let group = TestGroup::start(2, 2).await;
     advance(SECOND).await;
     let first = group.member(1);
-    let handler = LedgerRpcHandler::new(first.system.clone(), first.ledger.clone());
+    let handler = RpcHandler::new(first.system.clone(), first.ledger.clone());
     let trace = nomad_core::model::trace::TraceContext::default();
     for body in [&[][..], &[1], &[2, 0], &[1, 255, 255], &vec![1; 3 << 20]] {
         let body = bytes::Bytes::copy_from_slice(body);

@@ -12,10 +12,10 @@ use crate::{
     rpc::{codec, handler::PeerMessage as _},
 };
 use nomad_core::{
-    group::{advert::FoundGroups, control::decide::to_control_error, view::Liveness},
+    group::{advert::FoundGroups, view::Liveness},
     membership::{
         AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipReport,
-        MembershipRequest, MembershipResponse, ProposeFailure, RequestId,
+        MembershipRequest, MembershipResponse, ProposeFailure, RequestId, decide::to_control_error,
     },
     model::node_id::NodeId,
     state_machine::{NoResponse, Ticket},
@@ -217,7 +217,7 @@ impl MembershipActor {
             MembershipEffect::AnnounceWhereabouts(whereabouts) => {
                 self.args.overlay.announce_whereabouts(whereabouts)
             }
-            MembershipEffect::MaintainLinks(peers) => self.args.transport.maintain(peers),
+            MembershipEffect::MaintainLinks(peers) => self.args.peer_links.maintain(peers),
             MembershipEffect::Rescan { epoch } => self.rescan(cx, epoch),
             MembershipEffect::Report(report) => {
                 match &report {

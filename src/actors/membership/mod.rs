@@ -18,27 +18,25 @@ use super::{
     group_table::GroupTableMsg,
     network_table::TableStore,
     replica_writer::{FormerGroups, RescanProgress},
-    rpc::handler::{PeerMessage, RpcHandler},
+    rpc::handler::PeerMessage,
     settler::GroupExtent,
     shared::group_view::GroupView,
 };
+use crate::peer_links::PeerLinks;
 use nomad_core::{
     group::{
         SettingChange,
         advert::GroupAdvert,
-        clock_skew::ClockStatus,
-        control::{
-            ControlError, ControlRequest,
-            decide::{ControlDecision, decide, decide_setting},
-        },
+        control::{ControlError, ControlRequest},
         log_state::LogState,
         view::{LivenessObservation, View},
     },
     membership::{
         AdminCommand, Membership, MembershipConfig, MembershipEvent, MembershipHardState,
         MembershipRequest, MembershipResponse, RequestId,
+        decide::{ControlDecision, decide, decide_setting},
     },
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{hlc::ClockStatus, node_id::NodeId, time::MonotonicUs},
     network::{FloorChange, status::NetworkStatus},
     position::{PositionUpdate, Surroundings},
     world::World,
@@ -48,8 +46,8 @@ use nomad_ports::{
     peer_transport::{LinkEvent, Service},
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, Traceable, Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Timeout of a request between nodes, on both the sending and the receiving side.
@@ -140,23 +138,7 @@ impl Traceable for MembershipMsg {
     }
 }
 
-impl ActorMessage for MembershipMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Control { reply, .. } | Self::Set { reply, .. } => reply.is_closed(),
-            Self::PeerRequest { reply, .. } => reply.is_closed(),
-            _ => false,
-        }
-    }
-}
-
-impl DrivenMessage for MembershipMsg {
-    type Completion = MembershipEvent;
-
-    fn from_driver(driver_message: DriverMessage<MembershipEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(MembershipMsg, completion: MembershipEvent, asks: Control | Set | PeerRequest);
 
 impl PeerMessage for MembershipMsg {
     type Request = MembershipRequest;
@@ -164,11 +146,12 @@ impl PeerMessage for MembershipMsg {
     const SERVICE: Service = Service::Membership;
     /// Limited only by the link.
     const BODY_BYTES_MAX: usize = usize::MAX;
+    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
     fn timeout(request: &MembershipRequest) -> Duration {
         match request {
             MembershipRequest::Admin { .. } => ADMIN_TIMEOUT,
-            _ => RESPONSE_TIMEOUT,
+            _ => Self::TIMEOUT,
         }
     }
 
@@ -180,9 +163,6 @@ impl PeerMessage for MembershipMsg {
         Self::PeerRequest { from, request, reply }
     }
 }
-
-/// RPC handler for other nodes' membership requests.
-pub type MembershipRpcHandler = RpcHandler<MembershipMsg>;
 
 #[derive(Clone)]
 pub struct MembershipArgs {
@@ -197,6 +177,7 @@ pub struct MembershipArgs {
     /// Runs operations on the Raft log.
     pub group_table: Address<GroupTableMsg>,
     pub transport: Arc<dyn PeerTransport>,
+    pub peer_links: Arc<PeerLinks>,
     pub overlay: Arc<dyn Overlay>,
     /// Reports finished rescans.
     pub rescans: Arc<RescanProgress>,
@@ -229,6 +210,7 @@ pub struct MembershipActor {
     next_request_id: u64,
     /// The task that waits for the current rescan.
     rescan: Option<AbortOnDropHandle<()>>,
+    is_stopping: bool,
 }
 
 type MembershipCx<'a> = ActorContext<'a, MembershipMsg>;
@@ -266,6 +248,7 @@ impl Worker for MembershipActor {
             args: args.clone(),
             log: log.clone(),
             persister,
+            is_stopping: false,
             pending_admin: BTreeMap::new(),
             pending_requests: BTreeMap::new(),
             next_request_id: 0,
@@ -356,7 +339,10 @@ impl Worker for MembershipActor {
             MembershipMsg::PersistFailed { reason } => return Err(reason),
             MembershipMsg::Position(update) => MembershipEvent::Position(update),
             MembershipMsg::LeftBehind => MembershipEvent::LeftBehind,
-            MembershipMsg::Stop => MembershipEvent::Stopping,
+            MembershipMsg::Stop => {
+                self.is_stopping = true;
+                MembershipEvent::Stopping
+            }
         };
         self.step(cx, event);
         Ok(Outcome::Done("stepped"))
@@ -531,7 +517,8 @@ impl MembershipActor {
             has_majority: machine.has_majority(),
             has_wrong_clock: cx.system.clock.status() == ClockStatus::Skewed,
             has_voters: machine.has_voters(),
-            lease: machine.lease(),
+            // A shard that opens only during the drain needs the last lease too.
+            lease: if self.is_stopping { old.lease } else { machine.lease() },
             is_drained: machine.is_drained(),
             world: self.world(),
             settings: old.settings,

@@ -7,9 +7,9 @@ use nomad_core::{
     group::{credentials::GroupCredentials, view::View},
     home::{GroupName, holder_message::Signed},
     model::time::MonotonicUs,
-    network::{
+    network::table::{CONTACTS_MAX, GroupInfo, MemberAddresses},
+    network_node::{
         event::{GroupFacts, NetworkEnv},
-        table::{CONTACTS_MAX, GroupInfo, MemberAddresses},
         update::TableDigest,
     },
 };

@@ -19,8 +19,8 @@ use nomad_core::{
         NetworkId,
         status::{NetworkError, NetworkStatus},
         table::NetworkTable,
-        update::SignedTable,
     },
+    network_node::update::SignedTable,
 };
 use nomad_runtime::{Address, AskError, RequestContext};
 

@@ -15,10 +15,7 @@ use strum::IntoStaticStr;
 use tracing::{debug, info, warn};
 
 use self::environment::Environment;
-pub use self::{
-    handle::{NetworkHandle, TableStore, TableWriter, is_group_reachable},
-    rpc::{GroupNetworkHandler, MemberNetworkHandler},
-};
+pub use self::handle::{NetworkHandle, TableStore, TableWriter, is_group_reachable};
 use crate::{
     homes::HomesMsg,
     membership::MembershipMsg,
@@ -31,12 +28,11 @@ use crate::{
 use nomad_core::{
     home::{GroupName, group_message::GroupRequest, remote_groups::Contact},
     model::time::{MonotonicUs, UnixMs},
-    network::{
+    network::{status::NetworkError, table::NetworkTable},
+    network_node::{
+        NetworkNode, NetworkOptions,
         event::{NetworkEffect, NetworkEvent},
         message::{NetworkRequest, NetworkResponse, Peer, TableSync},
-        node::{NetworkNode, NetworkOptions},
-        status::NetworkError,
-        table::NetworkTable,
         update::SignedTable,
     },
     register::{OpId, RegisterOutcome},
@@ -44,9 +40,9 @@ use nomad_core::{
 };
 use nomad_ports::{LocationStore, Overlay, PeerTransport};
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable,
-    Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable, Worker,
+    actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Time for which a group may be too small before that is logged. Its members may still be joining.
@@ -89,23 +85,7 @@ impl Traceable for NetworkTableMsg {
     }
 }
 
-impl ActorMessage for NetworkTableMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Confirm { reply } | Self::DeclareLost { reply, .. } => reply.is_closed(),
-            Self::PeerRequest { reply, .. } => reply.is_closed(),
-            Self::Check { .. } | Self::AdvertsChanged | Self::Driver(_) => false,
-        }
-    }
-}
-
-impl DrivenMessage for NetworkTableMsg {
-    type Completion = NetworkEvent;
-
-    fn from_driver(driver_message: DriverMessage<NetworkEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(NetworkTableMsg, completion: NetworkEvent, asks: Confirm | DeclareLost | PeerRequest);
 
 #[derive(Clone)]
 pub struct NetworkTableArgs {

@@ -4,15 +4,14 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use super::TableStore;
 use nomad_core::{
-    home::{GroupName, Ownership, holder::LocationRecord},
-    model::object::ObjectId,
-    network::{
-        NetworkFaults, NetworkId,
-        command::FormerState,
+    home::{
+        GroupName, Ownership,
         directory::{DirectoryEntry, entry_prefix},
-        scan::{ScanCursor, ScanItem, ScanKind, ScanPage, ScanRequest},
-        slot::SlotRange,
+        holder::LocationRecord,
     },
+    model::object::ObjectId,
+    network::{NetworkFaults, NetworkId, command::FormerState, slot::SlotRange},
+    network_node::scan::{ScanCursor, ScanItem, ScanKind, ScanPage, ScanRequest},
     register::{SHARDS, Value},
 };
 use nomad_ports::{
@@ -153,7 +152,12 @@ impl PageReader<'_> {
             let ownership = register.history.ownership().unwrap_or(&implicit);
             if let ScanKind::Homes { lost, .. } = self.kind {
                 let (of, register) = ((self.group, &lost[..]), (&register.value, ownership));
-                self.items.extend(ScanItem::of_register(id, of, register, NetworkFaults::NONE));
+                self.items.extend(ScanItem::of_register(
+                    id,
+                    of,
+                    register,
+                    NetworkFaults::default(),
+                ));
             } else {
                 self.add_former(ownership.destination().into_iter());
             }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
@@ -12,7 +13,7 @@ use nomad_core::{
     outbox::{MergeOutcome, OutboxEvent},
     register::Value,
 };
-use nomad_runtime::{RequestContext, TaskScope, driver::CompletionGuard};
+use nomad_runtime::{RequestContext, driver::CompletionGuard};
 
 /// Merges outbox entries into their registers.
 pub trait MergeSink: Send + Sync + 'static {
@@ -21,12 +22,11 @@ pub trait MergeSink: Send + Sync + 'static {
     /// round still in flight must not outlive the next merge of the same object.
     fn merge(
         &self,
-        tasks: &TaskScope,
         cx: RequestContext,
         id: ObjectId,
         value: Value,
         pending_merge: PendingMerge,
-    );
+    ) -> BoxFuture<'static, ()>;
 }
 
 /// The objects with a merge in flight, shared by all generations of the outbox.
@@ -85,6 +85,6 @@ impl PendingMerge {
 pub(super) fn merge_completion(id: &ObjectId, end: MergeOutcome) -> OutboxCompletion {
     OutboxCompletion {
         object_id: Some(id.clone()),
-        event: OutboxEvent::Merged { id: id.clone(), end },
+        events: [OutboxEvent::Merged { id: id.clone(), end }].into(),
     }
 }

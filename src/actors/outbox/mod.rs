@@ -2,16 +2,21 @@
 //!
 //! Drives [`outbox::Outbox`]. A fast write is persisted here before it is acknowledged, and merged
 //! into its register in the background. The entries are in the store; the actor tracks their
-//! versions and reads them back to merge them. The store's writer thread replies to the caller,
-//! even if the actor is killed in the meantime.
+//! versions and reads them back to merge them. The writes that arrive together are one job of the store, whose
+//! writer thread replies to their callers, even if the actor is killed in the meantime.
 
 mod in_flight;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, join_all},
+};
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
@@ -33,19 +38,21 @@ use nomad_core::{
 };
 use nomad_ports::{
     ObjectStore,
-    object_store::{JobDone, OutboxChange, OutboxJob, StoreError, StoreJob},
+    object_store::{OutboxChange, OutboxJob, StoreError, StoreJob},
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
+    actor_message,
     commit_span::CommitSpan,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Timeout of one merge.
 const MERGE_TIMEOUT_US: u64 = 10_000_000;
 /// Delay for batching new merges while others are in flight.
 const BATCH_DELAY_US: u64 = 5_000;
+/// A job is submitted once its values have this size.
+const JOB_BYTES_MAX: usize = 1 << 20;
 /// Entries loaded per page after a restart.
 const PAGE_SIZE: usize = 256;
 
@@ -92,21 +99,22 @@ pub enum OutboxMsg {
 pub struct OutboxCompletion {
     /// The object concerned, for the trace.
     object_id: Option<ObjectId>,
-    event: OutboxEvent,
+    /// Several only for the writes of one job.
+    events: SmallVec<[OutboxEvent; 1]>,
 }
 
 impl From<OutboxEvent> for OutboxCompletion {
     fn from(event: OutboxEvent) -> Self {
-        Self { object_id: None, event }
+        Self { object_id: None, events: [event].into() }
     }
 }
 
 impl Traceable for OutboxCompletion {
     fn kind(&self) -> &'static str {
-        match self.event {
-            OutboxEvent::Merged { .. } => "Merged",
-            OutboxEvent::Stored { .. } => "Stored",
-            OutboxEvent::LoadFailed => "LoadFailed",
+        match self.events.first() {
+            Some(OutboxEvent::Merged { .. }) => "Merged",
+            Some(OutboxEvent::Stored { .. }) => "Stored",
+            Some(OutboxEvent::LoadFailed) => "LoadFailed",
             _ => "Loaded",
         }
     }
@@ -116,10 +124,10 @@ impl Traceable for OutboxCompletion {
     }
 
     fn detail(&self) -> String {
-        match &self.event {
-            OutboxEvent::Merged { end, .. } => format!("{end:?}"),
-            OutboxEvent::Stored { is_durable, .. } => format!("durable: {is_durable}"),
-            OutboxEvent::Loaded { page } => format!("{} entries", page.len()),
+        match self.events.first() {
+            Some(OutboxEvent::Merged { end, .. }) => format!("{end:?}"),
+            Some(OutboxEvent::Stored { is_durable, .. }) => format!("durable: {is_durable}"),
+            Some(OutboxEvent::Loaded { page }) => format!("{} entries", page.len()),
             _ => self.kind().to_owned(),
         }
     }
@@ -155,23 +163,7 @@ impl Traceable for OutboxMsg {
     }
 }
 
-impl ActorMessage for OutboxMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Put { reply, .. } | Self::Salvage { reply, .. } => reply.is_closed(),
-            Self::Watermark { reply } => reply.is_closed(),
-            _ => false,
-        }
-    }
-}
-
-impl DrivenMessage for OutboxMsg {
-    type Completion = OutboxCompletion;
-
-    fn from_driver(driver_message: DriverMessage<OutboxCompletion>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(OutboxMsg, completion: OutboxCompletion, asks: Put | Salvage | Watermark);
 
 #[derive(Clone)]
 pub struct OutboxArgs {
@@ -194,6 +186,12 @@ enum Caller {
     Watermark(Reply<Result<Version, OutboxError>>),
 }
 
+/// A write that is not submitted yet, and its caller.
+struct BufferedPut {
+    ticket: Ticket,
+    caller: Option<(Reply<PutResult>, Written, CommitSpan)>,
+}
+
 pub struct OutboxActor {
     driver: Driver<outbox::Outbox>,
     args: OutboxArgs,
@@ -201,6 +199,12 @@ pub struct OutboxActor {
     stats_before: OutboxStats,
     callers: FxHashMap<OpId, Caller>,
     next_op: OpId,
+    /// The next job, its writes, and the size of their values.
+    change: OutboxChange,
+    puts: Vec<BufferedPut>,
+    put_bytes: usize,
+    /// The merges that have not started yet.
+    merges: Vec<BoxFuture<'static, ()>>,
 }
 
 struct StoreEnv<'a>(&'a dyn ObjectStore);
@@ -235,6 +239,10 @@ impl Worker for OutboxActor {
             stats_before: args.status_cell.read(),
             callers: FxHashMap::default(),
             next_op: 0,
+            change: OutboxChange::default(),
+            puts: Vec::new(),
+            put_bytes: 0,
+            merges: Vec::new(),
         };
         actor.step(cx, OutboxEvent::Tick);
         Ok(actor)
@@ -261,12 +269,26 @@ impl Worker for OutboxActor {
             OutboxMsg::RetryNow => OutboxEvent::RetryNow,
             OutboxMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(DriverEvent::Completed(OutboxCompletion { event, .. })) => event,
+                Ok(DriverEvent::Completed(OutboxCompletion { events, .. })) => {
+                    events.into_iter().for_each(|event| self.step(cx, event));
+                    return Ok(Outcome::Done("stepped"));
+                }
                 Ok(DriverEvent::Due | DriverEvent::ViewChanged) => OutboxEvent::Tick,
             },
         };
         self.step(cx, event);
         Ok(Outcome::Done("stepped"))
+    }
+
+    fn has_buffered(&self) -> bool {
+        !self.puts.is_empty() || !self.merges.is_empty()
+    }
+
+    fn flush(&mut self, cx: &OutboxCx<'_>) {
+        self.submit_puts(cx);
+        if !self.merges.is_empty() {
+            cx.tasks.spawn_to_completion(join_all(self.merges.drain(..)).map(drop));
+        }
     }
 }
 
@@ -291,30 +313,45 @@ impl OutboxActor {
     fn execute(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
         match effect {
             OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces } => {
-                let done = match reply {
-                    Some((op, written)) => self.put_callback(cx, (ticket, op), id.clone(), written),
-                    None => self.persist_callback(cx, Some(id.clone()), ticket),
-                };
-                let salvaged = match version_vector.is_empty() {
-                    true => Vec::new(),
-                    false => vec![(id.clone(), version_vector)],
-                };
-                let remove = replaces.map(|version| (id.clone(), version)).into_iter().collect();
-                let put = vec![(id, value)];
-                self.submit(
-                    OutboxChange { put, version_vectors: salvaged, remove, watermark: None },
-                    done,
-                );
+                // A full disk refuses a whole job, and the parts of a job are not applied in order.
+                let is_alone =
+                    value.object().is_none() || replaces.is_some() || !version_vector.is_empty();
+                if is_alone {
+                    self.submit_puts(cx);
+                }
+                let caller = reply.and_then(|(op, written)| {
+                    let Caller::Put(reply, request) = self.callers.remove(&op)? else {
+                        return None;
+                    };
+                    Some((
+                        reply,
+                        written,
+                        CommitSpan::begin(&cx.with_request(request), Some(id.clone())),
+                    ))
+                });
+                self.puts.push(BufferedPut { ticket, caller });
+                self.put_bytes += value.len_bytes();
+                if !version_vector.is_empty() {
+                    self.change.version_vectors.push((id.clone(), version_vector));
+                }
+                self.change.remove.extend(replaces.map(|version| (id.clone(), version)));
+                self.change.put.push((id, value));
+                if is_alone || self.put_bytes >= JOB_BYTES_MAX {
+                    self.submit_puts(cx);
+                }
             }
             OutboxEffect::Remove { ticket, entries } => {
-                let done = self.persist_callback(cx, None, ticket);
-                self.submit(OutboxChange { remove: entries, ..OutboxChange::default() }, done);
+                self.submit(
+                    cx,
+                    ticket,
+                    OutboxChange { remove: entries, ..OutboxChange::default() },
+                );
             }
             OutboxEffect::RaiseWatermark { ticket, watermark } => {
-                let done = self.persist_callback(cx, None, ticket);
                 self.submit(
+                    cx,
+                    ticket,
                     OutboxChange { watermark: Some(watermark), ..OutboxChange::default() },
-                    done,
                 );
             }
             OutboxEffect::Load { after } => self.load(cx, after),
@@ -329,10 +366,6 @@ impl OutboxActor {
                 }
             }
         }
-    }
-
-    fn submit(&self, change: OutboxChange, done: JobDone) {
-        self.args.store.submit(StoreJob::Outbox(OutboxJob { change, done }));
     }
 
     fn refuse(&mut self, op: OpId, refused: OutboxRefusal) {
@@ -350,43 +383,46 @@ impl OutboxActor {
         }
     }
 
-    /// Returns the callback with which the store's writer replies to a put and records its commit.
-    fn put_callback(
-        &mut self,
-        cx: &OutboxCx<'_>,
-        (ticket, op): (Ticket, OpId),
-        id: ObjectId,
-        written: Written,
-    ) -> JobDone {
-        let caller = self.callers.remove(&op);
-        let request = match &caller {
-            Some(Caller::Put(_, request)) => *request,
-            _ => RequestContext::default(),
-        };
-        let cx = cx.with_request(request);
-        let commit = CommitSpan::begin(&cx, Some(id.clone()));
-        let stored = self.persist_callback(&cx, Some(id), ticket);
-        Box::new(move |result| {
-            if let Some(Caller::Put(reply, _)) = caller {
-                commit.end(0, Outcome::from_result(&result, "queued in the outbox"));
-                reply.send(result.clone().map(|()| Ok(written)).map_err(OutboxError::Store));
-            }
-            stored(result);
-        })
+    /// Submits a change after the buffered writes.
+    fn submit(&mut self, cx: &OutboxCx<'_>, ticket: Ticket, change: OutboxChange) {
+        self.submit_puts(cx);
+        self.puts.push(BufferedPut { ticket, caller: None });
+        self.change = change;
+        self.submit_puts(cx);
     }
 
-    fn persist_callback(
-        &self,
-        cx: &OutboxCx<'_>,
-        object_id: Option<ObjectId>,
-        ticket: Ticket,
-    ) -> JobDone {
-        let completion = move |is_durable| OutboxCompletion {
+    /// Submits the buffered writes as one job, in the trace of the first.
+    fn submit_puts(&mut self, cx: &OutboxCx<'_>) {
+        let Some(first) = self.puts.first() else { return };
+        let trace = first.caller.as_ref().map_or(cx.request.trace, |(.., commit)| commit.trace);
+        let (change, puts) = (mem::take(&mut self.change), mem::take(&mut self.puts));
+        self.put_bytes = 0;
+        let object_id = change.put.first().map(|(id, _)| id.clone());
+        let stored = move |puts: &[BufferedPut], is_durable| OutboxCompletion {
             object_id: object_id.clone(),
-            event: OutboxEvent::Stored { ticket, is_durable },
+            events: puts
+                .iter()
+                .map(|it| OutboxEvent::Stored { ticket: it.ticket, is_durable })
+                .collect(),
         };
-        let guard = self.driver.completion_guard(cx, completion(false));
-        Box::new(move |result| guard.complete(completion(result.is_ok())))
+        let cx = cx.with_request(RequestContext { trace, deadline: None });
+        let (guard, system) =
+            (self.driver.completion_guard(&cx, stored(&puts, false)), cx.system.clone());
+        let done = Box::new(move |result: Result<(), StoreError>| {
+            let (completion, batch_len) = (stored(&puts, result.is_ok()), puts.len() as u32);
+            let now = system.clock.monotonic();
+            for (reply, written, commit) in puts.into_iter().filter_map(|put| put.caller) {
+                commit.end(
+                    &system,
+                    now,
+                    batch_len,
+                    Outcome::from_result(&result, "queued in the outbox"),
+                );
+                reply.send(result.clone().map(|()| Ok(written)).map_err(OutboxError::Store));
+            }
+            guard.complete(completion);
+        });
+        self.args.store.submit(StoreJob::Outbox(OutboxJob { change, done }));
     }
 
     /// Loads one page of the persisted entries.
@@ -406,7 +442,7 @@ impl OutboxActor {
         self.driver.spawn_blocking(cx, read, completion);
     }
 
-    fn merge(&self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
+    fn merge(&mut self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
         let deadline = Some(cx.system.clock.monotonic().plus_us(MERGE_TIMEOUT_US));
         let context = RequestContext { trace, deadline };
         let guard = self.driver.completion_guard(
@@ -416,7 +452,7 @@ impl OutboxActor {
         if let Some(pending_merge) =
             PendingMerge::begin(&self.args.active_merges, guard, id.clone())
         {
-            self.args.merge_sink.merge(cx.tasks, context, id, value, pending_merge);
+            self.merges.push(self.args.merge_sink.merge(context, id, value, pending_merge));
         }
     }
 }

@@ -8,8 +8,8 @@ use nomad_core::model::change::{Change, Condition, Content};
 use nomad_ports::object_store::StoreHealth;
 use nomad_runtime::{
     ActorSystem, Address, AskError,
-    supervisor::{RootSupervisor, nested},
-    testing::{test_system, until_restarted},
+    supervisor::RootSupervisor,
+    testing::{start_tree, test_system, until_restarted},
     trace_recorder::TraceFilter,
     worker,
 };
@@ -43,12 +43,11 @@ impl FakeRegisters {
 impl MergeSink for FakeRegisters {
     fn merge(
         &self,
-        _: &nomad_runtime::TaskScope,
         cx: RequestContext,
         id: ObjectId,
         value: Value,
         ended: PendingMerge,
-    ) {
+    ) -> BoxFuture<'static, ()> {
         assert!(cx.deadline.is_some());
         let end = self.with(|state| {
             state.begun += 1;
@@ -67,6 +66,7 @@ impl MergeSink for FakeRegisters {
         if let Some((ended, end)) = end {
             ended.end(end);
         }
+        Box::pin(async {})
     }
 }
 
@@ -96,8 +96,7 @@ impl Harness {
             active_merges: ActiveMerges::default(),
         };
         let (outbox, spec) = worker::<OutboxActor>(&system, "outbox", "storage", args);
-        let storage = nested(&system, "storage", "node", vec![spec]);
-        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        let root = start_tree(&system, "storage", vec![spec]).await;
         Self { system, store, registers, status_cell, outbox, root, from: "test".into() }
     }
 
@@ -136,13 +135,7 @@ impl Harness {
 }
 
 fn write(value: &str) -> Change {
-    let content = Content {
-        value: value.to_owned().into(),
-        creation_time: None,
-        expires_at: None,
-        content_type: None,
-        spot: None,
-    };
+    let content = Content::of(value.to_owned().into());
     Change::Write { content, condition: Condition::Any }
 }
 
@@ -310,13 +303,7 @@ async fn persisted_entries_are_merged_after_restart() {
     let system = test_system();
     let status_cell = args.status_cell.clone();
     let (_, spec) = worker::<OutboxActor>(&system, "outbox", "storage", args);
-    let root = RootSupervisor::start(
-        &system,
-        "node",
-        vec![nested(&system, "storage", "node", vec![spec])],
-    )
-    .await
-    .unwrap();
+    let root = start_tree(&system, "storage", vec![spec]).await;
     while status_cell.read().drained < 600 || status_cell.read().entries > 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -11,10 +11,7 @@ mod scans;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use tokio::sync::watch;
@@ -29,7 +26,6 @@ use super::{
     shared::group_view::GroupView,
 };
 use nomad_core::{
-    feed::RegisterChange,
     group::view::{Liveness, View},
     home::{
         OwnershipState,
@@ -43,6 +39,7 @@ use nomad_core::{
         node_id::NodeId,
         object::{ObjectId, Version},
     },
+    register::RegisterChange,
 };
 use nomad_ports::{
     Holders, LocationStore, PeerTransport, RegisterClient,
@@ -51,14 +48,14 @@ use nomad_ports::{
     peer_transport::Service,
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable,
+    Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 const UPTIME_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
+#[derive(Debug, strum::IntoStaticStr)]
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
     Changed { id: ObjectId, committed: Option<Version> },
@@ -81,14 +78,8 @@ pub enum PublisherMsg {
 impl Traceable for PublisherMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Changed { .. } => "Changed",
-            Self::Moved { .. } => "Moved",
-            Self::Arrived { .. } => "Arrived",
-            Self::ArrivalsSent { .. } => "ArrivalsSent",
-            Self::Confirm { .. } => "Confirm",
-            Self::Uptime { .. } => "Uptime",
-            Self::PeersChanged(_) => "PeersChanged",
             Self::Driver(driver_message) => driver_message.kind(),
+            other => other.into(),
         }
     }
 
@@ -113,19 +104,7 @@ impl Traceable for PublisherMsg {
     }
 }
 
-impl ActorMessage for PublisherMsg {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Confirm { reply, .. } | Self::Arrived { reply, .. } if reply.is_closed())
-    }
-}
-
-impl DrivenMessage for PublisherMsg {
-    type Completion = PublisherEvent;
-
-    fn from_driver(driver_message: DriverMessage<PublisherEvent>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(PublisherMsg, completion: PublisherEvent, asks: Confirm | Arrived);
 
 impl PeerMessage for PublisherMsg {
     /// The sender's uptime in microseconds.
@@ -133,10 +112,7 @@ impl PeerMessage for PublisherMsg {
     type Response = ();
     const SERVICE: Service = Service::Publisher;
     const BODY_BYTES_MAX: usize = 16;
-
-    fn timeout(_: &u64) -> Duration {
-        UPTIME_TIMEOUT
-    }
+    const TIMEOUT: Duration = UPTIME_TIMEOUT;
 
     fn from_request(from: NodeId, uptime_us: u64, reply: Reply<()>) -> Self {
         reply.send(());
@@ -144,20 +120,19 @@ impl PeerMessage for PublisherMsg {
     }
 }
 
-/// Handle through which the change feed notifies the publisher. If the group is standalone or no publisher is
-/// bound, a call costs only a check.
+/// Handle through which the change feed notifies the publisher. If the group is standalone or there is no
+/// publisher, a call costs only a check.
 #[derive(Clone, Default)]
-pub struct PublisherHandle(Arc<OnceLock<(Address<PublisherMsg>, GroupView)>>);
+pub struct PublisherHandle(Option<(Address<PublisherMsg>, GroupView)>);
 
 impl PublisherHandle {
-    /// Binds the publisher. Later calls are ignored.
-    pub fn bind(&self, publisher: Address<PublisherMsg>, view: GroupView) {
-        let _ = self.0.set((publisher, view));
+    pub fn new(publisher: Address<PublisherMsg>, view: GroupView) -> Self {
+        Self(Some((publisher, view)))
     }
 
     /// Returns the publisher if the object is to be published.
     fn publisher(&self, id: &ObjectId) -> Option<&Address<PublisherMsg>> {
-        let (publisher, view) = self.0.get()?;
+        let (publisher, view) = self.0.as_ref()?;
         (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
     }
 

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use nomad_core::{
     group::{
         credentials::{GroupCredentials, certificate_payload},
+        group_name,
         log_state::LogState,
         table::{GroupTable, MemberEntry},
         view::{Founder, View},
@@ -26,20 +27,18 @@ use nomad_core::{
             PublishedValue, Signed, StatementError,
         },
     },
-    membership::group_name,
     model::{
         node_id::NodeId,
         object::{Object, Version},
         time::{MonotonicUs, UnixSecs},
         trace::TraceContext,
     },
-    register::{Ballot, Register, RegisterOp, RegisterOutcome, Value, shard_of},
+    register::{Ballot, Register, RegisterOp, RegisterOutcome, Value},
 };
 use nomad_doubles::MemoryNetwork;
 use nomad_ports::{
     Clock, ObjectStore as _,
     holders::{ClosestNodes, HolderJob, HolderTraffic},
-    object_store::RegisterJob,
 };
 use nomad_storage::MemoryStore;
 
@@ -47,8 +46,8 @@ use super::*;
 use crate::shared::{group_view::ViewCell, published_copies::read_copies};
 use nomad_runtime::{
     ActorSystem,
-    supervisor::{RootSupervisor, nested},
-    testing::test_system,
+    supervisor::RootSupervisor,
+    testing::{start_tree, test_system},
     worker,
 };
 
@@ -74,17 +73,8 @@ const VERSION: Version = Version { time: 9 << 16, node: 1 };
 
 /// An object whose value is its id.
 fn object(id: &ObjectId) -> Object {
-    let object = Object {
-        id: id.clone(),
-        value: Bytes::from(id.as_str().to_owned()),
-        creation_time: UnixSecs(1),
-        expires_at: None,
-        last_modified: UnixSecs(1),
-        version: VERSION,
-        content_type: None,
-        checksum: None,
-        position: None,
-    };
+    let object =
+        Object::plain(id.clone(), Bytes::from(id.as_str().to_owned()), VERSION, UnixSecs(1));
     object.with_checksum()
 }
 
@@ -263,10 +253,8 @@ impl Harness {
             status: Arc::clone(&status_cell),
         };
         let (publisher, spec) = worker::<PublisherActor>(&system, "publisher", "network", args);
-        let handle = PublisherHandle::default();
-        handle.bind(publisher, view);
-        let children = vec![nested(&system, "network", "node", vec![spec])];
-        let root = RootSupervisor::start(&system, "node", children).await.unwrap();
+        let handle = PublisherHandle::new(publisher, view);
+        let root = start_tree(&system, "network", vec![spec]).await;
         Self { network, registers, store, status_cell, handle, from: "test".into(), root }
     }
 
@@ -280,13 +268,7 @@ impl Harness {
         let value = Value::Live(object(id));
         let register =
             Register { promised: ballot, accepted: ballot, value, ..Register::default() };
-        self.store.submit(StoreJob::Registers(RegisterJob {
-            shard: shard_of(id),
-            wipe: false,
-            state: None,
-            writes: vec![(id.clone(), Some(register))],
-            done: Box::new(Result::unwrap),
-        }));
+        crate::test_group::persist(&self.store, id, Some(register));
     }
 }
 

@@ -18,7 +18,7 @@ use futures::FutureExt as _;
 pub use self::scan_cache::CompletedScan;
 use self::scan_cache::ScanCache;
 use super::{
-    rpc::handler::{self, PeerMessage, RpcHandler},
+    rpc::handler::{self, PeerMessage},
     shared::{blocking_reads::BlockingReads, group_view::GroupView},
 };
 use nomad_core::{
@@ -35,8 +35,8 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, PeerTransport, RegisterClient, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker, actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Timeout of a repair round.
@@ -86,18 +86,8 @@ pub enum RepairCompletion {
 impl Traceable for RepairCompletion {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Event(RepairEvent::Response(..)) => "Response",
-            Self::Event(RepairEvent::Walked(..)) => "Walked",
-            Self::Event(RepairEvent::HeadsRead(..)) => "HeadsRead",
-            Self::Event(RepairEvent::ExpiredListed(..)) => "ExpiredListed",
-            Self::Event(RepairEvent::DamagedListed(..)) => "DamagedListed",
-            Self::Event(RepairEvent::Watermark(..)) => "Watermark",
-            Self::Event(RepairEvent::Ended(..)) => "Ended",
-            Self::Event(RepairEvent::Matched(..)) => "Matched",
-            Self::Event(RepairEvent::Missed { .. }) => "Missed",
-            Self::Event(RepairEvent::ViewChanged(_)) => "ViewChanged",
-            Self::Event(RepairEvent::Tick) => "Tick",
-            Self::Event(RepairEvent::Scanned(..)) | Self::Scanned(_) => "Scanned",
+            Self::Event(event) => event.into(),
+            Self::Scanned(_) => "Scanned",
         }
     }
 
@@ -130,24 +120,7 @@ impl Traceable for RepairSweeperMsg {
     }
 }
 
-impl ActorMessage for RepairSweeperMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Repair { reply, .. } => reply.is_closed(),
-            Self::Sweep { reply } => reply.is_closed(),
-            Self::PeerRequest { reply, .. } => reply.is_closed(),
-            _ => false,
-        }
-    }
-}
-
-impl DrivenMessage for RepairSweeperMsg {
-    type Completion = RepairCompletion;
-
-    fn from_driver(driver_message: DriverMessage<RepairCompletion>) -> Self {
-        Self::Driver(driver_message)
-    }
-}
+actor_message!(RepairSweeperMsg, completion: RepairCompletion, asks: Repair | Sweep | PeerRequest);
 
 impl PeerMessage for RepairSweeperMsg {
     type Request = RepairRequest;
@@ -155,18 +128,12 @@ impl PeerMessage for RepairSweeperMsg {
     const SERVICE: Service = Service::Repair;
     /// Fits the maximum number of ids of maximum length.
     const BODY_BYTES_MAX: usize = 256 << 10;
-
-    fn timeout(_: &RepairRequest) -> Duration {
-        REQUEST_TIMEOUT
-    }
+    const TIMEOUT: Duration = REQUEST_TIMEOUT;
 
     fn from_request(from: NodeId, request: RepairRequest, reply: Reply<RepairResponse>) -> Self {
         Self::PeerRequest { from, request, reply }
     }
 }
-
-/// RPC handler for other members' anti-entropy requests.
-pub type RepairRpcHandler = RpcHandler<RepairSweeperMsg>;
 
 #[derive(Clone)]
 pub struct RepairSweeperArgs {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    rpc::codec,
+    rpc::{codec, handler::RpcHandler},
     test_group::{CLEANUP, TestGroup, advance, node, persist, until},
     test_tree::object,
 };
@@ -214,7 +214,7 @@ async fn requests_from_non_members_or_other_epochs_are_refused() {
     let group = TestGroup::start(2, 1).await;
     advance(SECOND).await;
     let first = group.member(1);
-    let handler = RepairRpcHandler::new(first.system.clone(), first.sweeper.clone());
+    let handler = RpcHandler::new(first.system.clone(), first.sweeper.clone());
     let trace = nomad_core::model::trace::TraceContext::default();
     for body in [&[][..], &[1], &[2, 0], &[1, 255], &vec![1; 1 << 20]] {
         assert!(

@@ -5,6 +5,7 @@
 //! mailbox. No read waits for the store's writer. Reading from other members and merging their
 //! responses is in the `service` crate.
 
+mod inline_pause;
 mod rpc;
 #[cfg(test)]
 mod tests;
@@ -13,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use strum::IntoStaticStr;
 
-pub use self::rpc::ListingRpcHandler;
+pub use self::rpc::{CURRENT_QUERY_ENCODING, ListingRpcHandler};
 use super::shared::{
     blocking_reads::BlockingReads,
     local_read::{self, Fetched},
@@ -30,8 +31,8 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{
-    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Reply,
-    RequestContext, StepGuard, Traceable, Worker,
+    ActorContext, ActorSystem, Address, HandlerResult, Outcome, Reply, RequestContext, StepGuard,
+    Traceable, Worker, actor_message,
 };
 
 /// Maximum listings that run concurrently, each of up to 100,000 records, and maximum listings
@@ -102,17 +103,7 @@ impl Traceable for ReplicaReaderMsg {
     }
 }
 
-impl ActorMessage for ReplicaReaderMsg {
-    fn is_abandoned(&self) -> bool {
-        match self {
-            Self::Get { reply, .. } => reply.is_closed(),
-            Self::List { reply, .. } => reply.is_closed(),
-            Self::Lookup { reply, .. } => reply.is_closed(),
-            Self::Spatial { reply, .. } => reply.is_closed(),
-            Self::Density { reply, .. } => reply.is_closed(),
-        }
-    }
-}
+actor_message!(ReplicaReaderMsg, asks: Get | List | Lookup | Spatial | Density);
 
 fn fetch(
     store: &dyn ObjectStore,
@@ -174,11 +165,6 @@ impl LocalRead<'_> {
     }
 }
 
-#[derive(Clone)]
-pub struct ReplicaReaderArgs {
-    pub store: Arc<dyn ObjectStore>,
-}
-
 pub struct ReplicaReader {
     store: Arc<dyn ObjectStore>,
     listings: BlockingReads,
@@ -186,14 +172,11 @@ pub struct ReplicaReader {
 
 impl Worker for ReplicaReader {
     type Msg = ReplicaReaderMsg;
-    type Args = ReplicaReaderArgs;
+    type Args = Arc<dyn ObjectStore>;
 
-    fn start(
-        args: &ReplicaReaderArgs,
-        cx: &ActorContext<'_, ReplicaReaderMsg>,
-    ) -> Result<Self, String> {
+    fn start(store: &Self::Args, cx: &ActorContext<'_, ReplicaReaderMsg>) -> Result<Self, String> {
         let listings = BlockingReads::new(cx.tasks, LISTINGS_MAX, LISTINGS_WAITING_MAX);
-        Ok(Self { store: Arc::clone(&args.store), listings })
+        Ok(Self { store: Arc::clone(store), listings })
     }
 
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {

@@ -1,24 +1,30 @@
 //! RPC handler for other members' listings, lookups and spatial queries. Its input is untrusted.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::ReplicaReaderMsg;
-use crate::{rpc::codec, shared::group_view::GroupView};
+use super::{ReplicaReaderMsg, inline_pause::InlinePause};
+use crate::{
+    repair_sweeper::RepairStatusCell,
+    rpc::codec,
+    shared::{group_view::GroupView, local_read},
+};
 use nomad_core::{
     model::{
         node_id::NodeId,
         object::{ObjectId, Tier},
         trace::TraceContext,
     },
-    read::listing::{LISTED_MAX, ListingQuery, ListingRequest, ListingResponse},
-    spatial::{SPATIAL_PAGE_MAX, SpatialQuery},
+    read::listing::{
+        CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
+    },
+    spatial::{Positions, SPATIAL_PAGE_MAX, SpatialQuery},
     world::AREA_BYTES_MAX,
 };
-use nomad_ports::PeerHandler;
-use nomad_runtime::{ActorSystem, Address, RequestContext};
+use nomad_ports::{ObjectStore, PeerHandler};
+use nomad_runtime::{ActorSystem, Address, Outcome, RequestContext, StepGuard, Traceable};
 
 /// Deadline of a request; its sender waits no longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,17 +32,45 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_BYTES_MAX: usize = AREA_BYTES_MAX + 4 * ObjectId::BYTES_MAX;
 const _: () = assert!(BODY_BYTES_MAX >= LISTED_MAX * (ObjectId::BYTES_MAX + 8));
 
+/// The first byte of a [`CurrentQuery`].
+pub const CURRENT_QUERY_ENCODING: u8 = 9;
+
+/// A query that is served on the link's task, as a step of the actor.
+struct ShortQuery;
+
+impl Traceable for ShortQuery {
+    fn kind(&self) -> &'static str {
+        "Spatial"
+    }
+}
+
 /// Decodes requests, passes them to `replica_reader`, and encodes the responses.
 pub struct ListingRpcHandler {
     system: ActorSystem,
     actor: Address<ReplicaReaderMsg>,
     view: GroupView,
+    store: Arc<dyn ObjectStore>,
+    repair: Arc<RepairStatusCell>,
     from: Arc<str>,
+    inline_pause: InlinePause,
 }
 
 impl ListingRpcHandler {
-    pub fn new(system: ActorSystem, actor: Address<ReplicaReaderMsg>, view: GroupView) -> Self {
-        Self { system, actor, view, from: "link".into() }
+    pub fn new(
+        system: ActorSystem,
+        actor: Address<ReplicaReaderMsg>,
+        view: GroupView,
+        (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
+    ) -> Self {
+        Self {
+            system,
+            actor,
+            view,
+            store,
+            repair,
+            from: "link".into(),
+            inline_pause: InlinePause::default(),
+        }
     }
 
     /// Decodes a request, and checks that both nodes are members of the group that it names.
@@ -45,7 +79,12 @@ impl ListingRpcHandler {
             let len = body.len();
             return Err(format!("the request has {len} bytes; the limit is {BODY_BYTES_MAX}"));
         }
-        let request: ListingRequest = codec::decode(codec::ENCODING, body)?;
+        let request = if body.first() == Some(&CURRENT_QUERY_ENCODING) {
+            let CurrentQuery { group, query } = codec::decode(CURRENT_QUERY_ENCODING, body)?;
+            ListingRequest::Spatial { group, query, positions: Positions::Live }
+        } else {
+            codec::decode(codec::ENCODING, body)?
+        };
         let view = self.view.load();
         let group = request.group();
         let table = view.group().filter(|table| table.name == group);
@@ -59,6 +98,22 @@ impl ListingRpcHandler {
             _ => Ok(request),
         }
     }
+
+    /// Runs a query if that is likely to take less time than handing it to a blocking thread.
+    fn query_inline(&self, trace: TraceContext, query: &SpatialQuery) -> Option<MemberSpatialPage> {
+        let Self { system, actor, store, from, inline_pause, .. } = self;
+        let start = system.clock.monotonic();
+        if !query.is_short() || !inline_pause.is_over(start) {
+            return None;
+        }
+        let (cx, times) = (RequestContext { trace, deadline: None }, (start, None));
+        let mut step =
+            StepGuard::begin(system, actor.stats(), cx, Arc::clone(from), times, &ShortQuery);
+        let found = local_read::query(&**store, query, system.clock.wall(), Positions::Live);
+        step.end(Outcome::Done("queried"));
+        inline_pause.on_query(start, system.clock.monotonic());
+        Some(found)
+    }
 }
 
 impl PeerHandler for ListingRpcHandler {
@@ -69,6 +124,24 @@ impl PeerHandler for ListingRpcHandler {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let request = self.decode_request(from, &body);
+        if let Ok(ListingRequest::Spatial { query, positions: Positions::Live, .. }) = &request {
+            let is_refused =
+                body.first() == Some(&CURRENT_QUERY_ENCODING) && !self.repair.read().is_current;
+            let found = match is_refused {
+                true => Some(MemberSpatialPage {
+                    page: None,
+                    locked: Vec::new(),
+                    departure_age_ms: u64::MAX,
+                }),
+                false => self.query_inline(trace, query),
+            };
+            if let Some(found) = found {
+                return Box::pin(ready(codec::encode(
+                    codec::ENCODING,
+                    &ListingResponse::Spatial(found),
+                )));
+            }
+        }
         let deadline = self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT.as_micros() as u64);
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         let world = self.view.load().world;

@@ -60,8 +60,12 @@ async fn listing_handler_validates_peer_requests() {
     let group = TestGroup::start(2, 2).await;
     group.write("a", None);
     let first = group.member(1);
-    let handler =
-        ListingRpcHandler::new(first.system.clone(), first.reader.clone(), Arc::clone(&first.view));
+    let handler = ListingRpcHandler::new(
+        first.system.clone(),
+        first.reader.clone(),
+        Arc::clone(&first.view),
+        (first.store.clone(), Arc::default()),
+    );
     let ask = async |from, request: &ListingRequest| {
         let body = codec::encode(codec::ENCODING, request).unwrap();
         handler.handle_request(from, nomad_core::model::trace::TraceContext::default(), body).await

@@ -1,13 +1,29 @@
-//! Wire format of register messages: a version byte, the shard, then the message. Appending a
-//! message variant needs no new version: members that do not know it drop it.
+//! Wire formats of register messages. Appending a message variant needs no new version: members that do not know it drop it.
+//!
+//! ```text
+//! one message  08 shard message
+//! a batch      09 group entry...    only on a link of wire version 9
+//! ```
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use nomad_core::{
-    model::wire::ENCODING,
-    register::{RegisterMessage, SHARDS, shard_of},
+    model::{
+        GroupName,
+        trace::{SpanId, TraceContext, TraceId},
+        wire::ENCODING,
+    },
+    register::{PaxosMessage, RegisterMessage, SHARDS, shard_of},
 };
 
+/// The first byte of a batch.
+pub const BATCH_ENCODING: u8 = 9;
+/// Maximum number of messages in a batch, and its maximum size.
+const BATCH_LEN_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a value in a batch. A larger one is encoded once for all replicas.
+const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Typical size of a message without its value. Preallocated, because growing the buffer would cost
 /// more than the encoding itself.
 const OVERHEAD_BYTES: usize = 256;
@@ -31,10 +47,106 @@ pub fn decode(bytes: &[u8]) -> Result<(u8, RegisterMessage), String> {
         [] => return Err("the message is empty".into()),
     };
     let message: RegisterMessage = postcard::from_bytes(rest).map_err(|error| error.to_string())?;
-    if let Some(id) = message.body.objects().find(|id| shard_of(id) != shard) {
-        return Err(format!("{id} does not belong to shard {shard}"));
+    check_shard(&message.body, shard).map(|()| (shard, message))
+}
+
+fn check_shard(body: &PaxosMessage, shard: u8) -> Result<(), String> {
+    let foreign = body.objects().find(|id| shard_of(id) != shard);
+    foreign.map_or(Ok(()), |id| Err(format!("{id} does not belong to shard {shard}")))
+}
+
+/// A message in a batch, with the trace that a frame has for a single one.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BatchEntry<B> {
+    trace: [u8; 16],
+    span: [u8; 8],
+    is_sampled: bool,
+    is_client_request: bool,
+    epoch: u64,
+    body: B,
+}
+
+impl BatchEntry<PaxosMessage> {
+    pub fn into_message(self, group: GroupName) -> (TraceContext, RegisterMessage) {
+        let trace = TraceContext {
+            trace: TraceId(u128::from_be_bytes(self.trace)),
+            span: SpanId(u64::from_be_bytes(self.span)),
+            sampled: self.is_sampled,
+            idempotency_key: None,
+            is_client_request: self.is_client_request,
+        };
+        (trace, RegisterMessage { group, epoch: self.epoch, body: self.body })
     }
-    Ok((shard, message))
+}
+
+/// Encodes messages of one group.
+#[derive(Debug, Default)]
+pub struct Batch {
+    bytes: Vec<u8>,
+    len: usize,
+    group: Option<GroupName>,
+}
+
+impl Batch {
+    /// Appends a message. Returns `false` if it does not fit, or belongs to another group.
+    pub fn push(&mut self, trace: TraceContext, message: &RegisterMessage) -> bool {
+        let RegisterMessage { group, epoch, body } = message;
+        let is_foreign = self.group.as_ref().is_some_and(|own| own != group);
+        if is_foreign || self.len == BATCH_LEN_MAX || body.value_bytes() > VALUE_BYTES_MAX {
+            return false;
+        }
+        let entry = BatchEntry {
+            trace: trace.trace.0.to_be_bytes(),
+            span: trace.span.0.to_be_bytes(),
+            is_sampled: trace.sampled,
+            is_client_request: trace.is_client_request,
+            epoch: *epoch,
+            body,
+        };
+        let before = self.bytes.len();
+        let written = match self.len {
+            0 => postcard::to_io(&(BATCH_ENCODING, group, entry), &mut self.bytes),
+            _ => postcard::to_io(&entry, &mut self.bytes),
+        };
+        if written.is_err() || self.bytes.len() > BATCH_BYTES_MAX {
+            self.bytes.truncate(before);
+            self.bytes.shrink_to(BATCH_BYTES_MAX);
+            return false;
+        }
+        self.group.get_or_insert_with(|| group.clone());
+        self.len += 1;
+        true
+    }
+
+    /// Returns the frame's body, unless it is empty, and starts a new one.
+    pub fn take(&mut self) -> Option<Bytes> {
+        self.group.take()?;
+        let body = Bytes::copy_from_slice(&self.bytes);
+        self.bytes.clear();
+        self.len = 0;
+        Some(body)
+    }
+}
+
+/// Decodes an untrusted batch without its first byte, and passes on each message up to the first error.
+pub fn decode_batch(
+    bytes: &[u8],
+    mut receive: impl FnMut(TraceContext, RegisterMessage),
+) -> Result<(), String> {
+    let (group, mut rest) =
+        postcard::take_from_bytes::<&str>(bytes).map_err(|it| it.to_string())?;
+    let group = GroupName::from(group);
+    for _ in 0..BATCH_LEN_MAX {
+        let entry: BatchEntry<PaxosMessage>;
+        (entry, rest) = postcard::take_from_bytes(rest).map_err(|error| error.to_string())?;
+        check_shard(&entry.body, shard_of(entry.body.object()))?;
+        let (trace, message) = entry.into_message(group.clone());
+        receive(trace, message);
+        if rest.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(format!("the batch has more than {BATCH_LEN_MAX} messages"))
 }
 
 #[cfg(test)]
@@ -65,5 +177,42 @@ mod tests {
         assert!(decode(&other).unwrap_err().contains("does not belong"));
         other[1] = SHARDS;
         assert!(decode(&other).unwrap_err().contains("no shard"));
+    }
+
+    fn query(group: &str, id: &str, number: u64) -> (TraceContext, RegisterMessage) {
+        let body = PaxosMessage::Query { id: ObjectId::parse(id).unwrap(), query: number };
+        let trace =
+            TraceContext { trace: TraceId(number.into()), sampled: true, ..Default::default() };
+        (trace, RegisterMessage { group: group.into(), epoch: number, body })
+    }
+
+    fn decode_all(bytes: &[u8]) -> (Vec<(TraceContext, RegisterMessage)>, Result<(), String>) {
+        let mut messages = Vec::new();
+        let result = decode_batch(bytes, |trace, message| messages.push((trace, message)));
+        (messages, result)
+    }
+
+    #[test]
+    fn batch_round_trips_up_to_its_limits() {
+        let mut batch = Batch::default();
+        for (id, count) in [("a".to_owned(), BATCH_LEN_MAX), ("a".repeat(1_000), 63)] {
+            let messages = (0..).map(|number| query("group", &id, number));
+            let sent: Vec<_> = messages.take_while(|(trace, it)| batch.push(*trace, it)).collect();
+            let bytes = batch.take().unwrap();
+            assert_eq!((bytes[0], sent.len(), batch.take()), (BATCH_ENCODING, count, None));
+            assert_eq!(decode_all(&bytes[1..]), (sent, Ok(())));
+        }
+    }
+
+    #[test]
+    fn batch_has_one_group_and_a_truncated_or_long_one_is_an_error() {
+        let (mut batch, (trace, message)) = (Batch::default(), query("g", "a", 1));
+        assert!(batch.push(trace, &message) && !batch.push(trace, &query("other", "a", 1).1));
+        let bytes = batch.take().unwrap();
+        for cut in 1..bytes.len() {
+            assert!(matches!(decode_all(&bytes[1..cut]), (none, Err(_)) if none.is_empty()));
+        }
+        let long = [&bytes[1..], &bytes[3..].repeat(BATCH_LEN_MAX)].concat();
+        assert!(decode_all(&long).1.unwrap_err().contains("more than"));
     }
 }

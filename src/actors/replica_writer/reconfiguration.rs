@@ -6,9 +6,11 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tracing::{info, warn};
 
 use super::{
-    ReconfigurationPlan, ReplicaWriter, STORE_RETRY_DELAY_US, ShardCommit, WriterCompletion,
-    WriterCx, WriterState,
+    WriterCx,
+    commits::CommitKind,
+    message::{ReconfigurationPlan, WriterCompletion},
     salvage::{forced_configurations, mark_removed, salvage},
+    shard::{STORE_RETRY_DELAY_US, Shard, WriterState},
 };
 use nomad_core::{
     group::{
@@ -21,8 +23,8 @@ use nomad_core::{
         object::{ObjectId, Version},
     },
     register::{
-        Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, Registers,
-        ShardOwner, ShardState, fate, is_forced, rescan_order,
+        Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, RegisterWrites,
+        Registers, ShardOwner, ShardState, fate, is_forced, rescan_order,
     },
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -34,7 +36,7 @@ const LOGGED_IDS_MAX: usize = 100;
 /// Maximum wait for the clock to pass the versions that an earlier process may have assigned.
 const CLOCK_WAIT_US_MAX: u64 = 1_000_000;
 
-impl ReplicaWriter {
+impl Shard {
     /// Brings the shard in line with the node's current view of its group.
     pub(super) fn on_view_changed(&mut self, cx: &WriterCx<'_>) {
         self.expire_deferred(cx);
@@ -117,9 +119,16 @@ impl ReplicaWriter {
             }
             return self.retry_later(cx);
         }
-        match self.args.store.shard_state(self.args.shard) {
+        // The stored state is not final while an earlier commit is in flight.
+        if self.writes_in_flight > 0 {
+            return;
+        }
+        if self.needs_barrier {
+            return self.persist(cx, CommitKind::Barrier, None, RegisterWrites::new());
+        }
+        match self.args.store.shard_state(self.number) {
             Err(reason) => {
-                warn!(shard = self.args.shard, %reason, "cannot read the shard's state");
+                warn!(shard = self.number, %reason, "cannot read the shard's state");
                 self.retry_later(cx);
             }
             Ok(Some(state))
@@ -141,7 +150,7 @@ impl ReplicaWriter {
     fn clock_wait_us(&self, cx: &WriterCx<'_>, state: Option<&ShardState>) -> Option<u64> {
         let reserved = Version { time: state?.version_limit, node: 0 };
         let ahead_us = hlc::to_wall(reserved).0.saturating_sub(cx.system.clock.wall().0) * 1_000;
-        let is_unknown = self.args.last_version_time.load(Relaxed) == 0;
+        let is_unknown = self.last_version_time().load(Relaxed) == 0;
         // Do not wait for a clock that was set back.
         (is_unknown && (1..=CLOCK_WAIT_US_MAX).contains(&ahead_us)).then_some(ahead_us)
     }
@@ -169,26 +178,24 @@ impl ReplicaWriter {
             && !table.configuration().is_federated()
             && self.args.store.stats().outbox_entries > 0;
         if !is_salvaged && !is_marked {
-            info!(shard = self.args.shard, group, "removing the registers of a former membership");
-            return self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
+            info!(shard = self.number, group, "removing the registers of a former membership");
+            return self.persist(cx, CommitKind::Wipe, None, RegisterWrites::new());
         }
-        let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
+        let (store, shard) = (Arc::clone(&self.args.store), self.number);
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
-        let (outbox, guard) =
-            (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Salvaged"));
+        let (outbox, guard) = (self.args.outbox.clone(), self.completion_guard(cx, "Salvaged"));
         let group = group.clone();
         cx.tasks.spawn_to_completion(async move {
             let clear = async {
-                let outbox = outbox.get().ok_or(StoreError::Closed)?;
                 let should_salvage =
                     |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
                 let (of, source) = ((shard, &*group, !has_ended), Arc::clone(&store));
                 let count = match is_salvaged {
-                    true => salvage(source, of, outbox, &from, trace, should_salvage).await?,
+                    true => salvage(source, of, &outbox, &from, trace, should_salvage).await?,
                     false => 0,
                 };
                 if is_marked {
-                    mark_removed(store, shard, outbox, &from, trace).await?;
+                    mark_removed(store, shard, &outbox, &from, trace).await?;
                 }
                 Ok(count)
             };
@@ -203,13 +210,13 @@ impl ReplicaWriter {
 
     pub(super) fn on_salvaged(&mut self, cx: &WriterCx<'_>, count: usize) {
         info!(
-            shard = self.args.shard,
+            shard = self.number,
             count, "salvaged objects of a former membership; they will be merged into the group"
         );
-        self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
+        self.persist(cx, CommitKind::Wipe, None, RegisterWrites::new());
     }
 
-    fn retry_later(&mut self, cx: &WriterCx<'_>) {
+    pub(super) fn retry_later(&mut self, cx: &WriterCx<'_>) {
         self.driver.wake_after(cx, STORE_RETRY_DELAY_US);
     }
 
@@ -221,7 +228,7 @@ impl ReplicaWriter {
         membership: GroupIncarnation,
         mut state: Option<ShardState>,
     ) {
-        let last_version_time = self.args.last_version_time.load(Relaxed);
+        let last_version_time = self.last_version_time().load(Relaxed);
         if let Some(state) = state.as_mut().filter(|_| last_version_time > 0) {
             // Versions reserved beyond this one were never assigned.
             state.version_limit = state.version_limit.min(last_version_time);
@@ -229,7 +236,7 @@ impl ReplicaWriter {
         self.args.former_groups.mark_member(&membership.group);
         let owner = ShardOwner {
             node: this,
-            group: membership.group.clone(),
+            group: membership.group.as_str().into(),
             incarnation: membership.incarnation,
         };
         let installed_epoch = state.as_ref().map(|state| state.configuration.epoch);
@@ -238,7 +245,7 @@ impl ReplicaWriter {
         let machine = Registers::new(owner, state, latest, options);
         self.state = WriterState::Active(membership);
         self.driver.reset(cx, Some(machine));
-        self.args.stats.start_generation(self.args.shard);
+        self.args.stats.start_generation(self.number);
         self.sync_boot_acks(cx);
         self.sync_lease(cx, &self.args.view.load_full());
         let chain = installed_epoch.map_or_else(
@@ -256,7 +263,7 @@ impl ReplicaWriter {
         }
         let Some(state) = self.pending_configuration.take() else { return };
         let this = self.args.view.load().this.node;
-        let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
+        let (store, shard) = (Arc::clone(&self.args.store), self.number);
         let guard = self.completion_guard(cx, "Planned");
         // May read 100,000 records, so it must not run in a handler.
         cx.tasks.spawn_blocking(move || {
@@ -272,17 +279,17 @@ impl ReplicaWriter {
         if forced > 0 {
             let objects = first.iter().map(ObjectId::as_str).collect::<Vec<_>>().join(" ");
             warn!(
-                shard = self.args.shard,
+                shard = self.number,
                 epoch = state.configuration.epoch,
                 count = forced,
                 objects,
                 "objects have lost the majority of their replicas; using the newest remaining copy"
             );
-            self.args.stats.add_forced(self.args.shard, forced);
+            self.args.stats.add_forced(self.number, forced);
         }
         let writes = purge.into_iter().map(|id| (id, None)).collect();
-        let commit = ShardCommit::Reconfiguration(Box::new(state.configuration.clone()));
-        self.persist(cx, commit, Vec::new(), Some(state), writes);
+        let commit = CommitKind::Reconfiguration(Box::new(state.configuration.clone()));
+        self.persist(cx, commit, Some(state), writes);
     }
 
     pub(super) fn on_configuration_installed(
@@ -295,7 +302,7 @@ impl ReplicaWriter {
         let is_current = self.driver.machine().as_ref().and_then(Registers::epoch) == Some(epoch);
         if is_current && configuration.is_joint() {
             let this = self.args.view.load().this.node;
-            let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
+            let (store, shard) = (Arc::clone(&self.args.store), self.number);
             let guard = self.completion_guard(cx, "Listed");
             cx.tasks.spawn_blocking(move || {
                 let ids = ids_with(RegisterFate::Rescanned, &*store, shard, this, &configuration);

@@ -1,11 +1,11 @@
-//! Routes an operation to the `replica_writer-N` actor of its object's shard.
+//! Routes an operation to the `replica_writer-N` actor that hosts its object's shard.
 
 use std::{sync::Arc, time::Duration};
 
 use super::ReplicaWriterMsg;
 use nomad_core::{
     model::object::ObjectId,
-    register::{RegisterOp, RegisterOutcome, shard_of},
+    register::{RegisterOp, RegisterOutcome, SHARDS, shard_of},
 };
 use nomad_ports::Clock;
 use nomad_runtime::{Address, AskError, RequestContext};
@@ -13,6 +13,16 @@ use nomad_runtime::{Address, AskError, RequestContext};
 /// Time after which a round without a quorum fails. Clients are promised a response within two
 /// seconds; the remainder is for its delivery.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(1_900);
+
+/// Returns how many actors host the shards: one per two threads of the runtime. More of them would only get smaller batches.
+pub fn host_count(threads: usize) -> usize {
+    threads.div_ceil(2).next_power_of_two().min(SHARDS.into())
+}
+
+/// Returns the number of a shard's actor.
+pub fn host_of(shard: u8, hosts: usize) -> usize {
+    usize::from(shard) % hosts.max(1)
+}
 
 /// The workers of all shards. Cheap to clone.
 #[derive(Clone)]
@@ -22,7 +32,7 @@ pub struct ShardRouter {
 }
 
 impl ShardRouter {
-    /// `workers` must be in shard order.
+    /// `workers` are the actors that host shards, in order.
     pub fn new(workers: Vec<Address<ReplicaWriterMsg>>, clock: Arc<dyn Clock>) -> Self {
         Self { workers: workers.into(), clock }
     }
@@ -32,9 +42,9 @@ impl ShardRouter {
         &self.clock
     }
 
-    pub fn worker(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
-        let shard = usize::from(shard_of(id));
-        self.workers.get(shard).unwrap_or_else(|| unreachable!("there is a worker for each shard"))
+    fn worker(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
+        let host = host_of(shard_of(id), self.workers.len());
+        self.workers.get(host).unwrap_or_else(|| unreachable!("there is a worker for each shard"))
     }
 
     /// Runs an operation on the object's worker and waits for the outcome.

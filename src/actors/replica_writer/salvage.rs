@@ -257,14 +257,7 @@ mod tests {
             let old = OldConfiguration { members: both.clone(), replication_factor: 2, lost };
             let members = BTreeSet::from([other.node]);
             let old = Some(old);
-            let next = Configuration {
-                epoch,
-                members,
-                replication_factor: 2,
-                old,
-                federated: None,
-                table_floor: None,
-            };
+            let next = Configuration { old, ..Configuration::stable(epoch, members, 2) };
             table.chain.push_back(next);
         }
         let found = |node, epoch| {

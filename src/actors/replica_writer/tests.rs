@@ -12,15 +12,18 @@ use nomad_core::{
     group::view::Founder,
     model::{
         change::{Change, Condition, Content},
-        object::Version,
+        object::{ObjectId, Version},
     },
-    register::{Ballot, Tombstone, Value, shard_of},
+    register::{
+        Ballot, Register, RegisterOp, RegisterOutcome, ShardState, Tombstone, Value, shard_of,
+    },
 };
 use nomad_doubles::MemoryNetwork;
+use nomad_ports::object_store::{RegisterJob, ShardWrites, StoreJob};
 use nomad_runtime::{
     ActorSystem,
-    supervisor::{ChildSpec, RootSupervisor, nested},
-    testing::test_system,
+    supervisor::{ChildSpec, RootSupervisor},
+    testing::{start_tree, test_system},
     worker,
 };
 use nomad_storage::MemoryStore;
@@ -49,11 +52,7 @@ impl Harness {
     ) -> Self {
         let (system, network) = (test_system(), MemoryNetwork::new());
         let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
-        let outbox = Arc::<OnceLock<Address<OutboxMsg>>>::default();
-        let other = before(&system, &store).map(|(address, spec)| {
-            outbox.set(address).unwrap();
-            spec
-        });
+        let (outbox, other) = before(&system, &store).unzip();
         let all: Vec<_> = (1..=3).map(|key| Founder::example(key).this).collect();
         let links: Vec<_> = all
             .iter()
@@ -65,24 +64,27 @@ impl Harness {
             })
             .collect();
         let args = ReplicaWriterArgs {
-            feed: crate::feed::ChangeFeed::new(Address::new(&system, "feed", "storage")),
-            shard: shard_of(id),
+            feed: crate::feed::ChangeFeed::new(
+                Address::new(&system, "feed", "storage"),
+                Default::default(),
+            ),
+            shards: vec![shard_of(id)],
             store,
             transport: Arc::clone(&links[0]),
             view: ViewCell::new(member_view(1, 3, 3)),
             boot_acks: tokio::sync::watch::channel(None).1,
             rescans: Arc::default(),
             former_groups: Arc::default(),
-            outbox,
-            on_missed: Arc::new(|_, _| {}),
-            on_left_behind: Arc::new(|| {}),
-            last_version_time: Arc::default(),
+            outbox: outbox.unwrap_or_else(|| Address::new(&system, "outbox", "storage")),
+            sweeper: Address::new(&system, "repair_sweeper", "storage"),
+            membership: Address::new(&system, "membership", "group"),
+            last_version_times: Default::default(),
             stats: Arc::default(),
         };
-        let (worker, spec) = worker::<ReplicaWriter>(&system, "replica_writer-0", "storage", args);
+        let (worker, spec) =
+            worker::<ReplicaWriter>(&system, "replica_writer-0", "storage", Arc::new(args));
         let children = other.into_iter().chain([spec]).collect();
-        let storage = nested(&system, "storage", "node", children);
-        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        let root = start_tree(&system, "storage", children).await;
         Self { system, network, worker, root, _links: links }
     }
 
@@ -131,15 +133,14 @@ async fn deferred_request_is_refused_by_deadline() {
         let accepted = Ballot { epoch: 1, counter: 1, node: 1 };
         let value = Value::Tombstone(Tombstone { version });
         let register = Register { promised: accepted, accepted, value, ..Register::default() };
-        let (shard, writes) = (shard_of(&id), vec![(id.clone(), Some(register))]);
-        let done = Box::new(|result: Result<(), StoreError>| result.unwrap());
-        let job = RegisterJob { shard, wipe: false, state: Some(state), writes, done };
-        store.submit(StoreJob::Registers(job));
+        let commit =
+            ShardWrites { state: Some(state), ..ShardWrites::of(id.clone(), Some(register)) };
+        store.submit(StoreJob::Registers(RegisterJob::single(commit, Box::new(Result::unwrap))));
         Some(worker::<SilentOutbox>(system, "outbox", "storage", ()))
     });
     let harness = harness.await;
     let context = RequestContext { trace: harness.system.recorder.new_trace(), deadline: None };
-    let router = vec![harness.worker.clone(); usize::from(register::SHARDS)];
+    let router = vec![harness.worker.clone()];
     let router = ShardRouter::new(router, Arc::clone(&harness.system.clock));
     for _ in 0..3 {
         let start = harness.system.clock.monotonic();
@@ -154,13 +155,7 @@ async fn deferred_request_is_refused_by_deadline() {
 async fn round_stops_when_caller_is_gone() {
     let id = object("a");
     let harness = Harness::start(&id).await;
-    let content = Content {
-        value: "x".into(),
-        creation_time: None,
-        expires_at: None,
-        content_type: None,
-        spot: None,
-    };
+    let content = Content::of("x".into());
     let change = Change::Write { content, condition: Condition::Any };
     let round_deadline = harness.system.clock.monotonic().plus_us(60_000_000);
     let (worker, from) = (harness.worker.clone(), Arc::from("test"));

@@ -11,7 +11,6 @@ mod tests;
 
 use std::time::Duration;
 
-use futures::{FutureExt as _, future::BoxFuture};
 use strum::IntoStaticStr;
 use tokio::sync::watch;
 
@@ -19,20 +18,16 @@ pub use self::{
     peers::{RevocationPeers, RevocationReceipt},
     store::RevocationStore,
 };
-use crate::rpc::{
-    group_server::GroupService,
-    handler::{PeerMessage, RpcHandler},
-};
+use crate::rpc::{group_client::LINK, group_server::GroupService, handler::PeerMessage};
 use nomad_core::{
     access::SUBJECT_BYTES_MAX,
     home::GroupName,
-    model::{node_id::NodeId, trace::TraceContext},
+    model::node_id::NodeId,
     revocation::{RevocationError, RevocationRequest, RevocationResponse, Revoked},
 };
 use nomad_ports::peer_transport::Service;
 use nomad_runtime::{
-    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable,
-    Worker,
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Worker, actor_message,
 };
 
 /// The timeout of a request to another node.
@@ -50,49 +45,32 @@ pub enum RevocationsMsg {
     PeerRequest { request: RevocationRequest, is_member: bool, reply: Reply<PeerResponse> },
 }
 
-impl Traceable for RevocationsMsg {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-}
-
-impl ActorMessage for RevocationsMsg {}
+actor_message!(RevocationsMsg, kind: Into::into);
 
 impl PeerMessage for RevocationsMsg {
     type Request = RevocationRequest;
     type Response = PeerResponse;
     const SERVICE: Service = Service::Revocations;
     const BODY_BYTES_MAX: usize = ENTRIES_MAX * (SUBJECT_BYTES_MAX + 16);
-
-    fn timeout(_: &RevocationRequest) -> Duration {
-        REQUEST_TIMEOUT
-    }
+    const TIMEOUT: Duration = REQUEST_TIMEOUT;
 
     fn from_request(_: NodeId, request: RevocationRequest, reply: Reply<PeerResponse>) -> Self {
         Self::PeerRequest { request, is_member: true, reply }
     }
 }
 
-/// RPC handler for the requests of this group's members.
-pub type MemberRevocationsHandler = RpcHandler<RevocationsMsg>;
-
-/// RPC handler for the requests of other groups.
-pub struct GroupRevocationsHandler(pub Address<RevocationsMsg>);
-
-impl GroupService for GroupRevocationsHandler {
+impl GroupService for Address<RevocationsMsg> {
     type Request = RevocationRequest;
     type Response = RevocationResponse;
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: RevocationRequest,
-    ) -> BoxFuture<'static, PeerResponse> {
-        let (actor, cx) = (self.0.clone(), RequestContext { trace, deadline: None });
+    ) -> PeerResponse {
         let make = |reply| RevocationsMsg::PeerRequest { request, is_member: false, reply };
-        async move { actor.ask(&"link".into(), cx, make).await.map_err(|error| error.to_string())? }
-            .boxed()
+        self.ask(&LINK, cx, make).await.map_err(|error| error.to_string())?
     }
 }
 

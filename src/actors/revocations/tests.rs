@@ -10,6 +10,7 @@ use std::{
 
 use super::*;
 use crate::{
+    rpc::handler::RpcHandler,
     shared::group_view::ViewCell,
     test_group::{advance, member_view, node, until},
 };
@@ -50,7 +51,7 @@ impl Member {
         let (sender, is_current) = watch::channel(false);
         let args = RevocationsArgs { peers, is_enabled: true, is_current: sender };
         let (actor, spec) = worker::<RevocationsActor>(&system, "revocations", "node", args);
-        let handler = MemberRevocationsHandler::new(system.clone(), actor.clone());
+        let handler = RpcHandler::new(system.clone(), actor.clone());
         links.serve(Service::Revocations, Arc::new(handler));
         let _root = RootSupervisor::start(&system, "node", vec![spec]).await.unwrap();
         Self { actor, store, is_current, is_disk_broken, _root }

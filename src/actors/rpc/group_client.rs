@@ -21,7 +21,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::codec::{self, ENCODING};
-pub use crate::rpc::group_server::{GroupRpcHandler, GroupService};
+pub use crate::rpc::group_server::{GroupRpcHandler, GroupService, LINK};
 use crate::shared::group_view::GroupView;
 use nomad_core::{
     group::{log_state::LogState, view::Liveness},

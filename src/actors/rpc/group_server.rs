@@ -1,6 +1,6 @@
 //! RPC server for requests from members of other groups.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
@@ -18,6 +18,10 @@ use nomad_core::{
     model::{node_id::NodeId, trace::TraceContext},
 };
 use nomad_ports::PeerHandler;
+use nomad_runtime::RequestContext;
+
+/// The sender of another node's request, as traces name it.
+pub static LINK: LazyLock<Arc<str>> = LazyLock::new(|| "link".into());
 
 /// A service that this group provides to other groups.
 pub trait GroupService: Send + Sync + 'static {
@@ -33,21 +37,21 @@ pub trait GroupService: Send + Sync + 'static {
     fn serve(
         &self,
         from: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: Self::Request,
-    ) -> BoxFuture<'static, Result<Self::Response, String>>;
+    ) -> impl Future<Output = Result<Self::Response, String>> + Send;
 }
 
 /// Authenticates members of other groups and passes their requests to a [`GroupService`].
 pub struct GroupRpcHandler<S> {
     own: LocalGroup,
-    service: S,
+    service: Arc<S>,
     authenticated: Mutex<RemoteMembers>,
 }
 
 impl<S: GroupService> GroupRpcHandler<S> {
     pub fn new(own: LocalGroup, service: S) -> Self {
-        Self { own, service, authenticated: Mutex::default() }
+        Self { own, service: Arc::new(service), authenticated: Mutex::default() }
     }
 
     /// Verifies the caller's membership proof and responds with this node's.
@@ -80,7 +84,9 @@ impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
             Ok(NeighbourRequest::Introduce { proof, .. }) => self.handshake(from, &proof),
             Ok(NeighbourRequest::Request { group: own_group, from: group, request }) => {
                 if self.authenticated.lock().is_member(&from, &group) {
-                    let served = self.service.serve(group, trace, request);
+                    let (service, cx) =
+                        (Arc::clone(&self.service), RequestContext { trace, deadline: None });
+                    let served = async move { service.serve(group, cx, request).await };
                     let view = S::IS_READ_ONLY.then(|| self.own.view.clone());
                     let response = served.map(move |result| {
                         let has_left = view.is_some_and(|it| !it.load().is_member_of(&own_group));

@@ -19,9 +19,13 @@ pub trait PeerMessage: ActorMessage + Sized {
     const SERVICE: Service;
     /// Maximum size of a received message.
     const BODY_BYTES_MAX: usize;
+    /// How long to wait for the response.
+    const TIMEOUT: Duration;
 
-    /// Returns how long to wait for the response.
-    fn timeout(request: &Self::Request) -> Duration;
+    /// Returns the timeout of one request.
+    fn timeout(_: &Self::Request) -> Duration {
+        Self::TIMEOUT
+    }
 
     /// Wraps a request from the authenticated node `from`.
     fn from_request(from: NodeId, request: Self::Request, reply: Reply<Self::Response>) -> Self;

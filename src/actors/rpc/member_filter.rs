@@ -8,13 +8,14 @@ use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tracing::warn;
 
+use super::handler::{PeerMessage, RpcHandler};
 use crate::shared::group_view::GroupView;
 use nomad_core::{
     group::rejected_peers::{RECHECK_US, RejectedPeers},
     model::{node_id::NodeId, trace::TraceContext},
 };
 use nomad_ports::{PeerHandler, peer_transport::Service};
-use nomad_runtime::ActorSystem;
+use nomad_runtime::{ActorSystem, Address};
 
 /// Admits only members of this node's group.
 #[derive(Clone)]
@@ -32,6 +33,11 @@ impl MemberFilter {
     /// Puts the filter in front of a handler.
     pub fn wrap(&self, service: Service, handler: impl PeerHandler) -> Arc<dyn PeerHandler> {
         Arc::new(FilteredHandler { filter: self.clone(), service, handler })
+    }
+
+    /// Returns the handler of the members' requests to an actor, and its service.
+    pub fn serve<M: PeerMessage>(&self, actor: &Address<M>) -> (Service, Arc<dyn PeerHandler>) {
+        (M::SERVICE, self.wrap(M::SERVICE, RpcHandler::new(self.system.clone(), actor.clone())))
     }
 
     /// Returns the number of refused messages.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::rpc::codec;
 use nomad_core::{
-    home::{GroupName, Ownership, OwnershipPhase},
+    home::{GroupName, OwnershipPhase},
     model::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
@@ -197,7 +197,8 @@ pub fn query(
     };
     let matters = |(id, lock): &(ObjectId, Version)| {
         let Ok(Some(register)) = store.register(id) else { return true };
-        if register.history.ownership().is_some_and(Ownership::is_sealed) {
+        let phase = register.history.ownership().map(|ownership| &ownership.phase);
+        if matches!(phase, Some(OwnershipPhase::Sealed { next, .. }) if next.0 == *lock) {
             return is_match(&register.value);
         }
         // A lock that has just gone may not show in the spatial index yet.

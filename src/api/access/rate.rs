@@ -8,25 +8,19 @@ use quick_cache::sync::Cache;
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::{
     access::{Access, Rate},
-    model::time::MonotonicUs,
+    model::{time::MonotonicUs, token_bucket::TokenBucket},
 };
 
 /// Maximum buckets. The least used is dropped, and its subject starts with a full one.
 const SUBJECTS_MAX: usize = 65_536;
 
 /// A full bucket holds the operations of this many seconds.
-const BURST_SECS: f64 = 2.0;
-
-struct Bucket {
-    /// Negative after a batch that was larger than the balance.
-    balance: f64,
-    updated: MonotonicUs,
-}
+const BURST_SECS: u64 = 2;
 
 pub struct RateLimiter {
     /// `security.rateLimit`.
     default_rate: u64,
-    buckets: Cache<String, Arc<Mutex<Bucket>>>,
+    buckets: Cache<String, Arc<Mutex<TokenBucket>>>,
 }
 
 impl RateLimiter {
@@ -45,7 +39,7 @@ impl RateLimiter {
 
     /// Counts a request as one operation.
     pub fn take_one(&self, access: &Access, now: MonotonicUs) -> Result<(), ApiError> {
-        self.take(access, 1.0, 1.0, now)
+        self.take(access, 1, 1, now)
     }
 
     /// Counts the further items of a request that has been admitted. They may overdraw the bucket
@@ -56,30 +50,30 @@ impl RateLimiter {
         count: usize,
         now: MonotonicUs,
     ) -> Result<(), ApiError> {
-        self.take(access, count as f64, 0.0, now)
+        self.take(access, count as u64, 0, now)
     }
 
     fn take(
         &self,
         access: &Access,
-        cost: f64,
-        balance_min: f64,
+        cost: u64,
+        balance_min: u64,
         now: MonotonicUs,
     ) -> Result<(), ApiError> {
         let Some(limit) = self.rate(access) else { return Ok(()) };
-        let (subject, rate) = (access.subject(), limit as f64);
-        let full = || Ok(Arc::new(Mutex::new(Bucket { balance: rate * BURST_SECS, updated: now })));
+        let (subject, burst) = (access.subject(), limit.saturating_mul(BURST_SECS));
+        let full = || Ok(Arc::new(Mutex::new(TokenBucket::full(limit, burst, now))));
         let Ok::<_, std::convert::Infallible>(bucket) =
             self.buckets.get_or_insert_with(subject, full);
         let mut bucket = bucket.lock();
-        let elapsed_secs = now.since(bucket.updated) as f64 / 1e6;
-        bucket.balance = (bucket.balance + elapsed_secs * rate).min(rate * BURST_SECS);
-        bucket.updated = bucket.updated.max(now);
-        if bucket.balance >= balance_min {
-            bucket.balance -= cost;
+        // A subject's tokens may have different rates.
+        (bucket.rate, bucket.capacity) = (limit.max(1), burst);
+        bucket.refill(now);
+        if bucket.has(balance_min) {
+            bucket.take(cost);
             return Ok(());
         }
-        let retry_after = Some(Duration::from_secs_f64((1.0 - bucket.balance) / rate));
+        let retry_after = Some(Duration::from_micros(bucket.time_of(1).since(now)));
         let detail = format!(
             "the subject {subject:?} exceeds its {limit} operations per second on this node; slow \
              down, or raise security.rateLimit or its grant rate:N"

@@ -70,6 +70,7 @@ use super::{
     },
     watch::MESSAGE_BYTES_MAX,
 };
+use crate::request_id::KeyHeaders;
 use nomad_core::model::trace::TraceId;
 use nomad_ports::LinkAcceptor;
 use nomad_proto::{
@@ -95,7 +96,7 @@ struct Inner {
     backend: Arc<Backend>,
     routes: &'static [Route],
     is_peer_listener: bool,
-    servers: Servers,
+    services: Arc<Services>,
     message_bytes_max: u64,
 }
 
@@ -108,20 +109,6 @@ struct Services {
     names: Arc<[&'static str]>,
     health: HealthService,
     links: Option<FrameAcceptor>,
-}
-
-/// The tonic servers of all services. A listener's routes select the ones it exposes.
-struct Servers {
-    group_storage: GroupStorageServiceServer<Services>,
-    peer_storage: PeerStorageServiceServer<Services>,
-    spatial: SpatialServiceServer<Services>,
-    spatial_session: SpatialServiceServer<Services>,
-    peer: PeerServiceServer<Services>,
-    super_peer: SuperPeerServiceServer<Services>,
-    health: HealthServer<Services>,
-    link: LinkServer<Services>,
-    reflection: ServerReflectionServer<Services>,
-    reflection_alpha: ServerReflectionAlphaServer<Services>,
 }
 
 /// A request whose metadata is valid.
@@ -139,57 +126,6 @@ pub fn storage_edge(backend: Arc<Backend>) -> GrpcEdge {
 /// reflection. Without `links`, opening a link fails.
 pub fn peer_edge(backend: Arc<Backend>, links: Option<FrameAcceptor>) -> GrpcEdge {
     GrpcEdge::new(backend, PEER, links)
-}
-
-impl Servers {
-    fn new(services: &Arc<Services>, message_bytes_max: usize) -> Self {
-        let link_max = services.links.as_ref().map_or(0, |links| links.message_bytes_max());
-        let services = || Arc::clone(services);
-        let max = message_bytes_max;
-        let reflection_bytes_max = reflection::REQUEST_BYTES_MAX;
-        Self {
-            group_storage: GroupStorageServiceServer::from_arc(services())
-                .max_decoding_message_size(max),
-            peer_storage: PeerStorageServiceServer::from_arc(services())
-                .max_decoding_message_size(max),
-            spatial: SpatialServiceServer::from_arc(services()).max_decoding_message_size(max),
-            spatial_session: SpatialServiceServer::from_arc(services())
-                .max_decoding_message_size(MESSAGE_BYTES_MAX),
-            peer: PeerServiceServer::from_arc(services()).max_decoding_message_size(max),
-            super_peer: SuperPeerServiceServer::from_arc(services()).max_decoding_message_size(max),
-            health: HealthServer::from_arc(services()).max_decoding_message_size(max),
-            link: LinkServer::from_arc(services())
-                .max_decoding_message_size(link_max)
-                .max_encoding_message_size(usize::MAX),
-            reflection: ServerReflectionServer::from_arc(services())
-                .max_decoding_message_size(reflection_bytes_max),
-            reflection_alpha: ServerReflectionAlphaServer::from_arc(services())
-                .max_decoding_message_size(reflection_bytes_max),
-        }
-    }
-
-    /// Dispatches to a server. Generated servers are always ready, so `poll_ready` is skipped.
-    fn handle_request<B>(
-        &self,
-        server: Server,
-        request: Request<B>,
-    ) -> BoxFuture<Response<Body>, Infallible>
-    where
-        B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
-    {
-        match server {
-            Server::GroupStorage => self.group_storage.clone().call(request),
-            Server::PeerStorage => self.peer_storage.clone().call(request),
-            Server::Spatial => self.spatial.clone().call(request),
-            Server::SpatialSession => self.spatial_session.clone().call(request),
-            Server::Peer => self.peer.clone().call(request),
-            Server::SuperPeer => self.super_peer.clone().call(request),
-            Server::Health => self.health.clone().call(request),
-            Server::Link => self.link.clone().call(request),
-            Server::Reflection => self.reflection.clone().call(request),
-            Server::ReflectionAlpha => self.reflection_alpha.clone().call(request),
-        }
-    }
 }
 
 impl GrpcEdge {
@@ -212,10 +148,50 @@ impl GrpcEdge {
         let health = HealthService::new(&backend, Arc::clone(&names));
         let message_bytes_max = backend.config.node.storage.max_object_bytes + OVERHEAD_BYTES;
         let services = Arc::new(Services { names, health, links });
-        let servers = Servers::new(&services, message_bytes_max as usize);
         let is_peer_listener = route::find(routes, LINK).is_some();
-        let inner = Inner { backend, routes, is_peer_listener, servers, message_bytes_max };
+        let inner = Inner { backend, routes, is_peer_listener, services, message_bytes_max };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Calls a generated server. Those are always ready, so `poll_ready` is skipped.
+    fn dispatch<B>(
+        &self,
+        server: Server,
+        request: Request<B>,
+    ) -> BoxFuture<Response<Body>, Infallible>
+    where
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
+    {
+        let (services, max) =
+            (Arc::clone(&self.inner.services), self.inner.message_bytes_max as usize);
+        let reflection_max = reflection::REQUEST_BYTES_MAX;
+        macro_rules! server {
+            ($server:ident, $bytes_max:expr) => {
+                $server::from_arc(services).max_decoding_message_size($bytes_max)
+            };
+        }
+        match server {
+            Server::GroupStorage => server!(GroupStorageServiceServer, max).call(request),
+            Server::PeerStorage => server!(PeerStorageServiceServer, max).call(request),
+            Server::Spatial => server!(SpatialServiceServer, max).call(request),
+            Server::SpatialSession if request.uri().path() == WATCH => {
+                Box::pin(watch::serve(request))
+            }
+            Server::SpatialSession => {
+                server!(SpatialServiceServer, MESSAGE_BYTES_MAX).call(request)
+            }
+            Server::Peer => server!(PeerServiceServer, max).call(request),
+            Server::SuperPeer => server!(SuperPeerServiceServer, max).call(request),
+            Server::Health => server!(HealthServer, max).call(request),
+            Server::Link => {
+                let max = services.links.as_ref().map_or(0, |links| links.message_bytes_max());
+                server!(LinkServer, max).max_encoding_message_size(usize::MAX).call(request)
+            }
+            Server::Reflection => server!(ServerReflectionServer, reflection_max).call(request),
+            Server::ReflectionAlpha => {
+                server!(ServerReflectionAlphaServer, reflection_max).call(request)
+            }
+        }
     }
 
     /// Handles a request. Generic over the body for tests.
@@ -247,7 +223,7 @@ impl GrpcEdge {
         let slot = CallSlot::new(call, timeout);
         parts.extensions.insert(slot.clone());
         let request = Request::from_parts(parts, body);
-        let Ok(mut response) = self.inner.servers.handle_request(route.server, request).await;
+        let Ok(mut response) = self.dispatch(route.server, request).await;
         if let Some(call) = slot.take() {
             // No handler took the call: tonic could not decode the message.
             let status = response.extensions().get::<Status>();
@@ -263,14 +239,15 @@ impl GrpcEdge {
         let path = parts.uri.path();
         let route = route::find(self.inner.routes, path);
         let timeout = metadata::timeout(&parts.headers);
+        let KeyHeaders { trace, resend } = KeyHeaders::read(&parts.headers);
         let mut call = Call::begin(
             &self.inner.backend,
             Frontend::Grpc,
             route.map_or("unknown", Route::kind),
-            request_id::trace(&parts.headers),
+            trace,
             timeout.as_ref().ok().copied().flatten(),
         );
-        if let Some((age, previous)) = request_id::resend(&parts.headers) {
+        if let Some((age, previous)) = resend {
             call.set_resend(age, previous);
         }
         let headers_max = self.inner.backend.config.limits.header_bytes;

@@ -1,11 +1,10 @@
 //! Conversion between protobuf objects and the core model.
 
-use bytes::Bytes;
-
 use crate::error::ApiError;
 use nomad_core::{
     model::{
         change::Content,
+        compact_bytes,
         object::{Object, ObjectId, Version, parse_content_type},
         position::Spot,
         time::{Expiry, UnixSecs},
@@ -26,7 +25,7 @@ pub(super) fn decode(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiEr
     seconds("object.lastModified", object.last_modified)?;
     let content_type = parse_content_type(&object.content_type)
         .map_err(|error| ApiError::invalid("object.contentType", error.to_string()))?;
-    let spot = spot(object.position, object.position_detail)?;
+    let spot = spot(object.position, &object.position_detail)?;
     let content = Content { value: object.value, creation_time, expires_at, content_type, spot };
     Ok(GrpcObject { id, content, version: object.version })
 }
@@ -41,9 +40,12 @@ pub(super) struct GrpcObject {
 }
 
 /// Decodes a position. A `detail` without a position is an error.
-pub(super) fn spot(position: Option<Position>, detail: Bytes) -> Result<Option<Spot>, ApiError> {
+pub(super) fn spot(position: Option<Position>, detail: &[u8]) -> Result<Option<Spot>, ApiError> {
     match position {
-        Some(Position { x, y, z }) => Ok(Some(Spot { at: Point { x, y }, z, detail })),
+        // Copied, because a slice would pin the whole message for as long as the position stands.
+        Some(Position { x, y, z }) => {
+            Ok(Some(Spot { at: Point { x, y }, z, detail: compact_bytes::copy(detail) }))
+        }
         None if detail.is_empty() => Ok(None),
         None => {
             let detail = "object.positionDetail goes with a position; set object.position too";
@@ -116,6 +118,8 @@ pub(super) fn to_wire_secs(time: UnixSecs) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::error::ErrorCode;
 
@@ -145,13 +149,7 @@ mod tests {
         assert_eq!((spot.to_string().as_str(), &spot.detail[..]), ("1,2", &b"north"[..]));
         let bare = GameObjectGrpc { id: "a".into(), ..GameObjectGrpc::default() };
         let content = decode(Some(bare)).unwrap().content;
-        let none = Content {
-            value: Bytes::new(),
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot: None,
-        };
+        let none = Content::of(Bytes::new());
         assert_eq!(content, none);
     }
 
@@ -189,15 +187,13 @@ mod tests {
     #[test]
     fn encode_writes_all_stored_fields() {
         let object = Object {
-            id: ObjectId::parse("a").unwrap(),
-            value: Bytes::from_static(b"v"),
-            creation_time: UnixSecs(1),
-            expires_at: None,
             last_modified: UnixSecs(u64::MAX),
-            version: Version { time: 1, node: 2 },
-            content_type: None,
-            checksum: None,
-            position: None,
+            ..Object::plain(
+                ObjectId::parse("a").unwrap(),
+                Bytes::from_static(b"v"),
+                Version { time: 1, node: 2 },
+                UnixSecs(1),
+            )
         };
         let encoded = encode(object);
         assert_eq!((encoded.creation_time, encoded.ttl, encoded.last_modified), (1, 0, i64::MAX));

@@ -2,7 +2,7 @@
 
 use super::object;
 use crate::{
-    batch::{self, BatchItem},
+    batch::{self, BatchItem, WriteItem},
     edit::{self, EditRequest},
     error::ApiError,
     transaction::{self, TransactionItem},
@@ -12,48 +12,54 @@ use nomad_core::{
     transaction::Operation,
 };
 use nomad_proto::groupstorage::{
-    BatchPut, IncrementRequest, PatchRequest, TouchRequest, TransactionOperation, TransactionRead,
-    batch_operation::Operation as InBatch, transaction_operation::Operation as InTransaction,
+    BatchPut, DeleteObjectRequest, IncrementRequest, PatchRequest, TouchRequest,
+    TransactionOperation, TransactionRead, batch_operation::Operation as InBatch,
+    transaction_operation::Operation as InTransaction,
 };
 use nomad_service::BatchOperation;
 
 pub(super) fn decode_operation(operation: InBatch) -> Result<BatchItem, ApiError> {
-    match operation {
-        InBatch::Put(BatchPut { object, create }) => {
-            let object::GrpcObject { id, content, version } = object::decode(object)?;
-            let version = object::version(&version).map_err(object::qualify_field)?;
-            batch::put(id, content, version, create)
-        }
-        InBatch::Get(get) => Ok((object::id("id", &get.id)?, BatchOperation::Get)),
-        InBatch::Delete(delete) => {
-            let version = object::version(&delete.version)?;
-            Ok(batch::delete(object::id("id", &delete.id)?, version))
-        }
-        InBatch::Increment(request) => batch::edit(decode_increment(request)?),
-        InBatch::Patch(request) => batch::edit(decode_patch(request)?),
-        InBatch::Touch(request) => batch::edit(decode_touch(&request)?),
-    }
+    let write = match operation {
+        InBatch::Get(get) => return Ok((object::id("id", &get.id)?, BatchOperation::Get)),
+        InBatch::Put(request) => decode_put(request),
+        InBatch::Delete(request) => decode_delete(&request),
+        InBatch::Increment(request) => decode_increment(request)?.into_change(),
+        InBatch::Patch(request) => decode_patch(request)?.into_change(),
+        InBatch::Touch(request) => decode_touch(&request)?.into_change(),
+    };
+    write.map(batch::write)
 }
 
 pub(super) fn decode_in_transaction(
     operation: TransactionOperation,
 ) -> Result<TransactionItem, ApiError> {
+    use transaction::write;
     let TransactionOperation { operation, must_exist, must_not_exist } = operation;
-    let change = |operation| transaction::from_batch(decode_operation(operation)?);
     let item = match operation {
-        Some(InTransaction::Get(get)) => decode_read(&get, Operation::Get),
-        Some(InTransaction::Check(check)) => decode_read(&check, Operation::Check),
-        Some(InTransaction::Put(put)) => change(InBatch::Put(put)),
-        Some(InTransaction::Delete(delete)) => change(InBatch::Delete(delete)),
-        Some(InTransaction::Increment(increment)) => change(InBatch::Increment(increment)),
-        Some(InTransaction::Patch(patch)) => change(InBatch::Patch(patch)),
-        Some(InTransaction::Touch(touch)) => change(InBatch::Touch(touch)),
+        Some(InTransaction::Get(get)) => decode_read(&get, Operation::Get)?,
+        Some(InTransaction::Check(check)) => decode_read(&check, Operation::Check)?,
+        Some(InTransaction::Put(request)) => write(decode_put(request)?),
+        Some(InTransaction::Delete(request)) => write(decode_delete(&request)?),
+        Some(InTransaction::Increment(request)) => write(decode_increment(request)?.into_change()?),
+        Some(InTransaction::Patch(request)) => write(decode_patch(request)?.into_change()?),
+        Some(InTransaction::Touch(request)) => write(decode_touch(&request)?.into_change()?),
         None => {
             let detail = "it is empty; set get, check, put, delete, increment, patch or touch";
-            Err(ApiError::invalid("operations", detail))
+            return Err(ApiError::invalid("operations", detail));
         }
     };
-    transaction::with_existence(item?, must_exist, must_not_exist)
+    transaction::with_existence(item, must_exist, must_not_exist)
+}
+
+fn decode_put(BatchPut { object, create }: BatchPut) -> Result<WriteItem, ApiError> {
+    let object::GrpcObject { id, content, version } = object::decode(object)?;
+    let version = object::version(&version).map_err(object::qualify_field)?;
+    batch::put(id, content, version, create)
+}
+
+fn decode_delete(request: &DeleteObjectRequest) -> Result<WriteItem, ApiError> {
+    let version = object::version(&request.version)?;
+    Ok(batch::delete(object::id("id", &request.id)?, version))
 }
 
 fn decode_read(

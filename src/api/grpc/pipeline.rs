@@ -7,18 +7,23 @@ use tonic::{Request, Streaming};
 use super::{
     batch::to_proto,
     call::{GrpcCall, GrpcResult, MessageStream},
+    object,
     operation::decode_operation,
-    status,
+    spatial, status,
 };
 use crate::{
     batch,
     error::ApiError,
-    pipeline::{Key, Operation, Pipeline, RequestMessage, Results, Tag},
+    pipeline::{Key, Operation, Output, Pipeline, RequestMessage, Results, Tag, Work},
     server::session::SessionContext,
 };
 use nomad_core::model::trace::IdempotencyKey;
-use nomad_proto::groupstorage::{
-    PipelineOperation, PipelineRequest, PipelineResponse, PipelineResult,
+use nomad_proto::{
+    groupstorage::{
+        PipelineOperation, PipelineRequest, PipelineResponse, PipelineResult,
+        pipeline_operation::Spatial,
+    },
+    spatial::SetPositionRequest,
 };
 use nomad_service::Frontend;
 
@@ -50,16 +55,34 @@ fn decode(request: PipelineRequest) -> Result<RequestMessage, ApiError> {
 fn operation(message: PipelineOperation) -> Result<Operation, ApiError> {
     let operation = message.operation.unwrap_or_default();
     let key = Key::parse(&message.request_id, &message.resend, |id| {
-        IdempotencyKey::new(id, &[b"PipelineOperation", &operation.encode_to_vec()])
+        let mut content = operation.encode_to_vec();
+        message.spatial.iter().for_each(|spatial| spatial.encode(&mut content));
+        IdempotencyKey::new(id, &[b"PipelineOperation", &content])
     })?;
-    let operation = operation.operation.ok_or_else(|| {
-        ApiError::invalid("operation", "the operation is empty; set put, get, delete or another")
-    })?;
-    Operation::new(decode_operation(operation)?, &message.mode, key)
+    let work = match (operation.operation, message.spatial) {
+        (Some(operation), None) => Work::Item(decode_operation(operation)?),
+        (None, Some(Spatial::Move(SetPositionRequest { id, position, detail, upsert }))) => {
+            Work::of_move(object::id("id", &id)?, object::spot(position, &detail)?, upsert)?
+        }
+        (None, Some(Spatial::Nearby(request))) => Work::Query(Box::new(spatial::nearby(request)?)),
+        (None, Some(Spatial::Within(request))) => Work::Query(Box::new(spatial::within(request)?)),
+        (None, None) => {
+            let detail = "the operation is empty; set put, get, delete or another";
+            return Err(ApiError::invalid("operation", detail));
+        }
+        (Some(_), Some(_)) => {
+            let detail = "operation is set beside move, nearby or within; set only one";
+            return Err(ApiError::invalid("operation", detail));
+        }
+    };
+    Operation::new(work, &message.mode, key)
 }
 
 fn encode(results: Results) -> PipelineResponse {
-    let encode =
-        |(tag, it): (Tag, _)| PipelineResult { tag: tag.number, result: Some(to_proto(it)) };
+    let encode = |(tag, (result, page)): (Tag, Output)| PipelineResult {
+        tag: tag.number,
+        result: Some(to_proto(result)),
+        page: page.map(|page| spatial::encode_page(*page)),
+    };
     PipelineResponse { results: results.into_iter().map(encode).collect() }
 }

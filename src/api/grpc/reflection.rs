@@ -251,7 +251,9 @@ mod tests {
             let mut names = names(send_query(MessageRequest::FileContainingSymbol(symbol.into())));
             assert_eq!(names.remove(0), "GroupStorageService.proto");
             names.sort();
-            assert_eq!(names, ["GameObject.proto", "google/protobuf/empty.proto"], "{symbol}");
+            let imports =
+                ["GameObject.proto", "SpatialService.proto", "google/protobuf/empty.proto"];
+            assert_eq!(names, imports, "{symbol}");
         }
         let nested = "grpc.superpeerservice.MultiMapPair.KeyPairEntry";
         assert_eq!(

@@ -11,7 +11,7 @@ use crate::{
     area,
     error::{ApiError, ErrorCode},
     groups, live,
-    spatial::{self, Search, SpatialHit, SpatialParams},
+    spatial::{self, Search, SpatialHit, SpatialHits, SpatialParams},
     status::PositionStatus,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
@@ -31,8 +31,8 @@ use nomad_proto::spatial::{
 
 unary_service! {
     SpatialService, ctx {
-        nearby(request: NearbyRequest) -> QueryResponse = nearby(ctx, request);
-        within(request: WithinRequest) -> QueryResponse = within(ctx, request);
+        nearby(request: NearbyRequest) -> QueryResponse = find(ctx, nearby(request));
+        within(request: WithinRequest) -> QueryResponse = find(ctx, within(request));
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
@@ -44,7 +44,10 @@ unary_service! {
             &self,
             request: Request<Streaming<WatchRequest>>,
         ) -> GrpcResult<Self::WatchStream> {
-            watch::watch(request)
+            watch::watch(request, |encoded| {
+                prost::Message::decode(&encoded[..])
+                    .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
+            })
         }
 
         async fn stream_positions(
@@ -56,7 +59,7 @@ unary_service! {
     }
 }
 
-async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryResponse, ApiError> {
+pub(super) fn nearby(request: NearbyRequest) -> Result<SpatialParams, ApiError> {
     let NearbyRequest { x, y, radius, limit, filter, around } = request;
     let search = match around.as_str() {
         "" => Search::Near { point: Position { x, y }, radius },
@@ -65,39 +68,38 @@ async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryRespo
         }
         id => Search::Around { id: area::id("around", id)?, radius },
     };
-    find(ctx, search, limit, filter.unwrap_or_default()).await
+    Ok(params(search, limit, filter))
 }
 
-async fn within(ctx: &mut GrpcCall, request: WithinRequest) -> Result<QueryResponse, ApiError> {
+pub(super) fn within(request: WithinRequest) -> Result<SpatialParams, ApiError> {
     let WithinRequest { area, limit, filter } = request;
     let shape = area.and_then(|Area { shape }| shape).ok_or_else(|| {
         let detail = "the request has no area; set a box, a circle, a polygon, geojson or geofence";
         ApiError::invalid("area", detail)
     })?;
-    find(ctx, Search::Within(shape), limit, filter.unwrap_or_default()).await
+    Ok(params(Search::Within(shape), limit, filter))
+}
+
+fn params(search: Search, limit: u32, filter: Option<Filter>) -> SpatialParams {
+    SpatialParams {
+        search,
+        limit: (limit > 0).then_some(limit as usize),
+        filter: filter.unwrap_or_default(),
+    }
 }
 
 async fn find(
     ctx: &mut GrpcCall,
-    search: Search,
-    limit: u32,
-    filter: Filter,
+    params: Result<SpatialParams, ApiError>,
 ) -> Result<QueryResponse, ApiError> {
-    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count } = filter;
-    let params = SpatialParams {
-        search,
-        prefix,
-        heights: (min_z, max_z),
-        limit: (limit > 0).then_some(limit as usize),
-        cursor,
-        with_values: value,
-        is_count: count,
-        partial: refuse_partial.map(|refuse| !refuse),
-    };
-    let mode = ctx.mode()?;
+    let (params, mode) = (params?, ctx.mode()?);
     let found = spatial::find(&mut ctx.call, params, mode).await?;
     let bytes = found.items.iter().filter_map(|item| item.value.as_ref()).map(|value| value.len());
     ctx.set_value_bytes(bytes.sum());
+    Ok(encode_page(found))
+}
+
+pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
     let item = |SpatialHit { object: hit, distance, home, value }| Item {
         id: hit.id.as_str().to_owned(),
         version: hit.version.to_string(),
@@ -111,7 +113,7 @@ async fn find(
         name: name.as_ref().to_owned(),
         state: state.to_owned(),
     };
-    Ok(QueryResponse {
+    QueryResponse {
         items: found.items.into_iter().map(item).collect(),
         next: found.next.unwrap_or_default(),
         complete: found.is_complete,
@@ -119,7 +121,7 @@ async fn find(
         directory_age_ms: found.directory_age_ms,
         warnings: found.warnings,
         count: found.count,
-    })
+    }
 }
 
 /// Moves an object. Returns whether it exists, the version of its position, and whether it is new.
@@ -130,8 +132,7 @@ async fn set_position(
     let SetPositionRequest { id, position, detail, upsert } = request;
     let id = ObjectId::parse(&id)?;
     if ctx.has_live_mode() {
-        // Copied, because a slice would pin the whole message for as long as the position stands.
-        let spot = object::spot(position, detail.to_vec().into())?;
+        let spot = object::spot(position, &detail)?;
         let spot = spot.ok_or_else(|| live::misuse("position", "remove a position"))?;
         ctx.set_live();
         return match live::move_one(&mut ctx.call, (id, spot), upsert).await {
@@ -140,7 +141,7 @@ async fn set_position(
             Err(error) => Err(error),
         };
     }
-    let (spot, mode) = (object::spot(position, detail)?, ctx.mode()?);
+    let (spot, mode) = (object::spot(position, &detail)?, ctx.mode()?);
     let written = match spot {
         Some(spot) if upsert => Box::pin(ctx.call.move_or_create(&id, spot, None, mode)).await?,
         None if upsert => {

@@ -3,8 +3,18 @@
 //! A call is finished once its stream is open. Requests are read by a future of their own, because
 //! the response body is not polled while the client is not reading.
 
+use std::{
+    convert::Infallible,
+    future::{Ready, ready},
+};
+
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tonic::{Request, Streaming};
+use tonic::{
+    Request, Streaming,
+    body::Body,
+    server::{Grpc, StreamingService},
+};
 
 use super::{
     call::{GrpcCall, GrpcResult, MessageStream},
@@ -12,19 +22,46 @@ use super::{
 };
 use crate::{
     error::{ApiError, ErrorCode},
-    server::session::SessionContext,
+    server::{body::BoxError, session::SessionContext},
     watch::{self, RequestHandler, Response, Responses},
 };
-use nomad_proto::spatial::{PositionAck, PositionBatch, WatchRequest, WatchResponse};
+use nomad_proto::{
+    EncodedCodec,
+    spatial::{PositionAck, PositionBatch, WatchRequest},
+};
 use nomad_service::Frontend;
 
-pub(super) fn watch(
+/// Serves `Watch` in place of its generated server, which would encode each event once per viewer.
+pub(super) async fn serve<B>(request: http::Request<B>) -> Result<http::Response<Body>, Infallible>
+where
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
+{
+    let mut server =
+        Grpc::new(EncodedCodec::default()).max_decoding_message_size(watch::MESSAGE_BYTES_MAX);
+    Ok(server.streaming(EncodedWatch, request).await)
+}
+
+struct EncodedWatch;
+
+impl StreamingService<WatchRequest> for EncodedWatch {
+    type Response = Vec<u8>;
+    type ResponseStream = MessageStream<Vec<u8>>;
+    type Future = Ready<GrpcResult<Self::ResponseStream>>;
+
+    fn call(&mut self, request: Request<Streaming<WatchRequest>>) -> Self::Future {
+        ready(watch(request, Ok))
+    }
+}
+
+/// Opens a stream of encoded responses, which `convert` turns into its messages.
+pub(super) fn watch<M: 'static>(
     request: Request<Streaming<WatchRequest>>,
-) -> GrpcResult<MessageStream<WatchResponse>> {
+    convert: fn(Vec<u8>) -> Result<M, ApiError>,
+) -> GrpcResult<MessageStream<M>> {
     let context = request.extensions().get().cloned();
     let (ctx, messages) = GrpcCall::take(request)?;
     let responses = open(&ctx, context, |handler| read_requests(handler, messages));
-    ctx.stream(responses.map(|responses| responses.map_ok(Response::into_proto)))
+    ctx.stream(responses.map(|responses| responses.map(move |it| convert(it?.into_protobuf()))))
 }
 
 pub(super) fn stream_positions(

@@ -1,14 +1,13 @@
 //! Metrics of the node's group and the overlay, read from the published view on each scrape.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+use prometheus_client::metrics::MetricType;
+
+use crate::{
+    backend::Network,
+    metrics::{MetricSource, Scrape},
 };
-
-use crate::backend::Network;
 use nomad_actors::{shared::group_view::GroupView, starts::SharedBootRegistry};
 use nomad_core::group::view::{Liveness, RoleState, View};
 
@@ -29,38 +28,28 @@ pub struct GroupCollector {
     pub network: Network,
 }
 
-impl fmt::Debug for GroupCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("GroupCollector")
-    }
-}
-
-/// Collects whether rollback and clone detection stops this node from taking part in its group.
-#[derive(Debug)]
-pub struct BootCollector(pub Arc<SharedBootRegistry>);
-
-impl Collector for BootCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let is_superseded = self.0.superseded().borrow().is_some();
-        let waits = !is_superseded && self.0.ineligibility_reason().is_some();
+impl MetricSource for SharedBootRegistry {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let is_superseded = self.superseded().borrow().is_some();
+        let waits = !is_superseded && self.ineligibility_reason().is_some();
         let gauges = [
             (
                 "superseded",
                 "1 once this node is fenced: others continued from its state",
-                is_superseded,
+                u64::from(is_superseded),
             ),
-            ("waits_for_notes", "1 while the node waits for its boot to be acknowledged", waits),
+            (
+                "waits_for_notes",
+                "1 while the node waits for its boot to be acknowledged",
+                waits.into(),
+            ),
         ];
-        for (name, help, value) in gauges {
-            let metric = ConstGauge::<f64>::new(f64::from(u8::from(value)));
-            metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-        }
-        Ok(())
+        scrape.gauges(gauges)
     }
 }
 
-impl Collector for GroupCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+impl MetricSource for GroupCollector {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let (view, counts) = (self.view.load_full(), self.view.counts());
         let state = (self.network.state)();
         let known = self.network.other_groups(&view);
@@ -106,10 +95,7 @@ impl Collector for GroupCollector {
             ),
             ("known_groups", "Other groups advertised recently", known),
         ];
-        for (name, help, value) in gauges {
-            let metric = ConstGauge::<f64>::new(value as f64);
-            metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-        }
+        scrape.gauges(gauges)?;
         let counters = [
             ("group_joins", "Members that joined the group", counts.joins),
             ("group_removals", "Members that left or were removed", counts.removals),
@@ -139,18 +125,11 @@ impl Collector for GroupCollector {
                 state.non_member_messages,
             ),
         ];
-        for (name, help, value) in counters {
-            let metric = ConstCounter::new(value);
-            metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        }
+        scrape.counters(counters)?;
         let help = "1 for the node's current role state";
-        let mut role = encoder.encode_descriptor("role", help, None, MetricType::Gauge)?;
-        for state in STATES {
-            let labels = [("state", state.as_str())];
-            let value = f64::from(u8::from(view.state == state));
-            ConstGauge::<f64>::new(value).encode(role.encode_family(&labels)?)?;
-        }
-        Ok(())
+        let roles =
+            STATES.map(|state| ([("state", state.as_str())], u64::from(view.state == state)));
+        scrape.family(("role", help, MetricType::Gauge), roles)
     }
 }
 

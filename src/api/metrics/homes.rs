@@ -1,28 +1,24 @@
 //! Metrics of object location and transfer between groups, read on each scrape.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
+    encoding::EncodeMetric as _,
     metrics::{MetricType, counter::ConstCounter},
     registry::Unit,
 };
 
-use crate::metrics::{put_counters, put_gauges};
+use crate::metrics::{MetricSource, Scrape};
 use nomad_actors::{homes::HomesStatusCell, settler::SettlerStatusCell};
 
-#[derive(Debug)]
-pub struct HomesCollector(pub Arc<HomesStatusCell>);
-
-impl Collector for HomesCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let homes = self.0.read();
+impl MetricSource for HomesStatusCell {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let homes = self.read();
         let help = "Requests in flight for objects whose home is not, or not yet, this group";
-        put_gauges(&mut encoder, [("homes_in_hand", help, homes.in_flight as f64)])?;
+        scrape.gauges([("homes_in_hand", help, homes.in_flight as f64)])?;
         let operations = homes.operations;
         let (help, unit) = ("Total duration of home look-ups", Some(&Unit::Seconds));
-        let time = encoder.encode_descriptor("homes_look_up", help, unit, MetricType::Counter)?;
+        let time = scrape.0.encode_descriptor("homes_look_up", help, unit, MetricType::Counter)?;
         ConstCounter::new(operations.lookup_us as f64 / 1e6).encode(time)?;
         let counters = [
             (
@@ -78,20 +74,16 @@ impl Collector for HomesCollector {
             ),
             ("forks", "Duplicate homes resolved in favour of another group", homes.forks),
         ];
-        put_counters(&mut encoder, counters)
+        scrape.counters(counters)
     }
 }
 
-/// Collects the metrics of rebalancing by position.
-#[derive(Debug)]
-pub struct SettlingCollector(pub Arc<SettlerStatusCell>);
-
-impl Collector for SettlingCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let settling = self.0.read();
+impl MetricSource for SettlerStatusCell {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let settling = self.read();
         let help = "Misplaced objects: this node's objects positioned in another group's cell";
-        put_gauges(&mut encoder, [("stray_objects", help, settling.strays as f64)])?;
+        scrape.gauges([("stray_objects", help, settling.strays as f64)])?;
         let help = "Objects that this node rebalanced to the group of their cell";
-        put_counters(&mut encoder, [("settled_objects", help, settling.transferred)])
+        scrape.counters([("settled_objects", help, settling.transferred)])
     }
 }

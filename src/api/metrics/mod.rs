@@ -5,23 +5,23 @@ pub mod group;
 pub mod homes;
 pub mod network;
 pub mod overlay;
+mod scrape;
 pub mod security;
 pub mod storage;
 mod transactions;
 pub mod watch;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use parking_lot::RwLock;
 use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, text},
-    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+    encoding::{EncodeLabelSet, text},
+    metrics::MetricType,
     registry::{Registry, Unit},
 };
 
+use self::scrape::SourceCollector;
+pub use self::scrape::{MetricSource, Scrape};
 use super::{backend::Network, metrics::group::GroupCollector, server::admission::Admission};
 use nomad_actors::shared::group_view::GroupView;
 use nomad_ports::object_store::{StoreHealth, StoreStats};
@@ -67,18 +67,16 @@ impl Metrics {
         (view, network): (GroupView, Network),
         operations: Arc<OperationLatencies>,
     ) -> Self {
-        let mut registry = Registry::with_prefix("nomad");
         let requests = Arc::<RequestDurations>::default();
-        let collector = RequestCollector(Arc::clone(&requests), operations);
-        registry.register_collector(Box::new(collector));
-        registry.register_collector(Box::new(NodeCollector { actor_registry, store, admission }));
-        registry.register_collector(Box::new(GroupCollector { view, network }));
-        Self { registry, requests }
+        Self { registry: Registry::with_prefix("nomad"), requests: Arc::clone(&requests) }
+            .with(Arc::new(RequestCollector(requests, operations)))
+            .with(Arc::new(NodeCollector { actor_registry, store, admission }))
+            .with(Arc::new(GroupCollector { view, network }))
     }
 
     #[must_use]
-    pub fn with_collector(mut self, collector: Box<dyn Collector>) -> Self {
-        self.registry.register_collector(collector);
+    pub fn with(mut self, source: Arc<dyn MetricSource>) -> Self {
+        self.registry.register_collector(Box::new(SourceCollector(source)));
         self
     }
 
@@ -91,13 +89,11 @@ impl Metrics {
         duration_us: u64,
     ) {
         let labels = ResponseLabels { edge, operation, code };
-        if let Some(durations) =
-            self.requests.0.read().unwrap_or_else(PoisonError::into_inner).get(&labels)
-        {
+        if let Some(durations) = self.requests.0.read().get(&labels) {
             durations.observe(duration_us);
             return;
         }
-        let mut requests = self.requests.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = self.requests.0.write();
         requests.entry(labels).or_default().observe(duration_us);
     }
 
@@ -115,29 +111,26 @@ impl Metrics {
 #[derive(Debug, Default)]
 struct RequestDurations(RwLock<BTreeMap<ResponseLabels, LatencyHistogram>>);
 
-#[derive(Debug)]
 struct RequestCollector(Arc<RequestDurations>, Arc<OperationLatencies>);
 
-impl Collector for RequestCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let requests = self.0.0.read().unwrap_or_else(PoisonError::into_inner);
+impl MetricSource for RequestCollector {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let requests = self.0.0.read();
         let help = "Completed requests, by edge, operation and code.";
-        let mut counters =
-            encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
+        let counts = requests.iter().map(|(labels, durations)| (*labels, durations.count()));
+        scrape.family(("requests", help, MetricType::Counter), counts)?;
         let mut operations: BTreeMap<RequestLabels, LatencyHistogram> = BTreeMap::new();
         for (labels, durations) in &*requests {
-            let count = ConstCounter::new(durations.count());
-            count.encode(counters.encode_family(labels)?)?;
             let &ResponseLabels { edge, operation, .. } = labels;
             operations.entry(RequestLabels { edge, operation }).or_default().add(durations);
         }
         let (name, help) = ("request_duration", "Time from a request's headers to its response.");
         let unit = Some(&Unit::Seconds);
-        let mut histograms = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+        let mut histograms = scrape.0.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         for (operation, durations) in &operations {
             durations.encode(histograms.encode_family(operation)?)?;
         }
-        self.1.encode(&mut encoder)
+        self.1.encode(&mut scrape.0)
     }
 }
 
@@ -149,11 +142,10 @@ pub struct NodeInfo {
     pub name: String,
 }
 
-impl Collector for NodeInfo {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+impl MetricSource for NodeInfo {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let help = "Id and name of this node";
-        let mut family = encoder.encode_descriptor("node_info", help, None, MetricType::Gauge)?;
-        ConstGauge::<f64>::new(1.0).encode(family.encode_family(self)?)
+        scrape.family(("node_info", help, MetricType::Gauge), [(self.clone(), 1)])
     }
 }
 
@@ -164,14 +156,8 @@ struct NodeCollector {
     admission: Arc<Admission>,
 }
 
-impl std::fmt::Debug for NodeCollector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("NodeCollector")
-    }
-}
-
-impl Collector for NodeCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+impl MetricSource for NodeCollector {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let (health, counts) = (self.store)();
         let counters = [
             ("store_writes", "Writes to the objects stored on this node", counts.writes),
@@ -182,12 +168,7 @@ impl Collector for NodeCollector {
             ("store_recoveries", "Times the store was reopened after a failure", counts.recoveries),
             ("requests_refused", "Requests refused by admission", self.admission.refused()),
         ];
-        for (name, help, value) in counters {
-            let metric = ConstCounter::new(value);
-            let metric_encoder =
-                encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            metric.encode(metric_encoder)?;
-        }
+        scrape.counters(counters)?;
         let read_only = u64::from(health.refusal().is_some());
         let gauges = [
             ("store_waiting", "Writes waiting for the store", counts.waiting),
@@ -199,12 +180,12 @@ impl Collector for NodeCollector {
             ("requests_in_hand", "Requests in flight", self.admission.in_flight()),
             ("resident_bytes", "Resident memory of the process", resident_bytes()),
         ];
-        for (name, help, value) in gauges {
-            let metric = ConstGauge::<f64>::new(value as f64);
-            let metric_encoder = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            metric.encode(metric_encoder)?;
-        }
-        self.encode_actors(&mut encoder)
+        scrape.gauges(gauges)?;
+        let actors = self.actor_registry.read();
+        ACTOR_METRICS.into_iter().try_for_each(|(name, help, kind, read)| {
+            let rows = actors.iter().map(|actor| ([("actor", &*actor.name)], read(actor)));
+            scrape.family((name, help, kind), rows)
+        })
     }
 }
 
@@ -221,55 +202,12 @@ const ACTOR_METRICS: [ActorMetric; 5] = [
     ("actor_mailbox", "Messages waiting for an actor", MetricType::Gauge, |actor| actor.mailbox),
 ];
 
-impl NodeCollector {
-    fn encode_actors(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let actors = self.actor_registry.read();
-        for (name, help, kind, read_value) in ACTOR_METRICS {
-            let mut family: MetricEncoder<'_> =
-                encoder.encode_descriptor(name, help, None, kind)?;
-            for actor in &actors {
-                let labels = [("actor", actor.name.to_string())];
-                let labeled = family.encode_family(&labels)?;
-                match kind {
-                    MetricType::Counter => ConstCounter::new(read_value(actor)).encode(labeled)?,
-                    _ => ConstGauge::<f64>::new(read_value(actor) as f64).encode(labeled)?,
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Returns the resident memory of this process in bytes, or 0 if it is unavailable.
 pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
         .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok());
     pages.unwrap_or_default() * rustix::param::page_size() as u64
-}
-
-/// Encodes gauges, each given as name, help text and value.
-pub fn put_gauges<'a>(
-    encoder: &mut DescriptorEncoder<'_>,
-    gauges: impl IntoIterator<Item = (&'a str, &'a str, f64)>,
-) -> Result<(), std::fmt::Error> {
-    for (name, help, value) in gauges {
-        let metric = ConstGauge::<f64>::new(value);
-        metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-    }
-    Ok(())
-}
-
-/// Encodes counters, each given as name, help text and value.
-pub fn put_counters<'a>(
-    encoder: &mut DescriptorEncoder<'_>,
-    counters: impl IntoIterator<Item = (&'a str, &'a str, u64)>,
-) -> Result<(), std::fmt::Error> {
-    for (name, help, value) in counters {
-        let metric = ConstCounter::new(value);
-        metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -2,16 +2,12 @@
 
 use std::{fmt, sync::Arc};
 
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter},
-};
+use prometheus_client::metrics::MetricType;
 
-use crate::metrics::{put_counters, put_gauges};
+use crate::metrics::{MetricSource, Scrape};
 use nomad_actors::publisher::PublisherStatus;
 use nomad_core::home::holder_message::StatementError;
-use nomad_ports::{Clock, Holders, LocationStore, holders::HolderTraffic};
+use nomad_ports::{Clock, Holders, LocationStore};
 
 pub struct OverlayCollector {
     pub clock: Arc<dyn Clock>,
@@ -22,14 +18,8 @@ pub struct OverlayCollector {
     pub store: Arc<dyn LocationStore>,
 }
 
-impl fmt::Debug for OverlayCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OverlayCollector")
-    }
-}
-
-impl Collector for OverlayCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+impl MetricSource for OverlayCollector {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let (published, traffic) = (self.publisher.stats.read(), self.holders.traffic());
         let (held, _) = self.store.location_usage();
         let now = self.clock.monotonic();
@@ -50,7 +40,7 @@ impl Collector for OverlayCollector {
             ),
             ("overlay_lag_seconds", "Age of the oldest unpublished change", lag),
         ];
-        put_gauges(&mut encoder, gauges)?;
+        scrape.gauges(gauges)?;
         let counters = [
             ("overlay_published", "Objects published to their holders", published.published),
             (
@@ -78,25 +68,15 @@ impl Collector for OverlayCollector {
                 traffic.bytes_out,
             ),
         ];
-        put_counters(&mut encoder, counters)?;
-        put_statement_errors(&mut encoder, &traffic)
+        scrape.counters(counters)?;
+        let help = "Invalid signed statements about objects, by direction (word) and fault";
+        let both = [("request", traffic.invalid_requests), ("answer", traffic.invalid_responses)];
+        let errors = both.into_iter().flat_map(|(direction, counts)| {
+            StatementError::ALL
+                .map(|fault| [("word", direction), ("fault", fault.into())])
+                .into_iter()
+                .zip(counts)
+        });
+        scrape.family(("overlay_false_words", help, MetricType::Counter), errors)
     }
-}
-
-/// Encodes the counts of invalid signed statements, by direction and fault.
-fn put_statement_errors(
-    encoder: &mut DescriptorEncoder<'_>,
-    traffic: &HolderTraffic,
-) -> Result<(), fmt::Error> {
-    let help = "Invalid signed statements about objects, by direction (word) and fault";
-    let mut family =
-        encoder.encode_descriptor("overlay_false_words", help, None, MetricType::Counter)?;
-    let both = [("request", traffic.invalid_requests), ("answer", traffic.invalid_responses)];
-    for (direction, counts) in both {
-        for (fault, count) in StatementError::ALL.into_iter().zip(counts) {
-            let labels = [("word", direction), ("fault", fault.into())];
-            ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
-        }
-    }
-    Ok(())
 }

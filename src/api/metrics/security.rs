@@ -2,33 +2,21 @@
 
 use std::{fmt, sync::Arc};
 
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter},
-};
+use prometheus_client::metrics::MetricType;
 use serde::Serialize;
 
 use crate::{
     access::{Guard, REFUSAL_REASONS},
     backend::Backend,
-    metrics::{put_counters, put_gauges},
+    metrics::{MetricSource, Scrape},
 };
 use nomad_config::SecurityMode;
 use nomad_security::{Channel, SecurityStats};
 
-pub struct SecurityCollector(pub Option<Arc<Guard>>);
-
-impl fmt::Debug for SecurityCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SecurityCollector")
-    }
-}
-
-impl Collector for SecurityCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let of_guard = |read: &dyn Fn(&Guard) -> u64| self.0.as_deref().map_or(0, read);
-        let stats = self.0.as_ref().map(|guard| guard.security.stats());
+impl MetricSource for Option<Arc<Guard>> {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let of_guard = |read: &dyn Fn(&Guard) -> u64| self.as_deref().map_or(0, read);
+        let stats = self.as_ref().map(|guard| guard.security.stats());
         let of_stats = |read: &dyn Fn(&SecurityStats) -> u64| stats.as_ref().map_or(0, read);
         let gauges = [
             (
@@ -47,7 +35,7 @@ impl Collector for SecurityCollector {
                 of_guard(&|it| it.service.revocations().borrow().len() as u64),
             ),
         ];
-        put_gauges(&mut encoder, gauges.map(|(name, help, value)| (name, help, value as f64)))?;
+        scrape.gauges(gauges)?;
         let counters = [
             (
                 "security_anonymous_requests",
@@ -60,31 +48,28 @@ impl Collector for SecurityCollector {
                 of_stats(&|it| it.reload_failures) + of_guard(&|it| it.verifier.reload_failures()),
             ),
         ];
-        put_counters(&mut encoder, counters)?;
-        let refusals = REFUSAL_REASONS.map(|name| (name, of_guard(&|it| it.refusals.count(name))));
+        scrape.counters(counters)?;
+        let refusals = |name| ([("reason", name)], of_guard(&|it| it.refusals.count(name)));
         let help = "Requests and streams refused for their credential, grants or rate";
-        put_family(&mut encoder, ("security_refusals", help, "reason"), &refusals)?;
-        let plain = Channel::ALL.map(|it| (it.as_str(), of_stats(&|stats| stats.plain.get(it))));
+        scrape.family(
+            ("security_refusals", help, MetricType::Counter),
+            REFUSAL_REASONS.map(refusals),
+        )?;
+        let plain =
+            |it: Channel| ([("channel", it.as_str())], of_stats(&|stats| stats.plain.get(it)));
         let help = "Connections without TLS, and overlay peers without a certificate";
-        put_family(&mut encoder, ("security_plain_connections", help, "channel"), &plain)?;
+        scrape.family(
+            ("security_plain_connections", help, MetricType::Counter),
+            Channel::ALL.map(plain),
+        )?;
         let refused =
-            Channel::ALL.map(|it| (it.as_str(), of_stats(&|stats| stats.refused.get(it))));
+            |it: Channel| ([("channel", it.as_str())], of_stats(&|stats| stats.refused.get(it)));
         let help = "Connections refused in or for lack of the handshake";
-        put_family(&mut encoder, ("security_refused_connections", help, "channel"), &refused)
+        scrape.family(
+            ("security_refused_connections", help, MetricType::Counter),
+            Channel::ALL.map(refused),
+        )
     }
-}
-
-/// Encodes a counter with one label.
-fn put_family(
-    encoder: &mut DescriptorEncoder<'_>,
-    (name, help, label): (&str, &str, &str),
-    counts: &[(&str, u64)],
-) -> Result<(), fmt::Error> {
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-    for &(value, count) in counts {
-        ConstCounter::new(count).encode(family.encode_family(&[(label, value)])?)?;
-    }
-    Ok(())
 }
 
 /// The security of a node.

@@ -3,10 +3,9 @@
 
 use std::fmt;
 
-use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 use serde::Serialize;
 
-use crate::metrics::{put_counters, put_gauges};
+use crate::metrics::{MetricSource, Scrape};
 use nomad_core::{
     ledger::CounterStatus,
     model::{hlc, time::UnixMs},
@@ -23,14 +22,8 @@ pub struct StorageCollector {
     pub reads: ReadPath,
 }
 
-impl fmt::Debug for StorageCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("StorageCollector")
-    }
-}
-
-impl Collector for StorageCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+impl MetricSource for StorageCollector {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let StorageStats { outbox, rounds, ledger, repair, conflicts, transactions } = &self.stats;
         let (outbox, rounds) = (outbox.read(), rounds.read());
         let (ledger, repair) = (ledger.read(), repair.read());
@@ -73,7 +66,7 @@ impl Collector for StorageCollector {
                 repair.retained_tombstones as f64,
             ),
         ];
-        put_gauges(&mut encoder, gauges)?;
+        scrape.gauges(gauges)?;
         let counters = [
             ("outbox_drained", "Fast writes that were replicated", outbox.drained),
             ("outbox_retried", "Retries of fast write replication", outbox.retried),
@@ -157,8 +150,8 @@ impl Collector for StorageCollector {
             ),
             ("repair_failed", "Repair rounds abandoned", repair.failed),
         ];
-        put_counters(&mut encoder, counters)?;
-        super::transactions::encode(&mut encoder, &transactions.read())
+        scrape.counters(counters)?;
+        super::transactions::encode(scrape, &transactions.read())
     }
 }
 

@@ -2,27 +2,19 @@
 
 use std::fmt;
 
-use prometheus_client::{
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter},
-};
+use prometheus_client::metrics::MetricType;
 
-use crate::metrics::{put_counters, put_gauges};
+use crate::metrics::Scrape;
 use nomad_core::transaction::TransactionStats;
 
-pub(super) fn encode(
-    encoder: &mut DescriptorEncoder<'_>,
-    stats: &TransactionStats,
-) -> Result<(), fmt::Error> {
+pub(super) fn encode(scrape: &mut Scrape<'_>, stats: &TransactionStats) -> fmt::Result {
     let help = "Transactions that this node coordinated, by outcome";
-    let mut ended = encoder.encode_descriptor("transactions", help, None, MetricType::Counter)?;
-    for (outcome, count) in
-        [("committed", stats.commits), ("refused", stats.refusals), ("failed", stats.failures)]
-    {
-        ConstCounter::new(count).encode(ended.encode_family(&[("outcome", outcome)])?)?;
-    }
+    let ended =
+        [("committed", stats.commits), ("refused", stats.refusals), ("failed", stats.failures)];
+    let ended = ended.map(|(outcome, count)| ([("outcome", outcome)], count));
+    scrape.family(("transactions", help, MetricType::Counter), ended)?;
     let help = "Transactions that this node is coordinating";
-    put_gauges(encoder, [("transactions_in_flight", help, stats.in_flight as f64)])?;
+    scrape.gauges([("transactions_in_flight", help, stats.in_flight as f64)])?;
     let counters = [
         ("transaction_aborts", "Attempts that were rolled back and restarted", stats.aborts),
         ("transaction_waits", "Operations that met another transaction's intent", stats.waits),
@@ -32,5 +24,5 @@ pub(super) fn encode(
             stats.recoveries,
         ),
     ];
-    put_counters(encoder, counters)
+    scrape.counters(counters)
 }

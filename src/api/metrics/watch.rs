@@ -1,42 +1,34 @@
 //! Metrics of watches and live moves, read on each scrape.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
-use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 use serde::Serialize;
 
-use crate::metrics::{put_counters, put_gauges};
-use nomad_service::{NodeService, WatchStats};
+use crate::metrics::{MetricSource, Scrape};
+use nomad_core::{live::LiveStats, watch::WatcherStats};
+use nomad_service::NodeService;
 
-pub struct WatchCollector(pub Arc<NodeService>);
-
-impl fmt::Debug for WatchCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WatchCollector")
-    }
-}
-
-impl Collector for WatchCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let stats = self.0.watch_stats();
+impl MetricSource for NodeService {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let (stats, live) = self.watch_stats();
         let gauges = [
             ("watch_active", "Watches of this node's clients", stats.watches),
             ("watch_connections", "Client streams that can hold watches", stats.connections),
             ("watch_objects", "Objects that this node's watches cover", stats.objects),
             ("watch_degraded", "Watches that lack a member or a group", stats.degraded),
             ("watch_sources", "Nodes whose changes this node subscribes to", stats.sources),
-            ("live_objects", "Objects with a live position taken by this node", stats.live_objects),
+            ("live_objects", "Objects with a live position taken by this node", live.objects),
         ];
-        put_gauges(&mut encoder, gauges.map(|(name, help, value)| (name, help, value as f64)))?;
+        scrape.gauges(gauges)?;
         let counters = [
             ("watch_events", "Events sent to clients", stats.events),
             ("watch_gaps", "Watches that had to start again with a snapshot", stats.gaps),
             ("watch_stalls", "Streams closed because the client did not read", stats.stalls),
             ("watch_resyncs", "Resynchronisations of watches by a safe query", stats.resyncs),
-            ("live_moves", "Live moves taken by this node", stats.live_moves),
-            ("live_persists", "Live positions persisted by this node", stats.live_persists),
+            ("live_moves", "Live moves taken by this node", live.moves),
+            ("live_persists", "Live positions persisted by this node", live.persists),
         ];
-        put_counters(&mut encoder, counters)
+        scrape.counters(counters)
     }
 }
 
@@ -56,9 +48,9 @@ pub struct WatchStatus {
     pub live_objects: u64,
 }
 
-impl From<WatchStats> for WatchStatus {
-    fn from(stats: WatchStats) -> Self {
-        let WatchStats { watches, degraded, connections, objects, live_objects, .. } = stats;
-        Self { active: watches, degraded, connections, objects, live_objects }
+impl From<(WatcherStats, LiveStats)> for WatchStatus {
+    fn from((stats, live): (WatcherStats, LiveStats)) -> Self {
+        let WatcherStats { watches, degraded, connections, objects, .. } = stats;
+        Self { active: watches, degraded, connections, objects, live_objects: live.objects }
     }
 }

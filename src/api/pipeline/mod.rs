@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Each operation runs as a batch of one, with its own deadline, trace and idempotency key.
-//! - Operations on one object run in the order of the stream.
+//! - Operations on one object run in the order of the stream. Queries wait for none.
 //! - Every operation that was read gets its result before the stream ends with an error of the node.
 //! - A message holds its admission permit until its last result is passed to the connection.
 
@@ -23,11 +23,11 @@ use futures::{
 };
 use tokio::{sync::mpsc, time::sleep};
 
-pub use self::operation::{Key, Operation};
+pub use self::operation::{Key, Operation, Output, Work};
 use crate::{
     access::{Caller, lease::Lease},
     backend::{Backend, Call},
-    batch::{self, OperationResult},
+    batch,
     error::{ApiError, ErrorCode},
     server::{admission::Permit, session::SessionContext},
 };
@@ -40,7 +40,7 @@ const RUNNING_MAX: usize = 256;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// While more than this is unsent, the reads that were already running lose their values and fail.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// The estimated size of a result without its value and texts.
+/// The estimated size of a result or a hit without its value and texts.
 const RESULT_BYTES: usize = 256;
 
 /// A message of the client.
@@ -60,7 +60,7 @@ pub struct Tag {
 }
 
 /// The results of one response.
-pub type Results = Vec<(Tag, OperationResult)>;
+pub type Results = Vec<(Tag, Output)>;
 
 type Requests<'a> = BoxStream<'a, Result<RequestMessage, ApiError>>;
 type Responses = mpsc::Sender<Result<Results, ApiError>>;
@@ -79,9 +79,9 @@ pub struct Pipeline {
     /// For each object with a ready or running operation, those that follow it.
     blocked: HashMap<ObjectId, VecDeque<(Origin, Operation)>>,
     ready: VecDeque<(Origin, Operation)>,
-    running: FuturesUnordered<BoxFuture<'static, (Origin, ObjectId, OperationResult)>>,
+    running: FuturesUnordered<BoxFuture<'static, (Origin, Option<ObjectId>, Output)>>,
     /// The results that are not sent yet, with their sizes.
-    unsent: VecDeque<(Origin, OperationResult, usize)>,
+    unsent: VecDeque<(Origin, Output, usize)>,
     unsent_bytes: usize,
     /// The number of operations in all of the above.
     pending: usize,
@@ -129,7 +129,7 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 Some((origin, id, result)) = self.running.next() => {
-                    self.unblock(id);
+                    id.into_iter().for_each(|id| self.unblock(id));
                     self.on_result(origin, result);
                 }
                 // One at a time, so that reads of large values stop at the limit.
@@ -183,7 +183,8 @@ impl Pipeline {
     }
 
     fn enqueue(&mut self, origin: Origin, operation: Operation) {
-        match self.blocked.entry(operation.id().clone()) {
+        let Some(id) = operation.id() else { return self.ready.push_back((origin, operation)) };
+        match self.blocked.entry(id.clone()) {
             Entry::Occupied(mut blocked) => blocked.get_mut().push_back((origin, operation)),
             Entry::Vacant(vacant) => {
                 vacant.insert(VecDeque::new());
@@ -200,7 +201,7 @@ impl Pipeline {
 
     fn start_next(&mut self) {
         let Some((origin, operation)) = self.ready.pop_front() else { return };
-        let id = operation.id().clone();
+        let id = operation.id().cloned();
         let result =
             operation.start(&self.backend, self.frontend, self.lease.as_deref(), self.mode);
         self.running.push(result.map(move |result| (origin, id, result)).boxed());
@@ -215,8 +216,9 @@ impl Pipeline {
         }
     }
 
-    fn on_result(&mut self, origin: Origin, result: OperationResult) {
-        if result.object.is_none() || self.unsent_bytes <= UNSENT_BYTES_MAX {
+    fn on_result(&mut self, origin: Origin, result: Output) {
+        let is_read = result.0.object.is_some() || result.1.is_some();
+        if !is_read || self.unsent_bytes <= UNSENT_BYTES_MAX {
             return self.push_result(origin, result);
         }
         let detail = format!(
@@ -235,13 +237,18 @@ impl Pipeline {
 
     fn refuse(&mut self, origin: Origin, error: ApiError) {
         let durability = self.backend.service.durability(DurabilityScope::Local);
-        self.push_result(origin, batch::failed(error, durability));
+        self.push_result(origin, (batch::failed(error, durability), None));
     }
 
-    fn push_result(&mut self, origin: Origin, result: OperationResult) {
+    fn push_result(&mut self, origin: Origin, result: Output) {
+        let hits = result.1.iter().flat_map(|page| &page.items);
+        let hits = hits.map(|it| {
+            RESULT_BYTES + it.object.id.as_str().len() + it.value.as_ref().map_or(0, |it| it.len())
+        });
         let size_bytes = RESULT_BYTES
-            + result.object.as_ref().map_or(0, |it| it.id.as_str().len() + it.value.len())
-            + result.error.as_ref().map_or(0, |it| it.detail.len());
+            + hits.sum::<usize>()
+            + result.0.object.as_ref().map_or(0, |it| it.id.as_str().len() + it.value.len())
+            + result.0.error.as_ref().map_or(0, |it| it.detail.len());
         if let (_, Some(permit)) = &origin {
             permit.hold(size_bytes as u64);
         }

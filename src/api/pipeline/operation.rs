@@ -2,27 +2,55 @@
 
 use std::{sync::Arc, time::Duration};
 
+use http::StatusCode;
+
 use crate::{
     access::lease::Lease,
     backend::{Backend, Call},
     batch::{self, BatchItem, OperationResult},
     error::ApiError,
     request_id,
+    spatial::{self, SpatialHits, SpatialParams},
 };
 use nomad_core::{
-    group::{ModeError, StorageMode},
+    group::{ModeError, RetrievalMode, StorageMode},
     model::{
+        change::Change,
         object::ObjectId,
+        position::Spot,
         trace::{IdempotencyKey, TraceContext, TraceId},
     },
 };
-use nomad_service::Frontend;
+use nomad_service::{BatchOperation, Frontend};
 
 /// The name of an operation in traces and metrics.
 const KIND: &str = "PipelineOperation";
 
+/// What an operation does.
+pub enum Work {
+    Item(BatchItem),
+    Query(Box<SpatialParams>),
+}
+
+/// The result of an operation, and the page of a query.
+pub type Output = (OperationResult, Option<Box<SpatialHits>>);
+
+impl Work {
+    /// Returns a move, which removes the position if there is none.
+    pub fn of_move(id: ObjectId, spot: Option<Spot>, is_upsert: bool) -> Result<Self, ApiError> {
+        let operation = match spot {
+            Some(spot) if is_upsert => BatchOperation::MoveOrCreate(spot, None),
+            None if is_upsert => {
+                return Err(ApiError::invalid("position", "upsert needs a position; set one"));
+            }
+            spot => BatchOperation::Change(Change::Move { spot, version: None }),
+        };
+        Ok(Self::Item((id, operation)))
+    }
+}
+
 pub struct Operation {
-    item: BatchItem,
+    work: Work,
     mode: Option<StorageMode>,
     key: Option<Box<Key>>,
 }
@@ -35,14 +63,15 @@ pub struct Key {
 
 impl Operation {
     /// An empty `mode` stands for the stream's.
-    pub fn new(item: BatchItem, mode: &str, key: Option<Key>) -> Result<Self, ApiError> {
+    pub fn new(work: Work, mode: &str, key: Option<Key>) -> Result<Self, ApiError> {
         let mode = (!mode.is_empty()).then(|| mode.parse()).transpose();
         let mode = mode.map_err(|error: ModeError| ApiError::invalid("mode", error.to_string()))?;
-        Ok(Self { item, mode, key: key.map(Box::new) })
+        Ok(Self { work, mode, key: key.map(Box::new) })
     }
 
-    pub(super) fn id(&self) -> &ObjectId {
-        &self.item.0
+    /// Returns its object; `None` for a query.
+    pub(super) fn id(&self) -> Option<&ObjectId> {
+        if let Work::Item((id, _)) = &self.work { Some(id) } else { None }
     }
 
     /// Checks the stream's credential, counts the operation towards its rate, and runs it.
@@ -52,25 +81,42 @@ impl Operation {
         frontend: Frontend,
         lease: Option<&Lease>,
         default_mode: Option<StorageMode>,
-    ) -> impl Future<Output = OperationResult> + use<> {
-        let Self { item, mode, key } = self;
+    ) -> impl Future<Output = Output> + use<> {
+        let Self { work, mode, key } = self;
         let mut call = Call::begin(backend, frontend, KIND, key.as_ref().map(|it| it.trace), None);
-        call.set_object(&item.0);
+        if let Work::Item((id, _)) = &work {
+            call.set_object(id);
+        }
         if let Some((age, previous)) = key.and_then(|key| key.resend) {
             call.set_resend(age, previous);
         }
         let admitted = lease.map(Lease::admit).transpose().map(|caller| call.set_caller(caller));
         async move {
-            let result = match admitted {
-                Ok(()) => batch::run_one(&mut call, item, mode.or(default_mode)).await,
-                Err(error) => batch::failed(error, call.durability()),
+            let mode = mode.or(default_mode);
+            let (result, page) = match admitted.map(|()| work) {
+                Ok(Work::Item(item)) => (batch::run_one(&mut call, item, mode).await, None),
+                Ok(Work::Query(params)) => Box::pin(query(&mut call, *params, mode)).await,
+                Err(error) => (batch::failed(error, call.durability()), None),
             };
             call.finish(match frontend {
                 Frontend::Grpc => result.error.as_ref().map_or(0, |it| it.code.grpc() as u16),
                 _ => result.status.as_u16(),
             });
-            result
+            (result, page)
         }
+    }
+}
+
+async fn query(call: &mut Call, params: SpatialParams, mode: Option<StorageMode>) -> Output {
+    let mode = mode.map(|mode| match mode {
+        StorageMode::Fast => RetrievalMode::Fast,
+        StorageMode::Safe => RetrievalMode::Safe,
+    });
+    let found = spatial::find(call, params, mode).await;
+    call.record_denial(found.as_ref().err());
+    match found {
+        Ok(page) => (batch::bare(StatusCode::OK, call.durability()), Some(Box::new(page))),
+        Err(error) => (batch::failed(error, call.durability()), None),
     }
 }
 

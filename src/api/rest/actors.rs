@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 
 use super::{
     json::shorten,
-    openapi_parts::{BadInput, Forbidden, Missing},
     request::{RestRequest, RestResult},
     response,
 };
@@ -121,7 +120,7 @@ pub async fn actors(request: &RestRequest) -> RestResult {
     params(("name" = String, Path, description = "The actor's name", min_length = 1, example = "local_store")),
     responses(
         (status = 202, description = "The actor was killed", body = Killed),
-        BadInput, Forbidden, Missing
+        (status = 400), (status = 403), (status = 404)
     )
 )]
 pub async fn kill(_: &mut Call, request: &RestRequest) -> RestResult {

@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
-    openapi_parts::{BadInput, Missing, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -95,7 +94,7 @@ impl LostGroup {
     ),
     responses(
         (status = 200, description = "What survives of the group", body = LostGroup),
-        BadInput, Missing, PreconditionFailed, Unready
+        (status = 400), (status = 404), (status = 412), (status = 503)
     )
 )]
 pub async fn adopt(call: &mut Call, request: &RestRequest) -> RestResult {

@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 use super::{
     fields::parameters,
     json::shorten,
-    openapi_parts::{BadInput, Missing, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -81,7 +80,7 @@ impl From<ReportItem> for AdoptionItem {
     ),
     responses(
         (status = 200, description = "A page", body = AdoptionPage),
-        BadInput, Missing, Unready
+        (status = 400), (status = 404), (status = 503)
     )
 )]
 pub async fn adoption(call: &mut Call, request: &RestRequest) -> RestResult {

@@ -10,9 +10,9 @@ use utoipa::ToSchema;
 
 use super::{
     body::is_ndjson,
+    common::WriteModeHeader,
     json,
     object_json::{AsText, GameObject},
-    openapi_parts::{BadInput, KeyHeaders, MediaType, RequestIdReused, TooLarge, WriteModeHeader},
     operation::{NewOperation, WANTED},
     request::{RestRequest, RestResult},
     response,
@@ -21,6 +21,7 @@ use crate::{
     backend::Call,
     batch::{self, OperationResult, WarnedItem},
     error::ApiError,
+    request_id::KeyHeaders,
 };
 use nomad_core::model::{
     object::Version,
@@ -166,11 +167,11 @@ impl<'a> ShownResult<'a> {
     }
 }
 
-/// Executes up to 1,000 puts, gets, deletes, increments, patches and touches.
+/// Executes up to 1,000 reads and writes.
 ///
 /// A batch is not a transaction: each operation succeeds or fails independently and has its own
 /// result. Operations on the same object run in the given order, others in any order. `Nomad-Mode`
-/// applies to all of them, but increments, patches and touches are always safe. With
+/// applies to gets, puts and deletes; the other operations are always safe. With
 /// `application/x-ndjson`, the request has one operation per line and the response one result per
 /// line.
 #[utoipa::path(
@@ -178,7 +179,7 @@ impl<'a> ShownResult<'a> {
     params(WriteModeHeader, KeyHeaders), request_body = NewBatch,
     responses(
         (status = 200, description = "One result per operation, in order", body = BatchResults),
-        BadInput, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn batch(call: &mut Call, request: &RestRequest) -> RestResult {

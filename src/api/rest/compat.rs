@@ -5,16 +5,13 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{
-    etag::{self, Tags},
+    common::{IdPath, IfMatch, ReadModeHeader, WriteModeHeader},
+    etag,
     object_json::{GameObject, NewObject, RestObject},
-    openapi_parts::{
-        BadInput, Conflict, IdPath, IfMatch, KeyHeaders, MediaType, Missing, PreconditionFailed,
-        ReadModeHeader, RequestIdReused, TooLarge, WriteModeHeader,
-    },
     request::{RestRequest, RestResult},
     response,
 };
-use crate::{backend::Call, error::ApiError};
+use crate::{backend::Call, error::ApiError, request_id::KeyHeaders};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
@@ -34,7 +31,7 @@ pub struct Done {
 #[utoipa::path(
     get, path = "/nomad/storage/get/{id}", operation_id = "get", tag = "storage",
     params(IdPath, ReadModeHeader),
-    responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
+    responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
 )]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     read(call, request, Tier::Group, None).await
@@ -46,7 +43,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     params(WriteModeHeader, KeyHeaders), request_body = NewObject,
     responses(
         (status = 200, description = "The object was created", body = Done),
-        BadInput, Conflict, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 409, description = "An object with this id already exists."), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -59,7 +56,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "The object was replaced", body = Done),
-        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -78,7 +75,7 @@ pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
     params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "The object was replaced", body = Done),
-        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -89,7 +86,7 @@ pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResul
 #[utoipa::path(
     delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
     params(IdPath, WriteModeHeader, KeyHeaders),
-    responses((status = 200, description = "Whether the object existed", body = Done), BadInput, RequestIdReused)
+    responses((status = 200, description = "Whether the object existed", body = Done), (status = 400), (status = 422))
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
@@ -109,7 +106,7 @@ macro_rules! reads {
         $(#[$doc])*
         #[utoipa::path(
             get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
-            responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
+            responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
         )]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
             read(call, request, $tier, $mode).await
@@ -123,7 +120,10 @@ macro_rules! creates {
         $(#[$doc])*
         #[utoipa::path(
             post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
-            responses((status = 200, description = "The object was created", body = Done), BadInput, Conflict, TooLarge, MediaType)
+            responses(
+                (status = 200, description = "The object was created", body = Done),
+                (status = 400), (status = 409, description = "An object with this id already exists."), (status = 413), (status = 415)
+            )
         )]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
             create(call, request, $tier, $mode).await
@@ -192,8 +192,7 @@ async fn create(
 /// Returns the precondition of an update. The expected version is optional, and may be in the body
 /// or in `If-Match`.
 fn condition(request: &RestRequest, in_body: Option<Version>) -> Result<Condition, ApiError> {
-    let tags = Tags::read(request.headers(), &header::IF_MATCH)?;
-    let in_header = tags.and_then(|tags| tags.versions());
+    let in_header = IfMatch::read(request)?.tags.and_then(|tags| tags.versions());
     match (in_header.as_deref(), in_body) {
         (None, None) => Ok(Condition::Present),
         (None, Some(version)) => Ok(Condition::Version(version)),

@@ -11,7 +11,6 @@ use super::{
     json::shorten,
     object_json::{AsText, RawBytes},
     objects,
-    openapi_parts::{BadInput, Missing},
     request::{RestRequest, RestResult},
     response,
 };
@@ -106,7 +105,7 @@ impl ConflictItem {
 #[utoipa::path(
     get, path = "/nomad/v1/lost", operation_id = "listLost", tag = "objects",
     params(PageQuery),
-    responses((status = 200, description = "A page", body = ConflictList), BadInput)
+    responses((status = 200, description = "A page", body = ConflictList), (status = 400))
 )]
 pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
     let PageQuery { limit, cursor } = PageQuery::read(request)?;
@@ -124,7 +123,7 @@ pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 200, description = "The value, with its stored media type", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("ETag" = String, description = "The losing version, in quotes"), ("Last-Modified" = String))),
         (status = 204, description = "The loser is a deletion"),
-        BadInput, Missing
+        (status = 400), (status = 404)
     )
 )]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -142,7 +141,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     delete, path = "/nomad/v1/lost/{key}", operation_id = "dropLost", tag = "objects",
     params(("key" = String, Path, description = "The entry's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "The entry was deleted"), BadInput, Missing)
+    responses((status = 204, description = "The entry was deleted"), (status = 400), (status = 404))
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
@@ -176,7 +175,7 @@ fn missing(key: &ConflictKey) -> ApiError {
 #[utoipa::path(
     get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
     params(PageQuery),
-    responses((status = 200, description = "A page", body = ConflictList), BadInput)
+    responses((status = 200, description = "A page", body = ConflictList), (status = 400))
 )]
 pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
     lost(call, request).await
@@ -190,7 +189,7 @@ pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 200, description = "The value, with its stored media type", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("ETag" = String, description = "The losing version, in quotes"), ("Last-Modified" = String))),
         (status = 204, description = "The loser is a deletion"),
-        BadInput, Missing
+        (status = 400), (status = 404)
     )
 )]
 pub async fn get_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -201,7 +200,7 @@ pub async fn get_conflict(call: &mut Call, request: &RestRequest) -> RestResult 
 #[utoipa::path(
     delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
     params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "The entry was deleted"), BadInput, Missing)
+    responses((status = 204, description = "The entry was deleted"), (status = 400), (status = 404))
 )]
 pub async fn delete_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
     delete(call, request).await

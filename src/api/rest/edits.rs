@@ -7,19 +7,16 @@ use utoipa::ToSchema;
 
 use super::{
     body,
+    common::{ExpiryHeaders, IdPath, IfMatch, IfNoneMatch},
     fields::members,
     json::Members,
     object_json::AsText,
-    objects::{new_expiry, written_response},
-    openapi_parts::{
-        BadInput, EditRefused, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, KeyHeaders, MediaType,
-        Missing, PreconditionFailed, RequestIdReused, TooLarge,
-    },
+    objects::written_response,
     preconditions::Preconditions,
     request::{RestRequest, RestResult},
     response,
 };
-use crate::{backend::Call, edit, error::ApiError};
+use crate::{backend::Call, edit, error::ApiError, request_id::KeyHeaders};
 use nomad_core::model::{change::Written, edit::ValueEdit, object::Version};
 
 members! {
@@ -64,7 +61,7 @@ pub struct Incremented {
         (status = 200, description = "The number was changed", body = Incremented, headers(("ETag" = String))),
         (status = 201, description = "The object was created", body = Incremented,
          headers(("ETag" = String), ("Location" = String))),
-        BadInput, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn increment(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -87,7 +84,7 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
                  description = "The members to set; null removes one", example = json!({ "hp": 9 })),
     responses(
         (status = 204, description = "The value was changed", headers(("ETag" = String))),
-        BadInput, Missing, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 404), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -103,7 +100,7 @@ pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
     params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     responses(
         (status = 204, description = "The expiry was set", headers(("ETag" = String))),
-        BadInput, Missing, PreconditionFailed, RequestIdReused
+        (status = 400), (status = 404), (status = 412), (status = 422)
     )
 )]
 pub async fn touch(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -111,7 +108,7 @@ pub async fn touch(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 async fn execute(call: &mut Call, request: &RestRequest, value: ValueEdit) -> RestResult {
-    let (id, expiry) = (request.id()?, new_expiry(request)?);
+    let (id, expiry) = (request.id()?, request.new_expiry()?);
     edit::check_mode(request.storage_mode()?)?;
     if value == ValueEdit::Keep && expiry.is_none() {
         let detail = "a touch needs the header Nomad-Ttl, or Nomad-Expires with a Unix time or 0";

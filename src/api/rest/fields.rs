@@ -10,7 +10,7 @@ macro_rules! parameters {
             #[derive(utoipa::IntoParams)]
             #[into_params(parameter_in = $location)]
             $(#[$($meta)+])*
-            $vis struct $name(param, $crate::rest::request::RestRequest) { $($fields)+ }
+            $vis struct $name(param, $location, $crate::rest::request::RestRequest) { $($fields)+ }
         }
     };
 }
@@ -26,13 +26,13 @@ macro_rules! members {
         $crate::rest::fields::declare! {
             #[derive(utoipa::ToSchema)]
             $(#[$($meta)+])*
-            $vis struct $name(schema, $source) { $($fields)+ }
+            $vis struct $name(schema, Body, $source) { $($fields)+ }
         }
     };
 }
 
 macro_rules! declare {
-    ($(#[$($meta:tt)+])* $vis:vis struct $name:ident($attribute:ident, $source:ty) {$(
+    ($(#[$($meta:tt)+])* $vis:vis struct $name:ident($attribute:ident, $location:ident, $source:ty) {$(
         $(#[$($field_meta:tt)+])*
         $key:literal => $field:ident: $type:ty = $method:ident $(($($argument:expr),+))?,
     )+}) => {
@@ -49,12 +49,27 @@ macro_rules! declare {
 
             /// Parses the fields in order. The error names the first invalid one and its value.
             pub fn read(source: &$source) -> Result<Self, $crate::error::ApiError> {
-                Ok(Self { $($field: source.$method($key $($(, $argument)+)?)?),+ })
+                Ok(Self {$(
+                    $field: source.$method($crate::rest::fields::name!($location, $key) $($(, $argument)+)?)?,
+                )+})
             }
         }
     };
 }
 
-pub(super) use declare;
-pub(super) use members;
-pub(super) use parameters;
+/// The name that a method gets. That of a header is in lower case, as HTTP/2 sends it.
+macro_rules! name {
+    (Header, $key:literal) => {{
+        const LOWER_CASE: [u8; $key.len()] = {
+            let mut bytes = *$key.as_bytes().first_chunk().unwrap();
+            bytes.make_ascii_lowercase();
+            bytes
+        };
+        const { if let Ok(name) = str::from_utf8(&LOWER_CASE) { name } else { $key } }
+    }};
+    ($location:ident, $key:literal) => {
+        $key
+    };
+}
+
+pub(super) use {declare, members, name, parameters};

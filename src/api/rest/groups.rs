@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 
 use super::{
     json::shorten,
-    openapi_parts::{BadInput, Missing},
     request::{RestRequest, RestResult},
     response,
 };
@@ -191,7 +190,7 @@ pub async fn groups(call: &mut Call, _: &RestRequest) -> RestResult {
 #[utoipa::path(
     get, path = "/nomad/v1/groups/{name}", operation_id = "getGroup", tag = "node",
     params(("name" = String, Path, description = "The group's name", min_length = 1)),
-    responses((status = 200, description = "The group", body = Groups), BadInput, Missing)
+    responses((status = 200, description = "The group", body = Groups), (status = 400), (status = 404))
 )]
 pub async fn group(call: &mut Call, request: &RestRequest) -> RestResult {
     let name = request.name()?;

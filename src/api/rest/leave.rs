@@ -5,7 +5,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{
-    openapi_parts::{NotImplemented, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -28,7 +27,7 @@ pub struct Leaving {
     post, path = "/nomad/v1/leave", operation_id = "leave", tag = "node",
     responses(
         (status = 202, description = "The node has started to leave", body = Leaving),
-        PreconditionFailed, NotImplemented, Unready
+        (status = 412), (status = 501), (status = 503)
     )
 )]
 pub async fn leave(call: &mut Call, _: &RestRequest) -> RestResult {

@@ -11,7 +11,6 @@ use super::{
     fields::parameters,
     json::shorten,
     object_json::AsText,
-    openapi_parts::{BadInput, Missing, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -129,7 +128,7 @@ pub struct LedgerEntry {
 #[utoipa::path(
     get, path = "/nomad/v1/objects", operation_id = "listObjects", tag = "objects",
     params(ListQuery),
-    responses((status = 200, description = "A page", body = ObjectPage), BadInput, Missing, Unready)
+    responses((status = 200, description = "A page", body = ObjectPage), (status = 400), (status = 404), (status = 503))
 )]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
     let ListQuery { prefix, limit, cursor, scope, group } = ListQuery::read(request)?;
@@ -153,7 +152,7 @@ pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
     responses(
         (status = 200, description = "The objects by peer", body = BTreeMap<String, Vec<LedgerEntry>>,
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
-        BadInput
+        (status = 400)
     )
 )]
 pub async fn peer_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -167,7 +166,7 @@ pub async fn peer_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
     responses(
         (status = 200, description = "The peers by object", body = BTreeMap<String, Vec<LedgerEntry>>,
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
-        BadInput
+        (status = 400)
     )
 )]
 pub async fn object_ledger(call: &mut Call, request: &RestRequest) -> RestResult {

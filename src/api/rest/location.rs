@@ -7,10 +7,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{
+    common::IdPath,
     fields::members,
     json::{Members, shorten},
     object_json::AsText,
-    openapi_parts::{BadInput, IdPath, MediaType, Missing, Unready},
     request::{MaybeObject, RestRequest, RestResult},
     response,
 };
@@ -205,7 +205,7 @@ impl ObjectLocation {
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}/location", operation_id = "locateObject", tag = "objects",
     params(IdPath),
-    responses((status = 200, description = "The object's location", body = ObjectLocation), BadInput, Unready)
+    responses((status = 200, description = "The object's location", body = ObjectLocation), (status = 400), (status = 503))
 )]
 pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
     let location: Result<_, ApiError> = async { Ok(call.locate(&request.id()?).await?) }.await;
@@ -221,7 +221,10 @@ pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
 #[utoipa::path(
     post, path = "/nomad/v1/objects/{id}/home", operation_id = "moveObject", tag = "objects",
     params(IdPath), request_body = NewHome,
-    responses((status = 204, description = "The group is now the object's home"), BadInput, MediaType, Missing, Unready)
+    responses(
+        (status = 204, description = "The group is now the object's home"),
+        (status = 400), (status = 415), (status = 404), (status = 503)
+    )
 )]
 pub async fn move_home(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;

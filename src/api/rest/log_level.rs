@@ -5,7 +5,6 @@ use utoipa::ToSchema;
 
 use super::{
     json::Members,
-    openapi_parts::{BadInput, MediaType, PreconditionFailed},
     request::{RestRequest, RestResult},
     response,
 };
@@ -24,7 +23,7 @@ pub struct LogLevel {
 /// Returns the log level.
 #[utoipa::path(
     get, path = "/nomad/v1/log-level", operation_id = "logLevel", tag = "node",
-    responses((status = 200, description = "The level", body = LogLevel), PreconditionFailed)
+    responses((status = 200, description = "The level", body = LogLevel), (status = 412))
 )]
 pub async fn get(_: &mut Call, _: &RestRequest) -> RestResult {
     level_response()
@@ -35,7 +34,7 @@ pub async fn get(_: &mut Call, _: &RestRequest) -> RestResult {
 #[utoipa::path(
     put, path = "/nomad/v1/log-level", operation_id = "setLogLevel", tag = "node",
     request_body = LogLevel,
-    responses((status = 200, description = "The new level", body = LogLevel), BadInput, MediaType, PreconditionFailed)
+    responses((status = 200, description = "The new level", body = LogLevel), (status = 400), (status = 415), (status = 412))
 )]
 pub async fn set(_: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;

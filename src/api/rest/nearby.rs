@@ -4,12 +4,13 @@
 //! first media type. The GeoJSON page is among the document's schemas.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use serde::Deserialize;
 
 use super::{
     area_json::{self, AskedArea},
+    common::ReadModeHeader,
     coordinates,
     fields::parameters,
-    openapi_parts::{BadInput, MediaType, Missing, ReadModeHeader, TooLarge, Unready},
     request::{RestRequest, RestResult},
     response,
     spatial_page::{FeatureCollection, GEOJSON, PlacePage},
@@ -20,7 +21,7 @@ use crate::{
     error::ApiError,
     spatial::{self, Search, SpatialParams},
 };
-use nomad_proto::spatial::area::Shape;
+use nomad_proto::spatial::{Filter, area::Shape};
 
 /// States whether the result is complete.
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
@@ -56,7 +57,9 @@ parameters! {
 }
 
 parameters! {
-    /// What queries and watches select from their area.
+    /// What queries and watches select from their area. A WebSocket has it as JSON.
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
     pub struct FilterQuery in Query {
         /// Only ids with this prefix.
         "prefix" => prefix: Option<String> = query,
@@ -66,6 +69,14 @@ parameters! {
         "maxZ" => max_z: Option<f64> = query_float,
         /// Include the values, in a watch those of up to 16 KiB; default false.
         "value" => value: Option<bool> = query_flag,
+    }
+}
+
+impl FilterQuery {
+    pub fn into_proto(self) -> Filter {
+        let Self { prefix, min_z, max_z, value } = self;
+        let (prefix, value) = (prefix.unwrap_or_default(), value.unwrap_or_default());
+        Filter { prefix, min_z, max_z, value, ..Filter::default() }
     }
 }
 
@@ -108,7 +119,7 @@ impl RestRequest {
     params(ReadModeHeader, NearQuery, FilterQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
-        BadInput, Missing, Unready
+        (status = 400), (status = 404), (status = 503)
     )
 )]
 pub async fn nearby(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -140,7 +151,7 @@ fn near(request: &RestRequest) -> Result<Search, ApiError> {
     params(ReadModeHeader, AreaQuery, FilterQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
-        BadInput, Missing, Unready
+        (status = 400), (status = 404), (status = 503)
     )
 )]
 pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -155,7 +166,7 @@ pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
-        BadInput, Missing, TooLarge, MediaType, Unready
+        (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
     )
 )]
 pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -203,19 +214,12 @@ fn prefers_geojson(headers: &HeaderMap) -> bool {
 }
 
 async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> RestResult {
-    let FilterQuery { prefix, min_z, max_z, value } = FilterQuery::read(request)?;
+    let filter = FilterQuery::read(request)?.into_proto();
     let PageQuery { limit, cursor, partial, count, is_geojson } = PageQuery::read(request)?;
     let is_geojson = is_geojson.unwrap_or_else(|| prefers_geojson(request.headers()));
-    let params = SpatialParams {
-        search,
-        prefix: prefix.unwrap_or_default(),
-        heights: (min_z, max_z),
-        limit,
-        cursor: cursor.unwrap_or_default(),
-        with_values: value.unwrap_or_default(),
-        is_count: count.unwrap_or_default(),
-        partial,
-    };
+    let (cursor, count) = (cursor.unwrap_or_default(), count.unwrap_or_default());
+    let filter = Filter { cursor, count, refuse_partial: partial.map(|allow| !allow), ..filter };
+    let params = SpatialParams { search, limit, filter };
     let found = spatial::find(call, params, request.retrieval_mode()?).await?;
     let mut response = match is_geojson {
         true => response::ok(&FeatureCollection::of(PlacePage::of(&found), |next| {

@@ -1,24 +1,29 @@
 //! The JSON representation of an object, as used by the compatibility API and batches.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
-        KnownFormat, ObjectBuilder, OneOfBuilder, RefOr, SchemaFormat,
+        ObjectBuilder, OneOfBuilder, RefOr,
         schema::{Schema, Type},
     },
 };
+use warp::reply::Response;
 
 use super::{coordinates, fields::members, json::Members};
 use crate::error::ApiError;
-use nomad_core::model::{
-    change::Content,
-    object::{Object, ObjectId, Version, parse_content_type},
-    position::Spot,
-    time::{Expiry, UnixSecs},
+use nomad_core::{
+    model::{
+        change::Content,
+        object::{Object, ObjectId, Version, parse_content_type},
+        position::Spot,
+        time::UnixSecs,
+    },
+    world::Position,
 };
 
 /// An object.
@@ -125,27 +130,25 @@ pub struct RestObject {
 impl RestObject {
     /// Parses the body of a put or an update. Errors name the member and its value.
     pub fn read(body: &[u8]) -> Result<Self, ApiError> {
-        Self::of(&Members::read(body)?)
+        Ok(NewObject::read(&Members::read(body)?)?.into())
     }
+}
 
-    /// Like [`read`](Self::read), from parsed members.
-    pub fn of(members: &Members<'_>) -> Result<Self, ApiError> {
-        let NewObject {
-            id,
-            creation_time,
-            ttl,
-            value,
-            version,
-            content_type,
-            position,
-            position_detail,
-            ..
-        } = NewObject::read(members)?;
-        let spot = position.map(|spot| Spot { detail: position_detail.into(), ..spot });
-        let expires_at = ttl.map(Expiry::from);
-        let content =
-            Content { value: value.into(), creation_time, expires_at, content_type, spot };
-        Ok(Self { id, content, version })
+impl From<NewObject> for RestObject {
+    fn from(new: NewObject) -> Self {
+        let detail = new.position_detail.into();
+        let content = Content {
+            value: new.value.into(),
+            creation_time: new.creation_time.map(|Integer(at)| UnixSecs(at)),
+            expires_at: new.ttl.map(|Integer(at)| UnixSecs(at).into()),
+            content_type: new.content_type,
+            spot: new.position.map(|NewPoint { x, y, z }| Spot {
+                at: Position { x, y },
+                z,
+                detail,
+            }),
+        };
+        Self { id: new.id, content, version: new.version }
     }
 }
 
@@ -161,16 +164,21 @@ impl Members<'_> {
     }
 
     /// 0 means none.
-    fn time(&self, name: &'static str) -> Result<Option<UnixSecs>, ApiError> {
-        self.unsigned(name).map(|secs| (secs > 0).then_some(UnixSecs(secs)))
+    fn time(&self, name: &'static str) -> Result<Option<Integer>, ApiError> {
+        self.unsigned(name).map(|secs| (secs > 0).then_some(Integer(secs)))
     }
 
     fn content_type(&self, name: &'static str) -> Result<Option<Arc<str>>, ApiError> {
         content_type(self.text(name)?)
     }
 
-    fn spot(&self, name: &'static str) -> Result<Option<Spot>, ApiError> {
-        self.object(name)?.map(|point| read_spot(point, Vec::new())).transpose()
+    fn point(&self, name: &'static str) -> Result<Option<NewPoint>, ApiError> {
+        self.object(name)?.map(NewPoint::read).transpose()
+    }
+
+    /// Returns `x` or `y`, under either of its names. The service checks that it is inside the world.
+    pub fn coordinate(&self, name: &'static str) -> Result<f64, ApiError> {
+        coordinates::read(self).map(|at| if name == "x" { at.x } else { at.y })
     }
 
     fn detail(&self, name: &'static str) -> Result<Vec<u8>, ApiError> {
@@ -182,12 +190,6 @@ impl Members<'_> {
         }
         self.base64(name)
     }
-}
-
-/// Parses a point with its height. The service checks that it is inside the world.
-pub fn read_spot(point: &Members<'_>, detail: Vec<u8>) -> Result<Spot, ApiError> {
-    let at = coordinates::read(point)?;
-    Ok(Spot { at, z: point.float("z")?, detail: detail.into() })
 }
 
 /// Validates a content type for storage: bounded in length and valid as a header value. Empty means
@@ -213,14 +215,11 @@ members! {
         #[schema(value_type = String)]
         "id" => id: ObjectId = id,
         /// Creation time, in Unix seconds; 0 or absent = now. An update preserves the stored time.
-        #[schema(value_type = Option<Integer>)]
-        "creationTime" => creation_time: Option<UnixSecs> = time,
+        "creationTime" => creation_time: Option<Integer> = time,
         /// Expiry time, in Unix seconds, which must be in the future; 0 or absent = never.
-        #[schema(value_type = Option<Integer>)]
-        "ttl" => ttl: Option<UnixSecs> = time,
+        "ttl" => ttl: Option<Integer> = time,
         /// Accepted but ignored: the node sets it.
-        #[schema(value_type = Option<Integer>)]
-        "lastModified" => _last_modified: Option<UnixSecs> = time,
+        "lastModified" => _last_modified: Option<Integer> = time,
         /// The value in padded standard base64; absent = empty.
         #[schema(
             nullable, format = Byte, example = "eyJ4IjoxfQ==",
@@ -241,30 +240,28 @@ members! {
         #[schema(value_type = Option<String>)]
         "contentType" => content_type: Option<Arc<str>> = content_type,
         /// The position; if absent, an existing object retains its position.
-        #[schema(value_type = Option<NewPoint>)]
-        "position" => position: Option<Spot> = spot,
+        "position" => position: Option<NewPoint> = point,
         /// A payload attached to the position: at most 64 bytes, in standard base64.
         #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
         "positionDetail" => position_detail: Vec<u8> = detail,
     }
 }
 
-/// A position to set.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewPoint {
-    /// On Earth, the longitude. A request may name it `lon` instead.
-    x: f64,
-    /// On Earth, the latitude. A request may name it `lat` instead.
-    y: f64,
-    /// The height; optional.
-    z: Option<f64>,
+members! {
+    /// A position to set.
+    pub struct NewPoint {
+        /// On Earth, the longitude. A request may name it `lon` instead.
+        "x" => x: f64 = coordinate,
+        /// On Earth, the latitude. A request may name it `lat` instead.
+        "y" => y: f64 = coordinate,
+        /// The height; optional.
+        "z" => z: Option<f64> = float,
+    }
 }
 
-// Schema for the OpenAPI document only.
 /// A non-negative integer, as a number or, as in proto3 JSON, a string of digits.
 #[derive(Debug)]
-pub struct Integer;
+pub struct Integer(u64);
 
 impl PartialSchema for Integer {
     fn schema() -> RefOr<Schema> {
@@ -279,29 +276,21 @@ impl PartialSchema for Integer {
     }
 }
 
-/// Schema of a binary body.
-#[derive(Debug)]
-pub struct RawBytes;
+impl ToSchema for Integer {}
 
-impl PartialSchema for RawBytes {
-    fn schema() -> RefOr<Schema> {
-        let format = SchemaFormat::KnownFormat(KnownFormat::Binary);
-        ObjectBuilder::new().schema_type(Type::String).format(Some(format)).into()
-    }
-}
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+pub struct RawBytes(pub Bytes);
 
-impl ToSchema for RawBytes {}
-
-impl ToSchema for Integer {
-    fn name() -> Cow<'static, str> {
-        Cow::Borrowed("Integer")
+impl RawBytes {
+    pub fn into_response(self) -> Response {
+        Response::new(self.0.into())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
 
     fn refused(body: &str) -> ApiError {
         RestObject::read(body.as_bytes()).unwrap_err()
@@ -348,15 +337,14 @@ mod tests {
     #[test]
     fn object_serializes_times_as_numbers() {
         let object = Object {
-            id: ObjectId::parse("a\"b").unwrap(),
-            value: Bytes::from_static(b"{\"x\":1}"),
-            creation_time: UnixSecs(5),
-            expires_at: None,
             last_modified: UnixSecs(7),
-            version: Version { time: 1, node: 2 },
             content_type: Some("text/plain".into()),
-            checksum: None,
-            position: None,
+            ..Object::plain(
+                ObjectId::parse("a\"b").unwrap(),
+                Bytes::from_static(b"{\"x\":1}"),
+                Version { time: 1, node: 2 },
+                UnixSecs(5),
+            )
         };
         let text = serde_json::to_string(&GameObject::of(&object)).unwrap();
         assert_eq!(

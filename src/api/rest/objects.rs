@@ -12,16 +12,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use warp::reply::Response;
 
 use super::{
+    common::{ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, ReadModeHeader, WriteModeHeader},
     compat::missing,
-    edits,
-    etag::{self, Tags},
-    json,
+    edits, etag, json,
     object_json::{self, RawBytes},
-    openapi_parts::{
-        BadInput, ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, KeyHeaders, Missing,
-        PreconditionFailed, RangeNotSatisfiable, ReadModeHeader, RequestIdReused, TooLarge,
-        WriteModeHeader,
-    },
     preconditions::{Preconditions, precondition_failed},
     range::{self, ResolvedRange},
     request::{RestRequest, RestResult},
@@ -30,12 +24,13 @@ use super::{
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
+    request_id::KeyHeaders,
 };
 use nomad_core::model::{
     change::{Change, Content, WriteRefusal, Written},
     object::{Object, ObjectId, Tier, Version},
     position::Spot,
-    time::{Expiry, UnixSecs},
+    time::UnixSecs,
 };
 use nomad_service::ServiceError;
 
@@ -50,9 +45,6 @@ const POSITION_VERSION: HeaderName = HeaderName::from_static("nomad-position-ver
 /// The characters to percent-encode in a path segment.
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
-
-/// Maximum `Nomad-Ttl`. The minimum is 1.
-const TTL_SECS_MAX: u64 = 4_000_000_000;
 
 /// Serves a request for an object whose id ends like a sub-resource.
 pub async fn dispatch(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -100,13 +92,13 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
         (status = 206, description = "The bytes of the range", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("Content-Range" = String))),
         (status = 304, description = "Not modified"),
-        BadInput, Missing, PreconditionFailed, RangeNotSatisfiable
+        (status = 400), (status = 404), (status = 412), (status = 416)
     )
 )]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.retrieval_mode()?);
     let (if_none_match, if_match) =
-        (tags(request, &header::IF_NONE_MATCH)?, tags(request, &header::IF_MATCH)?);
+        (IfNoneMatch::read(request)?.tags, IfMatch::read(request)?.tags);
     let object = call.get(Tier::Group, &id, mode).await?;
     let object = match object {
         Some(object) => object,
@@ -155,10 +147,6 @@ pub async fn head(call: &mut Call, request: &RestRequest) -> RestResult {
     get(call, request).await
 }
 
-fn tags(request: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
-    Tags::read(request.headers(), name)
-}
-
 fn date(at: UnixSecs) -> SystemTime {
     // HTTP dates end with the year 9999.
     UNIX_EPOCH + Duration::from_secs(at.0.min(253_402_300_799))
@@ -204,10 +192,10 @@ fn content(
     let value = &object.value;
     let size_bytes = value.len() as u64;
     match requested_range(request, object, modified) {
-        ResolvedRange::Whole => Response::new(value.clone().into()),
+        ResolvedRange::Whole => RawBytes(value.clone()).into_response(),
         ResolvedRange::Partial(part) => {
             let range = ContentRange::bytes(part.start as u64..part.end as u64, size_bytes);
-            let mut response = Response::new(value.slice(part).into());
+            let mut response = RawBytes(value.slice(part)).into_response();
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
             if let Ok(range) = range {
                 response.headers_mut().typed_insert(range);
@@ -256,7 +244,7 @@ fn requested_range(
 
 /// Responds with the whole value, ignoring ranges and preconditions.
 pub fn full_response(object: &Object) -> Response {
-    let mut response = Response::new(object.value.clone().into());
+    let mut response = RawBytes(object.value.clone()).into_response();
     set_object_headers(
         response.headers_mut(),
         object,
@@ -330,7 +318,7 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
          ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
         (status = 204, description = "The object was replaced", headers(("ETag" = String),
          ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
-        BadInput, PreconditionFailed, TooLarge, RequestIdReused
+        (status = 400), (status = 412), (status = 413), (status = 422)
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -342,12 +330,12 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
         );
         return Err(ApiError::invalid("Content-Range", detail));
     }
-    let expires_at = expiry(request)?;
+    let expires_at = request.new_expiry()?.flatten();
     let content_type = object_json::content_type(request.header("content-type")?)?;
     let expected = Preconditions::read(request, true)?;
     let spot = spot(request)?;
     let value = request.body()?;
-    let creation_time = seconds(request, "nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
+    let creation_time = request.seconds("nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
     let content = Content { value, creation_time, expires_at, content_type, spot };
     let make = |condition| Change::Write { content: content.clone(), condition };
     Ok(written_response(&id, expected.write(call, &id, mode, make).await?))
@@ -398,53 +386,16 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
     params(IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch),
-    responses((status = 204, description = "The object was deleted"), BadInput, Missing, PreconditionFailed, RequestIdReused)
+    responses(
+        (status = 204, description = "The object was deleted"),
+        (status = 400), (status = 404), (status = 412), (status = 422)
+    )
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let expected = Preconditions::read(request, false)?;
     expected.write(call, &id, mode, |condition| Change::Delete { condition }).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
-}
-
-/// Returns the expiry that a move or an edit sets, if it has a header for that.
-pub fn new_expiry(request: &RestRequest) -> Result<Option<Option<Expiry>>, ApiError> {
-    let is_given =
-        ["nomad-ttl", "nomad-expires"].iter().any(|it| request.headers().contains_key(*it));
-    is_given.then(|| expiry(request)).transpose()
-}
-
-/// Parses the expiry from `Nomad-Expires` (absolute) or `Nomad-Ttl` (relative).
-fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
-    match (seconds(request, "nomad-ttl")?, seconds(request, "nomad-expires")?) {
-        (None, expires) => Ok(expires.filter(|at| *at > 0).map(|at| UnixSecs(at).into())),
-        (Some(_), Some(_)) => {
-            let detail = "Nomad-Ttl and Nomad-Expires are mutually exclusive; give one of them";
-            Err(ApiError::invalid("nomad-ttl", detail))
-        }
-        (Some(seconds), None) => {
-            if !(1..=TTL_SECS_MAX).contains(&seconds) {
-                let detail = format!(
-                    "nomad-ttl is {seconds}, but must be a number of seconds from now, from 1 to {TTL_SECS_MAX}; \
-                     without it the object never expires"
-                );
-                return Err(ApiError::invalid("nomad-ttl", detail));
-            }
-            Ok(Some(Expiry::after(request.backend().service.system.clock.wall(), seconds)))
-        }
-    }
-}
-
-fn seconds(request: &RestRequest, name: &'static str) -> Result<Option<u64>, ApiError> {
-    let Some(text) = request.header(name)? else { return Ok(None) };
-    let number = json::decimal(text).and_then(|number| u64::try_from(number).ok());
-    number.map(Some).ok_or_else(|| {
-        let text = json::shorten(text);
-        ApiError::invalid(
-            name,
-            format!("{name} is {text:?}, but must be a whole number of seconds"),
-        )
-    })
 }
 
 fn location(id: &ObjectId) -> String {

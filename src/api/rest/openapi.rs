@@ -55,6 +55,28 @@ fn problem(description: &str) -> RefOr<ResponseDescription> {
     RefOr::T(response.content("application/problem+json", content).build())
 }
 
+/// Describes an error that a handler lists with only its status.
+fn meaning(status: &str) -> &'static str {
+    match status {
+        "400" => "The request is malformed or a value is out of range.",
+        "403" => "The node does not allow it.",
+        "404" => "Not found.",
+        "409" => {
+            "The value has the wrong type, or the result would be out of bounds; nothing was changed."
+        }
+        "412" => "A precondition failed; nothing was changed.",
+        "413" => "The value is larger than `node.storage.maxObjectBytes`.",
+        "415" => "The body's media type is not supported.",
+        "416" => "The range lies outside the value.",
+        "422" => {
+            "The idempotency key was already used for a different request; `detail` says when."
+        }
+        "501" => "The node does not support this.",
+        "503" => "The node is temporarily unavailable; `detail` says why.",
+        _ => "A problem; `detail` says which.",
+    }
+}
+
 /// Adds the bearer scheme, and to each operation its other errors and what the route table requires of it.
 fn add_errors_and_needs(document: &mut Document) {
     let scheme = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT");
@@ -74,6 +96,11 @@ fn add_errors_and_needs(document: &mut Document) {
         });
         let Some(operation) = operation else { continue };
         let responses = &mut operation.responses.responses;
+        let errors = responses.iter_mut().filter(|(status, _)| status.starts_with(['4', '5']));
+        for (status, response) in errors.filter(|_| method != "HEAD") {
+            let RefOr::T(ResponseDescription { description, .. }) = response else { continue };
+            *response = problem(if description.is_empty() { meaning(status) } else { description });
+        }
         let other = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 if the outcome is unknown, 500 for an \
             internal error";
         responses.insert("default".into(), problem(other));

@@ -1,9 +1,8 @@
 //! The JSON form of an operation in a batch, a pipeline or a transaction.
 //!
-//! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored. A parser's
-//! argument `more` names the members that its caller parses.
+//! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored.
 
-use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::LazyLock};
+use std::{collections::BTreeMap, ops::Deref, sync::LazyLock};
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -23,10 +22,10 @@ use super::{
     object_json::{NewObject, RestObject},
 };
 use crate::{
-    batch::{self, BatchItem, WarnedItem},
+    batch::{self, WarnedItem, WriteItem},
     edit::{self, EditRequest},
     error::ApiError,
-    transaction::{self, TransactionItem, from_batch},
+    transaction::{self, TransactionItem},
 };
 use nomad_core::{
     model::{
@@ -75,39 +74,39 @@ static PUT_MEMBERS: LazyLock<Vec<&str>> =
 
 impl NewOperation<'_> {
     pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
-        let warnings = match self {
+        let mut warnings = Vec::new();
+        let write = match self {
+            Self::Get(members) => {
+                let warnings = members.check_names(NamedObject::NAMES)?;
+                return Ok(((NamedObject::read(members)?.id, BatchOperation::Get), warnings));
+            }
             Self::Put(members) => {
-                let mut warnings = members.check_names(&PUT_MEMBERS)?;
+                warnings = members.check_names(&PUT_MEMBERS)?;
                 if let Some(point) = members.object("position")? {
                     warnings.extend(point.check_names(&POINT_MEMBERS)?);
                 }
-                warnings
+                NewPut::read(members)?.into_write()
             }
-            Self::Get(members) => members.check_names(NamedObject::NAMES)?,
-            Self::Delete(members) => members.check_names(OldObject::NAMES)?,
-            Self::Increment(_) | Self::Patch(_) | Self::Touch(_) => Vec::new(),
-        };
-        Ok((self.read()?, warnings))
-    }
-
-    fn read(&self) -> Result<BatchItem, ApiError> {
-        match self {
-            Self::Put(members) => read_put(members),
-            Self::Get(members) => Ok((NamedObject::read(members)?.id, BatchOperation::Get)),
             Self::Delete(members) => {
-                let OldObject { id, version } = OldObject::read(members)?;
-                Ok(batch::delete(id, version))
+                warnings = members.check_names(OldObject::NAMES)?;
+                OldObject::read(members)?.into_write()
             }
-            Self::Increment(members) => increment(members, &[]),
-            Self::Patch(operation) => patch(operation, &[]),
-            Self::Touch(members) => touch(members, &[]),
-        }
+            Self::Increment(members) => {
+                members.refuse_unknown(BatchIncrement::NAMES)?;
+                BatchIncrement::read(members)?.into_write()
+            }
+            Self::Patch(text) => {
+                let members = PatchMembers::parse(text)?;
+                members.refuse_unknown(BatchPatch::NAMES)?;
+                BatchPatch::read(&members)?.into_write()
+            }
+            Self::Touch(members) => {
+                members.refuse_unknown(BatchTouch::NAMES)?;
+                BatchTouch::read(members)?.into_write()
+            }
+        };
+        Ok((batch::write(write?), warnings))
     }
-}
-
-fn read_put(members: &Members<'_>) -> Result<BatchItem, ApiError> {
-    let RestObject { id, content, version } = RestObject::of(members)?;
-    batch::put(id, content, version, members.flag("create")?.unwrap_or_default())
 }
 
 /// One operation of a transaction.
@@ -144,75 +143,40 @@ pub fn read_in_transaction(text: &RawValue) -> Result<TransactionItem, ApiError>
                       or touch. There is no move, but a put may have a position";
         malformed(&error, advice)
     })?;
-    let (item, members) = match operation {
-        TransactionOperation::Get(members) => (read_condition(&members, Operation::Get)?, members),
+    let write = |write: Result<WriteItem, ApiError>| write.map(transaction::write);
+    let read = |object: ReadObject, operation: fn(Condition) -> Operation| {
+        Ok((object.id, operation(transaction::version_condition(object.version))))
+    };
+    match operation {
+        TransactionOperation::Get(members) => {
+            TransactionRead::read(&members)?.into_item(|it| read(it, Operation::Get))
+        }
         TransactionOperation::Check(members) => {
-            (read_condition(&members, Operation::Check)?, members)
+            TransactionRead::read(&members)?.into_item(|it| read(it, Operation::Check))
         }
         TransactionOperation::Put(members) => {
-            members.refuse_unknown(&[&PUT_MEMBERS[..], Existence::NAMES].concat())?;
             if let Some(point) = members.object("position")? {
                 point.refuse_unknown(&POINT_MEMBERS)?;
             }
-            (from_batch(read_put(&members)?)?, members)
+            TransactionPut::read(&members)?.into_item(|it| write(it.into_write()))
         }
         TransactionOperation::Delete(members) => {
-            let (id, version) = read_target(&members)?;
-            (from_batch(batch::delete(id, version))?, members)
+            TransactionDelete::read(&members)?.into_item(|it| write(it.into_write()))
         }
         TransactionOperation::Increment(members) => {
-            (from_batch(increment(&members, &["mustNotExist"])?)?, members)
+            TransactionIncrement::read(&members)?.into_item(|it| write(it.into_write()))
         }
-        TransactionOperation::Patch(text) => {
-            let item = from_batch(patch(text, Existence::NAMES)?)?;
-            (item, Members::read(text.get().as_bytes())?)
-        }
+        TransactionOperation::Patch(text) => TransactionPatch::read(&PatchMembers::parse(text)?)?
+            .into_item(|it| write(it.into_write())),
         TransactionOperation::Touch(members) => {
-            (from_batch(touch(&members, Existence::NAMES)?)?, members)
+            TransactionTouch::read(&members)?.into_item(|it| write(it.into_write()))
         }
-    };
-    let Existence { must_exist, must_not_exist } = Existence::read(&members)?;
-    transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
-}
-
-/// Parses an operation that has only an id and a condition.
-fn read_target(members: &Members<'_>) -> Result<(ObjectId, Option<Version>), ApiError> {
-    members.refuse_unknown(&[ReadObject::NAMES, Existence::NAMES].concat())?;
-    ReadObject::read(members).map(|ReadObject { id, version }| (id, version))
-}
-
-fn read_condition(
-    members: &Members<'_>,
-    operation: fn(Condition) -> Operation,
-) -> Result<TransactionItem, ApiError> {
-    let (id, version) = read_target(members)?;
-    Ok((id, operation(transaction::version_condition(version))))
+    }
 }
 
 pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
     let reason = error.to_string();
     ApiError::invalid("body", format!("{}. {advice}", truncate(&reason, REASON_CHARS_MAX)))
-}
-
-fn increment(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
-    members.refuse_unknown(&[BatchIncrement::NAMES, more].concat())?;
-    let BatchIncrement { id, by, pointer, min, max, must_exist, version, ttl } =
-        BatchIncrement::read(members)?;
-    let (value, must_exist) = (edit::increment(by, pointer, min, max), must_exist == Some(true));
-    batch::edit(EditRequest { id, value, ttl, version, must_exist })
-}
-
-fn patch(text: &RawValue, more: &[&'static str]) -> Result<BatchItem, ApiError> {
-    let members = PatchMembers { members: Members::read(text.get().as_bytes())?, text };
-    members.refuse_unknown(&[BatchPatch::NAMES, more].concat())?;
-    let BatchPatch { id, patch, version, ttl } = BatchPatch::read(&members)?;
-    batch::edit(EditRequest { id, value: ValueEdit::Patch(patch), ttl, version, must_exist: false })
-}
-
-fn touch(members: &Members<'_>, more: &[&'static str]) -> Result<BatchItem, ApiError> {
-    members.refuse_unknown(&[BatchTouch::NAMES, more].concat())?;
-    let BatchTouch { id, ttl, version } = BatchTouch::read(members)?;
-    batch::edit(EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false })
 }
 
 impl Members<'_> {
@@ -236,7 +200,11 @@ impl<'a> Deref for PatchMembers<'a> {
     }
 }
 
-impl PatchMembers<'_> {
+impl<'a> PatchMembers<'a> {
+    fn parse(text: &'a RawValue) -> Result<Self, ApiError> {
+        Ok(Self { members: Members::read(text.get().as_bytes())?, text })
+    }
+
     fn patch(&self, name: &'static str) -> Result<Bytes, ApiError> {
         let texts: BTreeMap<String, &RawValue> =
             serde_json::from_str(self.text.get()).unwrap_or_default();
@@ -271,6 +239,15 @@ members! {
     }
 }
 
+impl BatchIncrement {
+    fn into_write(self) -> Result<WriteItem, ApiError> {
+        let Self { id, by, pointer, min, max, must_exist, version, ttl } = self;
+        let (value, must_exist) =
+            (edit::increment(by, pointer, min, max), must_exist == Some(true));
+        EditRequest { id, value, ttl, version, must_exist }.into_change()
+    }
+}
+
 members! {
     /// A merge patch in a batch.
     pub struct BatchPatch from PatchMembers<'_> {
@@ -285,6 +262,14 @@ members! {
         "version" => version: Option<Version> = version,
         /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
         "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+impl BatchPatch {
+    fn into_write(self) -> Result<WriteItem, ApiError> {
+        let Self { id, patch, version, ttl } = self;
+        let value = ValueEdit::Patch(patch);
+        EditRequest { id, value, ttl, version, must_exist: false }.into_change()
     }
 }
 
@@ -303,9 +288,32 @@ members! {
     }
 }
 
+impl BatchTouch {
+    fn into_write(self) -> Result<WriteItem, ApiError> {
+        let Self { id, ttl, version } = self;
+        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false }.into_change()
+    }
+}
+
 /// An object to store, with the `create` flag.
-#[derive(Debug)]
-pub struct NewPut;
+pub struct NewPut {
+    object: NewObject,
+    create: bool,
+}
+
+impl NewPut {
+    fn read(members: &Members<'_>) -> Result<Self, ApiError> {
+        Ok(Self {
+            object: NewObject::read(members)?,
+            create: members.flag("create")? == Some(true),
+        })
+    }
+
+    fn into_write(self) -> Result<WriteItem, ApiError> {
+        let RestObject { id, content, version } = self.object.into();
+        batch::put(id, content, version, self.create)
+    }
+}
 
 impl PartialSchema for NewPut {
     fn schema() -> RefOr<Schema> {
@@ -317,11 +325,7 @@ impl PartialSchema for NewPut {
     }
 }
 
-impl ToSchema for NewPut {
-    fn name() -> Cow<'static, str> {
-        Cow::Borrowed("NewPut")
-    }
-}
+impl ToSchema for NewPut {}
 
 members! {
     /// An object to read.
@@ -341,6 +345,12 @@ members! {
         /// Delete only this version.
         #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
         "version" => version: Option<Version> = version,
+    }
+}
+
+impl OldObject {
+    fn into_write(self) -> Result<WriteItem, ApiError> {
+        Ok(batch::delete(self.id, self.version))
     }
 }
 
@@ -366,10 +376,26 @@ members! {
     }
 }
 
-/// Defines each schema as another one with the members of [`Existence`].
+/// Defines each operation of a transaction as another one with the members of [`Existence`].
 macro_rules! with_existence {
-    ($($name:ident: $base:ty;)+) => {$(
-        pub struct $name;
+    ($($name:ident: $base:ty, $names:expr, $source:ident;)+) => {$(
+        pub struct $name($base, Existence);
+
+        impl $name {
+            fn read(members: &$source<'_>) -> Result<Self, ApiError> {
+                let more = Existence::NAMES.iter().filter(|name| !$names.contains(name));
+                members.refuse_unknown(&Vec::from_iter($names.iter().chain(more).copied()))?;
+                Ok(Self(<$base>::read(members)?, Existence::read(members)?))
+            }
+
+            fn into_item(
+                self,
+                convert: impl FnOnce($base) -> Result<TransactionItem, ApiError>,
+            ) -> Result<TransactionItem, ApiError> {
+                let Self(operation, Existence { must_exist, must_not_exist }) = self;
+                transaction::with_existence(convert(operation)?, must_exist == Some(true), must_not_exist == Some(true))
+            }
+        }
 
         impl PartialSchema for $name {
             fn schema() -> RefOr<Schema> {
@@ -388,10 +414,10 @@ macro_rules! with_existence {
 }
 
 with_existence! {
-    TransactionRead: ReadObject;
-    TransactionPut: NewPut;
-    TransactionDelete: OldObject;
-    TransactionIncrement: BatchIncrement;
-    TransactionPatch: BatchPatch;
-    TransactionTouch: BatchTouch;
+    TransactionRead: ReadObject, ReadObject::NAMES, Members;
+    TransactionPut: NewPut, PUT_MEMBERS, Members;
+    TransactionDelete: OldObject, OldObject::NAMES, Members;
+    TransactionIncrement: BatchIncrement, BatchIncrement::NAMES, Members;
+    TransactionPatch: BatchPatch, BatchPatch::NAMES, PatchMembers;
+    TransactionTouch: BatchTouch, BatchTouch::NAMES, Members;
 }

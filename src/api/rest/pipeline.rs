@@ -10,14 +10,15 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::{
     batch::{self, ShownResult},
-    openapi_parts::{BadInput, Forbidden},
+    pipeline_spatial,
     request::{RestRequest, RestResult},
+    spatial_page::PlacePage,
     websocket,
 };
 use crate::{
     backend::Call,
     error::ApiError,
-    pipeline::{Key, Operation, Pipeline, RequestMessage, Results, Tag},
+    pipeline::{Key, Operation, Pipeline, RequestMessage, Results, Tag, Work},
     server::session::UpgradedSocket,
 };
 use nomad_service::{BATCH_MAX, Frontend};
@@ -54,6 +55,8 @@ struct ResponseJson<'a> {
 struct ResultJson<'a> {
     tag: u64,
     result: ShownResult<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    page: Option<PlacePage<'a>>,
 }
 
 /// Opens a WebSocket for many concurrent operations.
@@ -63,7 +66,7 @@ struct ResultJson<'a> {
 /// `nomad.pipeline.v1`; a browser gives its token in a further one, `bearer.TOKEN`.
 #[utoipa::path(
     get, path = "/nomad/v1/pipeline", operation_id = "pipeline", tag = "objects",
-    responses((status = 101, description = "A WebSocket"), BadInput, Forbidden)
+    responses((status = 101, description = "A WebSocket"), (status = 400), (status = 403))
 )]
 pub async fn pipeline(call: &mut Call, request: &RestRequest) -> RestResult {
     if !websocket::is_requested(request.headers()) {
@@ -114,10 +117,16 @@ fn decode(text: &[u8]) -> Result<RequestMessage, ApiError> {
     })?;
     let tagged = |it: &OperationJson<'_>| {
         let (mut tag, text) = (Tag { number: it.tag, warnings: Vec::new() }, it.operation.get());
-        let operation = batch::read_one(text).and_then(|(item, warnings)| {
-            tag.warnings = warnings;
+        let work = match pipeline_spatial::is_spatial(text) {
+            true => pipeline_spatial::read(text),
+            false => batch::read_one(text).map(|(item, warnings)| {
+                tag.warnings = warnings;
+                Work::Item(item)
+            }),
+        };
+        let operation = work.and_then(|work| {
             let key = Key::parse(&it.request_id, &it.resend, |id| batch::key_of_line(id, text))?;
-            Operation::new(item, &it.mode, key)
+            Operation::new(work, &it.mode, key)
         });
         (tag, operation)
     };
@@ -126,9 +135,10 @@ fn decode(text: &[u8]) -> Result<RequestMessage, ApiError> {
 }
 
 fn encode(results: &Results) -> String {
-    let results = results.iter().map(|(tag, result)| ResultJson {
+    let results = results.iter().map(|(tag, (result, page))| ResultJson {
         tag: tag.number,
         result: ShownResult::of((result, tag.warnings.clone())),
+        page: page.as_deref().map(PlacePage::of),
     });
     // Cannot fail: all map keys are strings.
     serde_json::to_string(&ResponseJson { results: results.collect() }).unwrap_or_default()

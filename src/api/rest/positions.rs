@@ -11,15 +11,12 @@ use warp::reply::Response;
 
 use super::{
     body::{self, is_ndjson},
+    common::{ExpiryHeaders, IdPath, MoveModeHeader, ReadModeHeader, WriteModeHeader},
     compat::missing,
-    fields::parameters,
+    fields::{members, parameters},
     json::{Members, array},
-    object_json::{AsText, PointJson, read_spot},
-    objects::{new_expiry, set_location, set_position_version},
-    openapi_parts::{
-        BadInput, ExpiryHeaders, IdPath, KeyHeaders, MediaType, Missing, MoveModeHeader,
-        ReadModeHeader, RequestIdReused, TooLarge, WriteModeHeader,
-    },
+    object_json::{AsText, PointJson},
+    objects::{set_location, set_position_version},
     request::{MaybeObject, RestRequest, RestResult},
     response,
 };
@@ -28,12 +25,16 @@ use crate::{
     batch::{self, WarnedItem},
     error::{ApiError, ErrorCode},
     live::{self, LiveMove, MOVES_MAX},
+    request_id::KeyHeaders,
 };
-use nomad_core::model::{
-    change::{Change, Written},
-    object::{Tier, Version},
-    position::Spot,
-    time::Expiry,
+use nomad_core::{
+    model::{
+        change::{Change, Written},
+        object::{ObjectId, Tier, Version},
+        position::Spot,
+        time::Expiry,
+    },
+    world::Position,
 };
 use nomad_service::BatchOperation;
 
@@ -65,38 +66,38 @@ pub struct PositionDocument {
     position_version: AsText<Version>,
 }
 
-/// A new position for an object.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewPosition {
-    /// On Earth, the longitude. A request may name it `lon` instead.
-    x: f64,
-    /// On Earth, the latitude. A request may name it `lat` instead.
-    y: f64,
-    /// The height; optional, and ignored in distances.
-    z: Option<f64>,
-    /// A payload attached to the position, such as heading and speed: at most 64 bytes, in standard
-    /// base64.
-    #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
-    detail: Option<String>,
+members! {
+    /// A new position for an object.
+    pub struct NewPosition {
+        /// A payload attached to the position, such as heading and speed: at most 64 bytes, in standard
+        /// base64.
+        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        "detail" => detail: Vec<u8> = base64,
+        /// On Earth, the longitude. A request may name it `lon` instead.
+        "x" => x: f64 = coordinate,
+        /// On Earth, the latitude. A request may name it `lat` instead.
+        "y" => y: f64 = coordinate,
+        /// The height; optional, and ignored in distances.
+        "z" => z: Option<f64> = float,
+    }
 }
 
-/// A move of an object.
-#[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
-pub struct NewMove {
-    /// The object's id.
-    #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
-    id: String,
-    /// On Earth, the longitude. A request may name it `lon` instead.
-    x: f64,
-    /// On Earth, the latitude. A request may name it `lat` instead.
-    y: f64,
-    /// The height; optional.
-    z: Option<f64>,
-    /// A payload attached to the position, as in a single move.
-    #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
-    detail: Option<String>,
+members! {
+    /// A move of an object.
+    pub struct NewMove {
+        /// The object's id.
+        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        "id" => id: ObjectId = id,
+        /// A payload attached to the position, as in a single move.
+        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        "detail" => detail: Vec<u8> = base64,
+        /// On Earth, the longitude. A request may name it `lon` instead.
+        "x" => x: f64 = coordinate,
+        /// On Earth, the latitude. A request may name it `lat` instead.
+        "y" => y: f64 = coordinate,
+        /// The height; optional.
+        "z" => z: Option<f64> = float,
+    }
 }
 
 /// The results, in the order of the moves.
@@ -146,7 +147,7 @@ fn upsert_refusal(request: &RestRequest) -> Option<MaybeObject> {
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}/position", operation_id = "getPosition", tag = "objects",
     params(IdPath, ReadModeHeader),
-    responses((status = 200, description = "The position", body = PositionDocument), BadInput, Missing)
+    responses((status = 200, description = "The position", body = PositionDocument), (status = 400), (status = 404))
 )]
 pub async fn get(call: &mut Call, request: &RestRequest) -> MaybeObject {
     if let Some(refusal) = upsert_refusal(request) {
@@ -182,7 +183,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
          ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
-        BadInput, Missing, MediaType, TooLarge, RequestIdReused
+        (status = 400), (status = 404), (status = 415), (status = 413), (status = 422)
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
@@ -193,7 +194,9 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = body::small(request.headers(), request.body())?;
     let members = Members::read(&body)?;
     let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
-    let mut response = apply_move(call, request, Some(read(&members)?)).await?;
+    let NewPosition { detail, x, y, z } = NewPosition::read(&members)?;
+    let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
+    let mut response = apply_move(call, request, Some(spot)).await?;
     let text = warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
     if let Some(text) = HeaderValue::try_from(text).ok().filter(|text| !text.is_empty()) {
         response.headers_mut().insert(WARNING, text);
@@ -205,7 +208,7 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}/position", operation_id = "deletePosition", tag = "objects",
     params(IdPath, WriteModeHeader, KeyHeaders),
-    responses((status = 204, description = "The position was removed"), BadInput, Missing, RequestIdReused)
+    responses((status = 204, description = "The position was removed"), (status = 400), (status = 404), (status = 422))
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
     if let Some(refusal) = upsert_refusal(request) {
@@ -214,14 +217,10 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
     or_object(apply_move(call, request, None).await)
 }
 
-fn read(members: &Members<'_>) -> Result<Spot, ApiError> {
-    read_spot(members, members.base64("detail")?)
-}
-
 /// Returns whether the request is in mode `live`, which takes no expiry.
 fn is_live(request: &RestRequest) -> Result<bool, ApiError> {
-    let is_live = live::is_requested(request.headers());
-    if is_live && new_expiry(request)?.is_some() {
+    let MoveModeHeader { is_live } = MoveModeHeader::read(request)?;
+    if is_live && request.new_expiry()?.is_some() {
         return Err(live::misuse("mode", "set an expiry"));
     }
     Ok(is_live)
@@ -246,7 +245,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
         return Ok(with_live_durability(response));
     }
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let written = match (spot, new_expiry(request)?) {
+    let written = match (spot, request.new_expiry()?) {
         (Some(spot), expiry) if is_upsert => {
             Box::pin(call.move_or_create(&id, spot, expiry, mode)).await?
         }
@@ -274,7 +273,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
     params(MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
-        BadInput, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -283,7 +282,7 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
-    let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, new_expiry(request)?);
+    let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, request.new_expiry()?);
     let (items, warnings) =
         batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry, is_upsert)));
     let results = batch::run_all(call, items, mode).await?;
@@ -301,8 +300,8 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Parses a move, and returns it with its warnings.
 fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError> {
     let warnings = members.check_names(&MOVE_MEMBERS)?;
-    let id = members.id("id")?;
-    Ok(((id, read(members)?), warnings))
+    let NewMove { id, detail, x, y, z } = NewMove::read(members)?;
+    Ok(((id, Spot { at: Position { x, y }, z, detail: detail.into() }), warnings))
 }
 
 fn read_operation(

@@ -6,6 +6,7 @@
 use http::header;
 
 use super::{
+    common::{IfMatch, IfNoneMatch},
     compat::{missing, refused},
     etag::{self, Tags},
     request::RestRequest,
@@ -47,8 +48,8 @@ impl Preconditions {
             );
             return Err(ApiError::invalid("If-Unmodified-Since", detail));
         }
-        let if_match = Tags::read(headers, &header::IF_MATCH)?;
-        let if_none_match = Tags::read(headers, &header::IF_NONE_MATCH)?;
+        let if_match = IfMatch::read(request)?.tags;
+        let if_none_match = IfNoneMatch::read(request)?.tags;
         let may_create = can_create && if_match.is_none();
         let first = match (if_match.as_ref().map(Tags::versions), &if_none_match) {
             (None, None) => Condition::Any,

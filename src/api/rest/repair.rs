@@ -5,7 +5,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{
-    openapi_parts::Unready,
     request::{RestRequest, RestResult},
     response,
 };
@@ -25,7 +24,7 @@ pub struct RepairBegun {
 /// is done when `ordered` and `left` are 0.
 #[utoipa::path(
     post, path = "/nomad/v1/repair", operation_id = "repair", tag = "node",
-    responses((status = 202, description = "Repair has started", body = RepairBegun), Unready)
+    responses((status = 202, description = "Repair has started", body = RepairBegun), (status = 503))
 )]
 pub async fn repair(call: &mut Call, _: &RestRequest) -> RestResult {
     let members = call.sweep().await?;

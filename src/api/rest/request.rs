@@ -1,10 +1,10 @@
 //! The request as a handler sees it: typed accessors, and completion of the response.
 
-use std::{borrow::Cow, fmt::Display, str::FromStr, sync::Arc};
+use std::{borrow::Cow, fmt::Display, sync::Arc};
 
 use bytes::{Buf, Bytes};
 use futures::Stream;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
@@ -22,19 +22,14 @@ use crate::{
     access::{self, Caller, bearer::Fallback},
     backend::{Backend, Call, set_placement_headers},
     error::{ApiError, ErrorCode},
-    request_id,
+    request_id::{self, KeyHeaders},
     server::{session::SessionContext, transport::Transport},
 };
-use nomad_core::{
-    group::{ModeError, RetrievalMode, StorageMode},
-    model::{
-        object::ObjectId,
-        trace::{TraceContext, TraceId},
-    },
+use nomad_core::model::{
+    object::ObjectId,
+    trace::{TraceContext, TraceId},
 };
 use nomad_service::{DurabilityGuarantee, DurabilityScope, Frontend};
-
-const MODE: HeaderName = HeaderName::from_static("nomad-mode");
 
 /// The parts of a request that precede its body. It has no `Debug`, which would show a token.
 pub struct RequestHead {
@@ -215,15 +210,9 @@ impl RestRequest {
         self.body.clone()
     }
 
-    /// Percent-decodes the path parameter and parses it as an object id.
-    pub fn id(&self) -> Result<ObjectId, ApiError> {
-        let raw = self.matched_path.parameter();
-        if !raw.contains('%') {
-            return Ok(ObjectId::parse(raw)?);
-        }
-        check_escapes("id", raw)?;
-        let bytes: Cow<'_, [u8]> = percent_decode_str(raw).into();
-        Ok(ObjectId::parse_bytes(&bytes)?)
+    /// Returns the path parameter as it was sent.
+    pub fn path_parameter(&self) -> &str {
+        self.matched_path.parameter()
     }
 
     /// Percent-decodes the path parameter as UTF-8.
@@ -333,34 +322,17 @@ impl RestRequest {
         Ok(Some(text.trim()))
     }
 
-    /// Parses `Nomad-Mode` as a write mode.
-    pub fn storage_mode(&self) -> Result<Option<StorageMode>, ApiError> {
-        self.mode()
-    }
-
-    /// Parses `Nomad-Mode` as a read mode.
-    pub fn retrieval_mode(&self) -> Result<Option<RetrievalMode>, ApiError> {
-        self.mode()
-    }
-
-    fn mode<M: FromStr<Err = ModeError>>(&self) -> Result<Option<M>, ApiError> {
-        if !self.head.headers.contains_key(MODE) {
-            return Ok(None);
-        }
-        Ok(self.header("nomad-mode")?.map(str::parse).transpose()?)
-    }
-
     /// Begins the call, or takes the one begun by [`read`](Self::read).
     fn begin(&mut self) -> Call {
         if let Some(pending_call) = self.pending_call.take() {
             return pending_call;
         }
-        let trace = request_id::trace(&self.head.headers);
+        let KeyHeaders { trace, resend } = KeyHeaders::read(&self.head.headers);
         let timeout = super::header_check::timeout(&self.head.headers).unwrap_or_default();
         let mut call =
             Call::begin(self.backend(), Frontend::Rest, self.head.endpoint.call, trace, timeout);
         call.set_caller(self.caller.clone());
-        if let Some((age, previous)) = request_id::resend(&self.head.headers) {
+        if let Some((age, previous)) = resend {
             call.set_resend(age, previous);
         }
         call
@@ -470,7 +442,7 @@ pub fn request_id(backend: &Backend, trace: Option<TraceContext>) -> TraceId {
 }
 
 /// Rejects a percent sign that starts no valid escape.
-fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
+pub fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
     let bytes = raw.as_bytes();
     let is_hex = |index: usize| bytes.get(index).is_some_and(u8::is_ascii_hexdigit);
     let broken = raw.match_indices('%').find(|(index, _)| !is_hex(index + 1) || !is_hex(index + 2));

@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 use super::{
     fields::{members, parameters},
     json::{Members, shorten},
-    openapi_parts::{BadInput, MediaType, PreconditionFailed, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -142,7 +141,7 @@ pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
     request_body = NewRevocation,
     responses(
         (status = 200, description = "A majority of the group has stored it", body = RevocationReceipt),
-        BadInput, MediaType, PreconditionFailed, Unready
+        (status = 400), (status = 415), (status = 412), (status = 503)
     )
 )]
 pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -170,7 +169,7 @@ pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     get, path = "/nomad/v1/revocations", operation_id = "listRevocations", tag = "security",
     params(PageQuery),
-    responses((status = 200, description = "A page", body = RevocationPage), BadInput)
+    responses((status = 200, description = "A page", body = RevocationPage), (status = 400))
 )]
 pub async fn list(_: &mut Call, request: &RestRequest) -> RestResult {
     let PageQuery { limit, cursor } = PageQuery::read(request)?;

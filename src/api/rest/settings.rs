@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 use super::{
     fields::members,
     json::{Members, decimal, shorten},
-    openapi_parts::{BadInput, MediaType},
     request::{RestRequest, RestResult},
     response,
 };
@@ -69,7 +68,7 @@ members! {
 #[utoipa::path(
     post, path = "/nomad/config/storage", operation_id = "setStorageMode", tag = "config",
     request_body = NewStorageMode,
-    responses((status = 200, description = "The new mode", body = StorageModeSet), BadInput, MediaType)
+    responses((status = 200, description = "The new mode", body = StorageModeSet), (status = 400), (status = 415))
 )]
 pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
@@ -83,7 +82,7 @@ pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     post, path = "/nomad/config/retrieval", operation_id = "setRetrievalMode", tag = "config",
     request_body = NewRetrievalMode,
-    responses((status = 200, description = "The new mode", body = RetrievalModeSet), BadInput, MediaType)
+    responses((status = 200, description = "The new mode", body = RetrievalModeSet), (status = 400), (status = 415))
 )]
 pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
@@ -97,7 +96,7 @@ pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     post, path = "/nomad/config/groups/migration", operation_id = "setMigration", tag = "config",
     request_body = Migration,
-    responses((status = 200, description = "The new setting", body = Migration), BadInput, MediaType)
+    responses((status = 200, description = "The new setting", body = Migration), (status = 400), (status = 415))
 )]
 pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
     let on = value(
@@ -119,7 +118,7 @@ pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
 #[utoipa::path(
     post, path = "/nomad/config/groups/replication-factor", operation_id = "setReplicationFactor", tag = "config",
     request_body = ReplicationFactor,
-    responses((status = 200, description = "The new setting", body = ReplicationFactor), BadInput, MediaType)
+    responses((status = 200, description = "The new setting", body = ReplicationFactor), (status = 400), (status = 415))
 )]
 pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
     let factor =

@@ -6,7 +6,6 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    openapi_parts::Unready,
     request::{RestRequest, RestResult},
     response,
 };
@@ -69,7 +68,7 @@ pub fn alive(node: NodeId) -> Response {
 /// reads and writes, so its members are ready.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "readyz", tag = "node",
-    responses((status = 200, description = "The node is ready", body = Ready), Unready)
+    responses((status = 200, description = "The node is ready", body = Ready), (status = 503))
 )]
 pub async fn readyz(request: &RestRequest) -> RestResult {
     match request.backend().unready_reason() {

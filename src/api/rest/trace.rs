@@ -11,7 +11,6 @@ use warp::Reply as _;
 use super::{
     fields::{members, parameters},
     json::{Members, shorten},
-    openapi_parts::{BadInput, Forbidden, MediaType, Missing, PreconditionFailed},
     request::{RestRequest, RestResult},
     response,
 };
@@ -44,10 +43,10 @@ const STEPS_PER_CHUNK: usize = 64;
 
 /// Recorded trace steps.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "OpenAPI schema only; serialized manually")]
 pub struct Steps {
     /// Oldest first.
-    steps: Vec<Step>,
+    #[schema(value_type = Vec<Step>)]
+    steps: Vec<TraceRecord>,
     /// The `seq` of the last step, or the given `after` if there is none. Pass it as `after` to
     /// continue.
     next: u64,
@@ -123,7 +122,7 @@ members! {
 parameters! {
     /// Filter for recorded steps.
     pub struct TraceQuery in Query {
-        /// Only requests that touched this object, with all their steps.
+        /// Only requests that concern this object, with all their steps.
         "object" => object: Option<String> = query,
         /// Only this request.
         #[param(pattern = "^[0-9a-f]{32}$")]
@@ -169,7 +168,7 @@ impl Step {
 #[utoipa::path(
     get, path = "/nomad/debug/trace", operation_id = "trace", tag = "debug",
     params(TraceQuery),
-    responses((status = 200, description = "The steps", body = Steps), BadInput)
+    responses((status = 200, description = "The steps", body = Steps), (status = 400))
 )]
 pub async fn find(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;
@@ -209,7 +208,14 @@ pub async fn find(request: &RestRequest) -> RestResult {
     };
     lease.as_deref().map(Lease::check).transpose()?;
     let next = records.last().map_or(after.unwrap_or_default(), |record| record.seq);
-    send(request, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
+    Steps { steps: records, next }.send(request)
+}
+
+impl Steps {
+    fn send(self, request: &RestRequest) -> RestResult {
+        let tail = format!(r#"],"next":{}}}"#, self.next);
+        send(request, r#"{"steps":["#.to_owned(), self.steps, tail)
+    }
 }
 
 /// Starts capturing the next steps with the content of their messages, replacing any completed
@@ -219,7 +225,10 @@ pub async fn find(request: &RestRequest) -> RestResult {
 #[utoipa::path(
     post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
     request_body = NewCapture,
-    responses((status = 202, description = "The capture has started", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
+    responses(
+        (status = 202, description = "The capture has started", body = Capture),
+        (status = 400), (status = 415), (status = 403), (status = 412)
+    )
 )]
 pub async fn start(_: &mut Call, request: &RestRequest) -> RestResult {
     if !request.backend().config.debug.allow_capture {
@@ -261,7 +270,7 @@ pub async fn stop(_: &mut Call, request: &RestRequest) -> RestResult {
 /// Returns the captured steps.
 #[utoipa::path(
     get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
-    responses((status = 200, description = "The capture", body = Capture), Missing)
+    responses((status = 200, description = "The capture", body = Capture), (status = 404))
 )]
 pub async fn capture(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;

@@ -6,10 +6,6 @@ use utoipa::ToSchema;
 
 use super::{
     batch::{self, ShownResult},
-    openapi_parts::{
-        BadInput, EditRefused, KeyHeaders, MediaType, Missing, PreconditionFailed, RequestIdReused,
-        TooLarge,
-    },
     operation::{TransactionOperation, malformed, read_in_transaction},
     request::{RestRequest, RestResult},
     response,
@@ -17,6 +13,7 @@ use super::{
 use crate::{
     backend::Call,
     error::ApiError,
+    request_id::KeyHeaders,
     transaction::{self, TransactionResults},
 };
 use nomad_core::transaction::OPERATIONS_MAX;
@@ -63,7 +60,7 @@ pub struct CommittedTransaction<'a> {
     params(KeyHeaders), request_body = NewTransaction,
     responses(
         (status = 200, description = "The transaction was committed", body = CommittedTransaction),
-        BadInput, Missing, EditRefused, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+        (status = 400), (status = 404), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
 )]
 pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {

@@ -7,7 +7,6 @@ use super::{
     coordinates,
     fields::parameters,
     json::Members,
-    openapi_parts::{BadInput, MediaType, Unready},
     request::{RestRequest, RestResult},
     response,
 };
@@ -68,7 +67,7 @@ pub async fn world(call: &mut Call, _: &RestRequest) -> RestResult {
 #[utoipa::path(
     get, path = "/nomad/v1/world/density", operation_id = "worldDensity", tag = "node",
     params(DensityQuery),
-    responses((status = 200, description = "Object counts per square", body = DensityStatus), BadInput, Unready)
+    responses((status = 200, description = "Object counts per square", body = DensityStatus), (status = 400), (status = 503))
 )]
 pub async fn density(call: &mut Call, request: &RestRequest) -> RestResult {
     let side = DensityQuery::read(request)?.cells.unwrap_or(64);
@@ -103,7 +102,10 @@ pub async fn get_position(call: &mut Call, _: &RestRequest) -> RestResult {
 #[utoipa::path(
     put, path = "/nomad/v1/position", operation_id = "setNodePosition", tag = "node",
     request_body = PositionStatus,
-    responses((status = 200, description = "The new position", body = PositionStatus), BadInput, MediaType, Unready)
+    responses(
+        (status = 200, description = "The new position", body = PositionStatus),
+        (status = 400), (status = 415), (status = 503)
+    )
 )]
 pub async fn set_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;

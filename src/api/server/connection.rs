@@ -167,7 +167,7 @@ pub(crate) async fn serve<E: Edge>(
     let mut watch = TimeoutWatcher::new(&timer);
     let tls = remote.listener_limits.tls.clone();
     let (stream, transport) = match &tls {
-        None => (Stream::Plain(socket), None),
+        None => (Stream::Left(socket), None),
         // Boxed, so that it does not add to the size of every connection's future.
         Some(tls) => match Box::pin(tls.accept(socket, remote.address, &mut watch)).await {
             Some((stream, transport)) => (stream, Some(transport)),
@@ -192,8 +192,8 @@ async fn serve_http<E: Edge>(
     mut watch: TimeoutWatcher<'_>,
 ) {
     let protocol = match (&stream, E::PROTOCOL) {
-        (Stream::Plain(socket), HttpProtocol::Http1) => detect_protocol(socket, &mut watch).await,
-        (Stream::Tls(tls), _) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
+        (Stream::Left(socket), HttpProtocol::Http1) => detect_protocol(socket, &mut watch).await,
+        (Stream::Right(tls), _) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
             Some(HttpProtocol::Http2)
         }
         (_, protocol) => Some(protocol),
@@ -599,7 +599,7 @@ impl<E: Edge> AsyncWrite for MonitoredStream<E> {
         self.is_in_turn = false;
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         // TLS buffers what the socket does not take, so it is the flush that waits for the peer.
-        if matches!(self.stream, Stream::Tls(_)) {
+        if matches!(self.stream, Stream::Right(_)) {
             self.timer.on_write(flushed.is_pending());
         }
         flushed

@@ -7,6 +7,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     net::IpAddr,
     ops::Bound::{Excluded, Unbounded},
     sync::{
@@ -15,16 +16,12 @@ use std::{
     },
 };
 
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
-};
 use rustix::io::Errno;
 use tokio::sync::Notify;
 use tracing::warn;
 
 use super::{admission::client_address, timeouts::ConnectionTimer};
+use crate::metrics::{MetricSource, Scrape};
 use nomad_core::model::log_limiter::LogLimiter;
 use nomad_ports::Clock;
 
@@ -196,24 +193,15 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Collects the metrics of client connections.
-#[derive(Debug)]
-pub struct ConnectionCollector(pub Arc<ConnectionSlots>);
-
-impl Collector for ConnectionCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+impl MetricSource for ConnectionSlots {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let gauges = [
-            ("connections", "Open client connections", self.0.taken()),
-            ("connections_max", "Limit on client connections", self.0.max()),
+            ("connections", "Open client connections", self.taken()),
+            ("connections_max", "Limit on client connections", self.max()),
         ];
-        for (name, help, value) in gauges {
-            let gauge = ConstGauge::<f64>::new(value as f64);
-            gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-        }
+        scrape.gauges(gauges)?;
         let help = "Connections shed (evicted or refused) at the limit";
-        let short = ConstCounter::new(self.0.shed_count.load(Relaxed));
-        let name = "connections_short";
-        short.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)
+        scrape.counters([("connections_short", help, self.shed_count.load(Relaxed))])
     }
 }
 

@@ -34,7 +34,7 @@ use super::{
 };
 use crate::error::ApiError;
 use nomad_config::LimitsConfig;
-use nomad_runtime::{ActorContext, ActorMessage, Outcome, Reply, Traceable, Worker};
+use nomad_runtime::{ActorContext, Outcome, Reply, Worker, actor_message};
 
 /// The limit on unsent bytes in a socket's kernel buffer. Bytes in flight do not count, so it
 /// sustains full throughput at any round-trip time.
@@ -149,13 +149,7 @@ pub enum ListenerMsg {
     Drain { reply: Reply<()> },
 }
 
-impl ActorMessage for ListenerMsg {}
-
-impl Traceable for ListenerMsg {
-    fn kind(&self) -> &'static str {
-        "Drain"
-    }
-}
+actor_message!(ListenerMsg, kind: |_| "Drain");
 
 /// Creates the accept loop of one socket.
 type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<BoxFuture<'static, ()>, String>

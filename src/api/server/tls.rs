@@ -115,7 +115,7 @@ impl TlsAcceptor {
             (socket, go_away(PLAIN_REFUSED))
         } else {
             let transport = Transport { is_tls: false, chain: None, peer: None, address };
-            return Some((Stream::Plain(socket), transport));
+            return Some((Stream::Left(socket), transport));
         };
         tokio::select! {
             _ = tokio::time::timeout(LINGER, linger(refused, &last)) => None,
@@ -163,7 +163,7 @@ impl TlsAcceptor {
         if peer.is_some() {
             self.browsers.on_certificate(agent, address);
         }
-        Ok((Stream::Tls(Box::new(stream)), Transport { is_tls: true, chain, peer, address }))
+        Ok((Stream::Right(Box::new(stream)), Transport { is_tls: true, chain, peer, address }))
     }
 
     /// Completes when a connection of the peer listener must end because of its certificate.

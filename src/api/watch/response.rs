@@ -1,8 +1,15 @@
 //! One response of a session, the fields that each event has on the wire, and its protobuf form.
+//!
+//! Most events are moves, and all viewers of a move get the same object. That part is encoded once per format.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::OnceLock};
 
 use bytes::Bytes;
+use prost::{
+    Message as _,
+    encoding::{self, WireType},
+};
+use serde_json::value::RawValue;
 
 use super::{EventOptions, RequestError, Watches};
 use crate::error::ApiError;
@@ -18,6 +25,11 @@ use nomad_proto::{
     },
 };
 use nomad_service::ServiceError;
+
+/// The field `events` of a `WatchResponse`.
+const EVENTS_FIELD: u32 = 1;
+/// The initial buffer size per event: enough for a move.
+const EVENT_BYTES: usize = 80;
 
 /// The events of one tick and the waiting replies: one message, and one write.
 #[derive(Debug, Default)]
@@ -47,7 +59,7 @@ pub(crate) struct EventView<'a> {
 }
 
 /// The fields of an event's object.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct ObjectView<'a> {
     pub(crate) spot: Option<&'a Spot>,
     pub(crate) version: Option<Version>,
@@ -56,6 +68,17 @@ pub(crate) struct ObjectView<'a> {
     pub(crate) content_type: &'a str,
     /// The expiry in Unix seconds; 0 means never.
     pub(crate) ttl: u64,
+    /// Set for a move.
+    pub(crate) shared: Option<&'a SharedMove>,
+}
+
+/// The encodings of a move that its viewers share.
+#[derive(Debug, Default)]
+pub(crate) struct SharedMove {
+    /// An event with only the kind, the id and the object.
+    protobuf: OnceLock<Vec<u8>>,
+    /// The object.
+    pub(crate) json: OnceLock<Option<Box<RawValue>>>,
 }
 
 impl Response {
@@ -99,11 +122,14 @@ impl Response {
         })
     }
 
-    pub(crate) fn into_proto(self) -> WatchResponse {
-        let mut events = Vec::with_capacity(self.event_count());
-        events.extend(self.events().map(EventView::into_proto));
+    /// Encodes a `WatchResponse`.
+    pub(crate) fn into_protobuf(self) -> Vec<u8> {
+        let mut out = Vec::with_capacity((self.event_count() + 1) * EVENT_BYTES);
+        self.events().for_each(|event| event.put_protobuf(&mut out));
         let token = self.token().map(ToString::to_string).unwrap_or_default();
-        WatchResponse { events, token, acks: self.acks }
+        // Encoded messages merge if they are concatenated. A `Vec` always has room.
+        let _ = WatchResponse { events: Vec::new(), token, acks: self.acks }.encode(&mut out);
+        out
     }
 }
 
@@ -128,7 +154,12 @@ impl<'a> EventView<'a> {
         Some(match event {
             WatchEvent::Move { object, distance, is_rewound } => Self {
                 id: object.id.as_str(),
-                object: Some(ObjectView::moved(object, options.with_versions)),
+                object: Some(ObjectView {
+                    shared: object
+                        .encodings::<[SharedMove; 2]>()
+                        .and_then(|it| it.get(usize::from(options.with_versions))),
+                    ..ObjectView::moved(object, options.with_versions)
+                }),
                 distance: *distance,
                 cause: if *is_rewound { Cause::Rewound } else { Cause::Unspecified },
                 ..bare(Kind::Move)
@@ -153,6 +184,22 @@ impl<'a> EventView<'a> {
             }
             _ => return None,
         })
+    }
+
+    /// Appends the event to an encoded `WatchResponse`.
+    fn put_protobuf(self, out: &mut Vec<u8>) {
+        let Some(shared) = self.object.as_ref().and_then(|object| object.shared) else {
+            return encoding::message::encode(EVENTS_FIELD, &self.into_proto(), out);
+        };
+        let Self { kind, id, object, cause, distance, watch, .. } = self;
+        let common = shared.protobuf.get_or_init(|| {
+            Self { kind, id, object, ..Self::default() }.into_proto().encode_to_vec()
+        });
+        let own = Event { cause: cause.into(), distance, watch, ..Event::default() };
+        encoding::encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
+        encoding::encode_varint((common.len() + own.encoded_len()) as u64, out);
+        out.extend_from_slice(common);
+        own.encode_raw(out);
     }
 
     fn into_proto(self) -> Event {

@@ -1,6 +1,6 @@
 //! `nomad bench --clean`: deletes the objects of earlier runs.
 
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 use serde_json::json;
 
 use super::{BenchArgs, OutputFormat, workload::is_bench_key};
@@ -53,8 +53,7 @@ async fn delete(client: &ApiClient, ids: &[String]) -> Result<usize, CliError> {
     let operations: Vec<_> = ids.iter().map(|id| json!({ "delete": { "id": id } })).collect();
     let request = || {
         CliRequest::new(Method::POST, "/nomad/v1/batch", "delete the objects")
-            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .body(json!({ "operations": operations }).to_string())
+            .json(json!({ "operations": operations }).to_string())
     };
     let BatchResults { results } = send_with_retry(client, request).await?.json()?;
     let mut count = 0;

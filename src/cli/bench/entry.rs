@@ -15,6 +15,7 @@ use crate::{
     error::CliError,
     node_address, output, runtime, status,
 };
+use nomad_client::operator::Status;
 
 /// `nomad bench`.
 #[derive(Debug, Args)]
@@ -87,7 +88,7 @@ async fn find(args: &BenchArgs, connection: ConnectionArgs) -> Result<String, Cl
     let scheme = base.scheme.filter(|scheme| *scheme == Scheme::Https || !credentials.is_empty());
     let scheme = scheme.map(|scheme| format!("{scheme}://")).unwrap_or_default();
     let client = ApiClient::new(base, credentials.clone(), connection.timeout)?;
-    let status: status::StatusPage = client.send(status::status_request()).await?.json()?;
+    let status: Status = client.send(status::status_request()).await?.json()?;
     let this = status.members.into_iter().find(|member| member.node_id == status.node_id);
     Ok(this.map(|member| scheme + &member.storage).unwrap_or_default())
 }

@@ -3,8 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, StatusCode, header};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use http::{HeaderValue, Method, StatusCode};
 
 use crate::{
     client::{ApiClient, CliRequest},
@@ -12,7 +11,10 @@ use crate::{
     objects::MODE,
     snapshot::RETRY,
 };
-use nomad_client::transport::Retry;
+use nomad_client::{
+    transport::Retry,
+    wire::{BatchResults, OperationResult},
+};
 use nomad_core::group::StorageMode;
 
 /// The number of batches in flight.
@@ -21,19 +23,6 @@ pub(super) const BATCHES_MAX: usize = 4;
 pub(super) const OPERATIONS_MAX: usize = 1_000;
 /// The size of the objects in a batch of several, a quarter of a node's default limit.
 pub(super) const BATCH_BYTES_MAX: usize = 1024 * 1024;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Point {
-    pub x: f64,
-    pub y: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub z: Option<f64>,
-}
-
-#[derive(Deserialize)]
-struct Results<T> {
-    results: Vec<T>,
-}
 
 pub(super) struct Batches<'a> {
     pub client: &'a ApiClient,
@@ -48,17 +37,16 @@ impl<'a> Batches<'a> {
     }
 
     /// Sends operations in JSON, and returns one result for each. `None` if the batch is too large.
-    pub async fn send<T: DeserializeOwned>(
+    pub async fn send(
         &self,
         operations: &[&str],
         mode: StorageMode,
-    ) -> Result<Option<Vec<T>>, CliError> {
+    ) -> Result<Option<Vec<OperationResult>>, CliError> {
         let body = Bytes::from(format!(r#"{{"operations":[{}]}}"#, operations.join(",")));
         let request = || {
             CliRequest::new(Method::POST, "/nomad/v1/batch", self.action)
-                .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
                 .header(MODE, HeaderValue::from_static(mode.as_str()))
-                .body(body.clone())
+                .json(body.clone())
         };
         let response = loop {
             let completed = self.completed.get();
@@ -76,7 +64,7 @@ impl<'a> Batches<'a> {
             }
         };
         self.completed.set(self.completed.get() + 1);
-        let Results { results } = response.json()?;
+        let BatchResults { results } = response.json()?;
         match results.len() == operations.len() {
             true => Ok(Some(results)),
             false => Err(self.client.unexpected("a batch lacks the results of some operations")),

@@ -18,7 +18,7 @@ use super::{
     FileError, Format,
     args::ExportArgs,
     bar::Bar,
-    batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX, Point},
+    batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX},
     is_gzip_name,
     json_record::json_string,
     record::Record,
@@ -32,6 +32,7 @@ use crate::{
     output::FileMark,
     snapshot::{self, ListedObject, READS_MAX, SavedObject, send_with_retry},
 };
+use nomad_client::wire::{GameObject, Point};
 use nomad_core::{group::StorageMode, model::position::Spot, world::Position};
 
 /// After a failure, an output file is as it was before.
@@ -152,24 +153,6 @@ fn split(page: Vec<Listed>) -> Vec<Vec<ListedObject>> {
     batches
 }
 
-#[derive(Deserialize)]
-struct GetResult {
-    object: Option<ReadObject>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ReadObject {
-    id: String,
-    value: String,
-    version: String,
-    content_type: Option<String>,
-    ttl: u64,
-    position: Option<Point>,
-    position_version: Option<String>,
-    position_detail: Option<String>,
-}
-
 /// Reads the objects that still exist. Where a safe and a fast read fail or differ, the object is
 /// read as for a snapshot, which retries and takes the newer result.
 async fn read_batch(
@@ -180,7 +163,7 @@ async fn read_batch(
     let gets: Vec<_> = listed.iter().map(get).collect();
     let gets: Vec<_> = gets.iter().map(String::as_str).collect();
     let read = async |mode| {
-        let results = batches.send::<GetResult>(&gets, mode).await?;
+        let results = batches.send(&gets, mode).await?;
         let objects = results.into_iter().flatten().map(|result| result.object);
         Ok::<_, CliError>(objects.chain(std::iter::repeat_with(|| None)))
     };
@@ -192,7 +175,7 @@ async fn read_batch(
                 if safe.version == fast.version
                     && safe.position_version == fast.position_version =>
             {
-                Some(of_batch(safe))
+                Some(Some(of_batch(safe)))
             }
             _ => snapshot::read(client, listed).await?.map(of_snapshot),
         };
@@ -202,12 +185,12 @@ async fn read_batch(
     records.buffered(READS_MAX).filter_map(async |read| read.transpose()).try_collect().await
 }
 
-fn of_batch(object: ReadObject) -> Option<Record> {
-    let ReadObject { id, value, content_type, ttl, position, position_detail, .. } = object;
-    let detail = STANDARD.decode(position_detail.unwrap_or_default()).ok()?.into();
+fn of_batch(object: GameObject) -> Record {
+    let GameObject { id, value, content_type, ttl, position, position_detail, .. } = object;
+    let detail = position_detail.unwrap_or_default().0;
     let spot = position.map(|Point { x, y, z }| Spot { at: Position { x, y }, z, detail });
     let expires = (ttl > 0).then_some(ttl);
-    Some(Record { id, value: STANDARD.decode(value).ok()?, content_type, expires, spot })
+    Record { id, value: value.0.into(), content_type, expires, spot }
 }
 
 fn of_snapshot(object: SavedObject) -> Option<Record> {

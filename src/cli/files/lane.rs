@@ -5,11 +5,11 @@ use std::collections::{HashSet, VecDeque};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
-    batch::{BATCH_BYTES_MAX, Batches, OPERATIONS_MAX, Point},
+    batch::{BATCH_BYTES_MAX, Batches, OPERATIONS_MAX},
     record::{self, Record},
     rows::id_hash,
 };
@@ -19,6 +19,7 @@ use crate::{
     error::CliError,
     snapshot::{RETRY_DELAY, RETRY_TIMEOUT},
 };
+use nomad_client::wire::{OperationResult, Point};
 use nomad_core::group::StorageMode;
 
 const TOO_LARGE: &str = "the value is larger than the node's node.storage.maxObjectBytes";
@@ -73,14 +74,6 @@ pub(super) enum Outcome {
     Imported,
     Expired,
     Bad { line: u64, reason: String },
-}
-
-#[derive(Deserialize)]
-struct PutResult {
-    status: u16,
-    code: Option<String>,
-    #[serde(default)]
-    detail: String,
 }
 
 /// Writes the rows of `queue` until it is closed, and reports their outcomes batch by batch.
@@ -142,11 +135,16 @@ fn take_batch(pending: &mut VecDeque<Put>, bytes_max: usize) -> Vec<Put> {
 }
 
 /// Returns the outcomes of the finished rows, the rows to send again, and the first reason for that.
-fn settle(batch: Vec<Put>, results: Vec<PutResult>) -> (Vec<Outcome>, Vec<Put>, Option<CliError>) {
+fn settle(
+    batch: Vec<Put>,
+    results: Vec<OperationResult>,
+) -> (Vec<Outcome>, Vec<Put>, Option<CliError>) {
     let (mut outcomes, mut again, mut failure) = (Vec::new(), Vec::new(), None);
     let mut repeated_ids = HashSet::new();
-    for (put, PutResult { status, code, detail }) in batch.into_iter().zip(results) {
-        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    for (put, OperationResult { status, code, detail, .. }) in batch.into_iter().zip(results) {
+        let detail = detail.unwrap_or_default();
+        let status =
+            StatusCode::from_u16(status as u16).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         // A later row is repeated too, or the repetition of the earlier one would replace it.
         if repeated_ids.contains(&put.id_hash) {
             again.push(put);
@@ -178,7 +176,8 @@ mod tests {
 
     #[test]
     fn rows_after_a_transient_failure_of_their_id_are_repeated_in_order() {
-        let result = |status| PutResult { status, code: None, detail: "why".to_owned() };
+        let result =
+            |status| OperationResult { status, detail: Some("why".into()), ..Default::default() };
         let results = [201, 503, 201, 204, 400].map(result).into();
         let (outcomes, again, failure) = settle(puts(&["a", "a", "b", "a", "c"]), results);
         let bad = Outcome::Bad { line: 5, reason: "why".to_owned() };

@@ -9,6 +9,7 @@ use clap::{
 
 use crate::{
     args::ConnectionArgs,
+    client::CliRequest,
     point::{LonLatArgs, PointArg},
 };
 use nomad_core::group::RetrievalMode;
@@ -63,6 +64,19 @@ pub(crate) struct SpatialArgs {
     pub output: SpatialOutput,
     #[command(flatten)]
     pub connection: ConnectionArgs,
+}
+
+impl SpatialArgs {
+    /// Adds the parameters that all pages have.
+    pub(super) fn add_to(&self, request: CliRequest) -> CliRequest {
+        request.query([
+            ("prefix", self.prefix.clone()),
+            ("minZ", self.min_z.map(|z| z.to_string())),
+            ("maxZ", self.max_z.map(|z| z.to_string())),
+            ("value", self.value.then(|| true.to_string())),
+            ("partial", self.partial.clone()),
+        ])
+    }
 }
 
 /// `nomad nearby`.

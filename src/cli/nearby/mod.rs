@@ -2,9 +2,8 @@
 
 pub(super) mod args;
 
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,6 +16,7 @@ use super::{
     format::{one_line, pluralize, print_status},
     objects::{MODE, pretty},
 };
+use nomad_client::wire::{Base64, Hit, HitPage, Point};
 use nomad_core::world::Geometry;
 
 /// The default of `limits.pageSize`.
@@ -31,44 +31,6 @@ struct FoundPage {
     complete: bool,
     #[serde(default)]
     warnings: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct CountPage {
-    count: u64,
-    next: Option<String>,
-    complete: bool,
-    groups: Vec<AskedGroup>,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct AskedGroup {
-    state: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct FoundItem {
-    id: String,
-    position: FoundPoint,
-    distance: Option<f64>,
-    /// In base64.
-    value: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct FoundPoint {
-    x: f64,
-    y: f64,
-    z: Option<f64>,
-}
-
-impl fmt::Display for FoundPoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{}", self.x, self.y)?;
-        self.z.map_or(Ok(()), |z| write!(f, ",{z}"))
-    }
 }
 
 /// Lists or counts the objects near a point.
@@ -100,13 +62,7 @@ async fn run(
     args: &SpatialArgs,
     request: CliRequest,
 ) -> Result<Vec<u8>, CliError> {
-    let mut request = request.query([
-        ("prefix", args.prefix.clone()),
-        ("minZ", args.min_z.map(|z| z.to_string())),
-        ("maxZ", args.max_z.map(|z| z.to_string())),
-        ("value", args.value.then(|| true.to_string())),
-        ("partial", args.partial.clone()),
-    ]);
+    let mut request = args.add_to(request);
     if let Some(mode) = args.mode {
         request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
     }
@@ -126,8 +82,8 @@ async fn count(
     let (mut is_complete, mut warnings) = (true, BTreeSet::new());
     loop {
         let request = request.clone().query([("count", Some("true".into())), ("cursor", cursor)]);
-        let page: CountPage = client.send(request).await?.json()?;
-        count += page.count;
+        let page: HitPage = client.send(request).await?.json()?;
+        count += page.count.ok_or_else(|| client.unexpected("the response has no count"))?;
         warnings.extend(page.warnings);
         // A page with a cursor is never complete by itself.
         is_complete &= match page.next {
@@ -185,7 +141,7 @@ async fn list(
         for item in page.items {
             shown.push(match args.output {
                 SpatialOutput::Text => {
-                    let item = FoundItem::deserialize(item);
+                    let item = Hit::deserialize(item);
                     Value::String(line(&item.map_err(|error| client.unexpected(error))?, geometry))
                 }
                 SpatialOutput::Json | SpatialOutput::Geojson => item,
@@ -221,10 +177,15 @@ fn feature_collection(features: &[Value]) -> Vec<u8> {
         .into_bytes()
 }
 
-fn line(FoundItem { id, position, distance, value }: &FoundItem, geometry: Geometry) -> String {
+fn line(Hit { id, position, distance, value, .. }: &Hit, geometry: Geometry) -> String {
     let distance = distance.map(|distance| distance_text(distance, geometry));
-    let parts = [Some(format!("{id}  {position}")), distance, value.as_deref().map(value_text)];
+    let position = point_text(position);
+    let parts = [Some(format!("{id}  {position}")), distance, value.as_ref().map(value_text)];
     parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
+}
+
+pub(super) fn point_text(Point { x, y, z }: &Point) -> String {
+    z.map_or_else(|| format!("{x},{y}"), |z| format!("{x},{y},{z}"))
 }
 
 /// Returns the kind of world that a response names. An older node names none.
@@ -245,9 +206,8 @@ pub(super) fn distance_text(distance: f64, geometry: Geometry) -> String {
 }
 
 /// Quotes and escapes a value that is text, and gives the size of any other.
-pub(super) fn value_text(base64: &str) -> String {
-    let bytes = STANDARD.decode(base64).unwrap_or_default();
-    match str::from_utf8(&bytes) {
+pub(super) fn value_text(Base64(bytes): &Base64) -> String {
+    match str::from_utf8(bytes) {
         Ok(text) => format!("{text:?}"),
         Err(_) => format!("({})", pluralize(bytes.len() as u64, "byte")),
     }

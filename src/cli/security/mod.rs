@@ -12,7 +12,10 @@ use std::{io, path::PathBuf};
 use clap::Args;
 
 pub(super) use self::{
-    check::file_warnings, network::NetworkCommand, status::SecurityJson, token::TokenCommand,
+    check::file_warnings,
+    network::NetworkCommand,
+    status::{summary, warning},
+    token::TokenCommand,
 };
 use crate::credentials::{CredentialError, Secret, load_network_key};
 use nomad_config::redact;

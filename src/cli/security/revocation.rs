@@ -1,6 +1,6 @@
 //! Revokes a subject or a node, and lists the revocations.
 
-use http::{HeaderValue, Method, header::CONTENT_TYPE};
+use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -11,16 +11,9 @@ use crate::{
     format::{columns, one_line, pluralize, print_status, time},
     objects::pretty,
 };
+use nomad_client::operator::RevocationReceipt;
 
 const PATH: &str = "/nomad/v1/revocations";
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Receipt {
-    revoked_at: Value,
-    nodes: u64,
-    members: u64,
-}
 
 #[derive(Deserialize)]
 struct RevocationPage {
@@ -35,13 +28,13 @@ pub(super) async fn revoke(
     name: &str,
 ) -> Result<Vec<u8>, CliError> {
     let request = CliRequest::new(Method::POST, PATH, format!("revoke the {kind} {name:?}"))
-        .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
-        .body(json!({ kind: name }).to_string());
-    let Receipt { revoked_at, nodes, members } = client.send(request).await?.json()?;
+        .json(json!({ kind: name }).to_string());
+    let RevocationReceipt { revoked_at, nodes, members } = client.send(request).await?.json()?;
     if nodes < members {
         print_status("the other members learn of it when they are reachable again");
     }
-    let (name, at, members) = (one_line(name), time(&revoked_at), pluralize(members, "member"));
+    let (name, at, members) =
+        (one_line(name), one_line(&revoked_at), pluralize(members.into(), "member"));
     Ok(format!("revoked what was issued to {name} until {at}; stored on {nodes} of {members}\n")
         .into())
 }

@@ -25,10 +25,10 @@ use super::{
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     output::{self, FileMark},
     progress::Progress,
-    status::{self, StatusPage},
+    status,
     world::WorldJson,
 };
-use nomad_client::transport::Retry;
+use nomad_client::{operator::Status, transport::Retry};
 use nomad_core::{
     access::{Access, Grant},
     model::object::Version,
@@ -146,7 +146,7 @@ pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), 
 }
 
 async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
-    let StatusPage { group, at, .. } = client.send(status::status_request()).await?.json()?;
+    let Status { group, at, .. } = client.send(status::status_request()).await?.json()?;
     let list = async |cursor: Option<String>| -> Result<ObjectsPage<ListedObject>, CliError> {
         let request = || Scope::network_or(only).request("", cursor.clone());
         send_with_retry(client, request).await?.json()

@@ -21,9 +21,10 @@ use crate::{
     format::print_status,
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     progress::Progress,
-    status::{self, StatusPage},
+    status,
     world::WorldJson,
 };
+use nomad_client::operator::Status;
 
 pub(crate) const RESTORE_HELP: &str = "\
 Examples:
@@ -241,6 +242,6 @@ async fn restore_object(
 
 /// The node's time in Unix seconds.
 async fn node_time_secs(client: &ApiClient) -> Result<u64, CliError> {
-    let StatusPage { at, .. } = client.send(status::status_request()).await?.json()?;
+    let Status { at, .. } = client.send(status::status_request()).await?.json()?;
     Ok(at / 1000)
 }

@@ -48,7 +48,7 @@ pub(crate) struct TraceArgs {
 /// Filters on trace steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct TraceFilter {
-    /// Only requests that touched this object
+    /// Only requests that concern this object
     #[arg(long, value_name = "ID")]
     pub object: Option<String>,
     /// Only this request, identified by the Nomad-Request-Id header of its response

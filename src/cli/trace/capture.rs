@@ -1,6 +1,6 @@
 //! `nomad trace capture`: starts, shows and stops a recording of steps with their message contents.
 
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{
@@ -41,9 +41,7 @@ async fn begin(client: &ApiClient, args: &CaptureArgs, limit: u32) -> Result<Vec
             body.insert(name.to_owned(), json!(value));
         }
     }
-    let req = CliRequest::new(Method::POST, PATH, "begin a capture")
-        .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-        .body(body.to_string());
+    let req = CliRequest::new(Method::POST, PATH, "begin a capture").json(body.to_string());
     client.send(req).await?;
     let text = format!("capturing the next {limit} steps; nomad trace capture shows them");
     Ok(format_output(args.output, &body, text))

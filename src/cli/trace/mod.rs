@@ -25,8 +25,8 @@ use super::{
     error::CliError,
     objects::pretty,
     output,
-    status::StatusPage,
 };
+use nomad_client::operator::Status;
 use nomad_ports::{Clock as _, SystemClock};
 
 const PATH: &str = "/nomad/debug/trace";
@@ -71,7 +71,7 @@ async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
 /// standard error.
 async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceStep> {
     let status = client.send(CliRequest::get("/nomad/v1/status", "show the members")).await;
-    let Ok(status) = status.and_then(|response| response.json::<StatusPage>()) else {
+    let Ok(status) = status.and_then(|response| response.json::<Status>()) else {
         return Vec::new();
     };
     let others = status.members.iter().filter(|member| member.node_id != status.node_id);

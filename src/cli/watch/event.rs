@@ -1,51 +1,26 @@
-//! An event as the node sends it, and its text form.
-
-use serde::Deserialize;
+//! The text form of an event.
 
 use crate::{
     format::one_line,
-    nearby::{FoundPoint, distance_text, value_text},
+    nearby::{distance_text, point_text, value_text},
 };
+use nomad_client::wire::WatchEvent;
 use nomad_core::world::Geometry;
 
-/// The kind stays text, so that the kinds of a newer node are shown too.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Event {
-    pub kind: String,
-    /// Absent unless the event is about an object.
-    pub id: Option<String>,
-    pub token: Option<String>,
-    pub message: Option<String>,
-    object: EventObject,
-    cause: Option<String>,
-    distance: Option<f64>,
-    missing: Vec<String>,
-    value_omitted: bool,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct EventObject {
-    position: Option<FoundPoint>,
-    /// In base64.
-    value: Option<String>,
-}
-
-impl Event {
-    /// Formats the event as one line, without control characters.
-    pub(super) fn line(&self, geometry: Geometry) -> String {
-        let parts = [
-            Some(format!("{:<6}", self.kind)),
-            self.id.clone(),
-            self.object.position.as_ref().map(ToString::to_string),
-            self.distance.map(|distance| distance_text(distance, geometry)),
-            self.cause.clone(),
-            self.object.value.as_deref().map(value_text),
-            self.value_omitted.then(|| "(a large value; nomad get prints it)".to_owned()),
-            (!self.missing.is_empty()).then(|| self.missing.join(" ")),
-        ];
-        one_line(parts.into_iter().flatten().collect::<Vec<_>>().join("  ").trim_end())
-    }
+/// Formats the event as one line, without control characters.
+pub(super) fn line(event: &WatchEvent, geometry: Geometry) -> String {
+    let object = event.object.as_ref();
+    let parts = [
+        Some(format!("{:<6}", event.kind)),
+        event.id.clone(),
+        object.and_then(|it| it.position.as_ref()).map(point_text),
+        event.distance.map(|distance| distance_text(distance, geometry)),
+        event.cause.clone(),
+        object.and_then(|it| it.value.as_ref()).map(value_text),
+        event.value_omitted.then(|| "(a large value; nomad get prints it)".to_owned()),
+        (!event.missing.is_empty()).then(|| event.missing.join(" ")),
+    ];
+    one_line(parts.into_iter().flatten().collect::<Vec<_>>().join("  ").trim_end())
 }
 
 #[cfg(test)]
@@ -56,7 +31,7 @@ mod tests {
     use super::*;
 
     fn line(event: Value) -> String {
-        serde_json::from_value::<Event>(event).unwrap().line(Geometry::Plane)
+        super::line(&serde_json::from_value(event).unwrap(), Geometry::Plane)
     }
 
     #[test]

@@ -2,11 +2,12 @@
 //!
 //! Invariant: a reader that applies the lines needs no knowledge of the reconnections.
 
-use super::{args::WatchArgs, event::Event};
+use super::{args::WatchArgs, event::line};
 use crate::{
     args::Output,
     format::{one_line, print_status},
 };
+use nomad_client::wire::WatchEvent;
 use nomad_core::world::Geometry;
 
 const GAP: &str = r#"{"kind":"gap"}"#;
@@ -57,7 +58,7 @@ impl Transcript {
         if self.is_complete {
             return Ok(());
         }
-        let event: Event = serde_json::from_str(json)?;
+        let event: WatchEvent = serde_json::from_str(json)?;
         match event.kind.as_str() {
             "error" => {
                 self.error = event.message;
@@ -87,7 +88,7 @@ impl Transcript {
         match self.output {
             Output::Json => self.lines.extend([json, "\n"]),
             Output::Text if event.kind == "bookmark" => {}
-            Output::Text => self.lines.extend([event.line(self.geometry).as_str(), "\n"]),
+            Output::Text => self.lines.extend([line(&event, self.geometry).as_str(), "\n"]),
         }
         Ok(())
     }

@@ -15,10 +15,11 @@ use tokio::{sync::watch, time::Instant};
 use crate::{RaftConsensus, RaftOptions};
 use nomad_core::{
     group::{
-        Member, RetrievalMode, SettingChange, Settings, StorageMode,
+        Member, SettingChange,
         credentials::GroupCredentials,
         log_state::LogState,
         table::{Applied, GroupTable, MemberEntry, TableCommand},
+        view::Founder,
     },
     model::node_id::NodeId,
     world::Position,
@@ -54,12 +55,7 @@ pub fn member_entry(n: u8, incarnation: u64) -> MemberEntry {
 }
 
 pub fn table_of(name: &str, founder: u8) -> GroupTable {
-    let settings = Settings {
-        storage_mode: StorageMode::Fast,
-        retrieval_mode: RetrievalMode::Fast,
-        migration: false,
-        replication_factor: 3,
-    };
+    let settings = Founder::example(1).settings;
     GroupTable::found(name.to_owned(), member_entry(founder, 1), settings, 100)
 }
 

@@ -16,10 +16,7 @@ pub use self::{
     grant::{Grant, GrantError, Pattern, Rate, Roles, Verb},
     id_set::{IdRange, IdSet},
 };
-use crate::{
-    model::{object::ObjectId, truncate::truncate},
-    watch::{Selector, WatchSpec},
-};
+use crate::model::{object::ObjectId, truncate::truncate};
 
 pub const SUBJECT_BYTES_MAX: usize = 256;
 /// Maximum number of a subject's grants, including those of its roles.
@@ -225,35 +222,6 @@ impl Access {
         self.require(self.has_metrics, "metrics")
     }
 
-    /// Checks a new watch. Its objects are filtered separately.
-    pub fn check_watch(&self, spec: &WatchSpec) -> Result<(), Denied> {
-        match &spec.selector {
-            Selector::Ids(ids) => return ids.iter().try_for_each(|id| self.check(Verb::Read, id)),
-            Selector::All => return self.check_prefix(Verb::Read, &spec.prefix),
-            Selector::Area(_) | Selector::Around { .. } | Selector::Geofence(_) => {}
-        }
-        self.check_prefix(Verb::Read, &spec.prefix)?;
-        match (&self.bound, &spec.selector) {
-            (None, Selector::Around { id, .. } | Selector::Geofence(id)) => {
-                self.check(Verb::Read, id)
-            }
-            (None, _) => Ok(()),
-            // During the dwell time, an object that has left is still reported.
-            (Some(bound), Selector::Around { id, radius })
-                if *id == bound.centre
-                    && radius * (1.0 + spec.margin) <= bound.radius * (1.0 + f64::EPSILON)
-                    && spec.dwell.is_zero() =>
-            {
-                Ok(())
-            }
-            (Some(bound), _) => Err(self.outside(
-                bound,
-                "; watch around that object, without dwell, and within that radius including the \
-                 margin",
-            )),
-        }
-    }
-
     /// Returns whether it may see all that `other` may.
     pub fn covers(&self, other: &Self) -> bool {
         let covers_bound = self.bound.as_ref().is_none_or(|own| {
@@ -269,7 +237,7 @@ impl Access {
         if is_granted { Ok(()) } else { Err(self.deny(format!("lacks the grant {grant}"))) }
     }
 
-    fn outside(&self, ViewBound { centre, radius }: &ViewBound, advice: &str) -> Denied {
+    pub(crate) fn outside(&self, ViewBound { centre, radius }: &ViewBound, advice: &str) -> Denied {
         self.deny(format!("sees only what is within {radius} of {centre}{advice}"))
     }
 

@@ -3,6 +3,10 @@ use std::time::Duration;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::*;
+use crate::{
+    fixtures::id,
+    watch::{Selector, WatchSpec},
+};
 
 fn try_access(subject: &str, grants: &str) -> Result<Access, GrantError> {
     let grants: Vec<Grant> = grants.split(' ').map(str::parse).collect::<Result<_, _>>()?;
@@ -11,10 +15,6 @@ fn try_access(subject: &str, grants: &str) -> Result<Access, GrantError> {
 
 fn access(subject: &str, grants: &str) -> Access {
     try_access(subject, grants).unwrap()
-}
-
-fn id(text: &str) -> ObjectId {
-    ObjectId::parse(text).unwrap()
 }
 
 #[test]

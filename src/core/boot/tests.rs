@@ -1,8 +1,5 @@
 use super::*;
-
-fn node(n: u8) -> NodeId {
-    NodeId::from_key([n; 32])
-}
+use crate::fixtures::node;
 
 fn at(store: u64) -> DurableSeq {
     DurableSeq { store, log: store / 10 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Scope, ScopeId};
+use super::{Scope, ScopeId, WatchedObject};
 use crate::{
     home::remote_groups::Contact,
     model::{
         object::{ObjectId, Version},
         position::Spot,
     },
-    watch::WatchedObject,
 };
 
 /// Maximum number of scopes that one request adds, removes or names.

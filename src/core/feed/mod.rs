@@ -9,14 +9,16 @@
 mod change;
 mod in_doubt;
 mod message;
+#[deny(missing_docs, reason = "part of the library API")]
+mod object;
 mod scope;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use self::{change::BufferEntry, in_doubt::InDoubt};
 pub use self::{
-    change::{PriorState, RegisterChange},
     message::{FeedBatch, FeedCursor, FeedItem, FeedRequest, FeedResponse, REQUEST_SCOPES_MAX},
+    object::{WATCH_VALUE_BYTES_MAX, WatchedObject},
     scope::{Rectangle, Scope, ScopeId, ScopeIndex, ScopeMatch, ScopeRange},
 };
 use crate::{
@@ -26,7 +28,7 @@ use crate::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
-    register::{OpId, Value},
+    register::{OpId, PriorState, RegisterChange, Value},
     state_machine::{Now, StateMachine},
 };
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Maximum adverts per response. A node knows all groups, up to
-/// [`GROUPS_MAX`](crate::network::table::GROUPS_MAX).
+/// [`GROUPS_MAX`](crate::model::GROUPS_MAX).
 pub const ADVERTS_MAX: usize = 64;
 /// Maximum group size; the upper bound of `node.maxPeers`.
 pub const CAPACITY_MAX: u32 = 1024;
@@ -77,6 +77,26 @@ impl AsRef<GroupAdvert> for GroupAdvert {
 }
 
 impl GroupAdvert {
+    /// The first advert of a group of one at the origin of a 10 by 10 world, for tests in any crate.
+    #[doc(hidden)]
+    pub fn example(group: String, super_peer: NodeId, peer: String) -> Self {
+        Self {
+            group,
+            super_peer,
+            peer,
+            site: Position::default(),
+            members: 1,
+            capacity: 5,
+            permanent: false,
+            since: UnixSecs(1),
+            is_published: false,
+            epoch: 1,
+            seq: 1,
+            world: World::plane(10.0, 10.0),
+            extent: None,
+        }
+    }
+
     /// Returns how many more members the group can admit.
     pub fn free_slots(&self) -> u32 {
         self.capacity.saturating_sub(self.members)

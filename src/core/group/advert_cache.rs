@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use crate::{
     group::{advert::GroupAdvert, advert_signature::SignedAdvert, announcement::Announcement},
     model::{
+        GROUPS_MAX,
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
     },
-    network::table::GROUPS_MAX,
     world::Position,
 };
 
@@ -274,25 +274,20 @@ pub fn merged<T: AsRef<GroupAdvert>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{group::advert_signature::AdvertSignature, model::time::UnixSecs};
+    use crate::group::advert_signature::AdvertSignature;
 
     const HERE: Position = Position { x: 0.0, y: 0.0 };
 
     fn advert(node: u8, group: &str, x: f64, epoch: u64, seq: u64) -> GroupAdvert {
         GroupAdvert {
-            group: group.into(),
-            super_peer: NodeId::from_key([node; 32]),
-            peer: "127.0.0.1:5001".into(),
             site: Position { x, y: 0.0 },
-            members: 1,
-            capacity: 5,
-            permanent: false,
-            since: UnixSecs(1),
-            is_published: false,
             epoch,
             seq,
-            world: crate::world::World::plane(10.0, 10.0),
-            extent: None,
+            ..GroupAdvert::example(
+                group.into(),
+                NodeId::from_key([node; 32]),
+                "127.0.0.1:5001".into(),
+            )
         }
     }
 

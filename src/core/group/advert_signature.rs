@@ -190,7 +190,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        group::credentials::certificate_payload, membership::group_name, model::time::UnixSecs,
+        group::{credentials::certificate_payload, group_name},
+        model::time::UnixSecs,
         world::Position,
     };
 
@@ -218,19 +219,10 @@ mod tests {
             credentials: Option<&GroupCredentials>,
         ) -> SignedAdvert {
             let advert = GroupAdvert {
-                group: group.into(),
-                super_peer: self.id(),
-                peer: "a:1".into(),
                 site: Position { x: 1.0, y: 2.0 },
                 members: 2,
-                capacity: 5,
-                permanent: false,
-                since: UnixSecs(1),
-                is_published: false,
                 epoch: 3,
-                seq: 1,
-                world: crate::world::World::plane(10.0, 10.0),
-                extent: None,
+                ..GroupAdvert::example(group.into(), self.id(), "a:1".into())
             };
             SignedAdvert::new(advert, 7, 60, credentials, |text| Some(self.0.sign(text)))
         }

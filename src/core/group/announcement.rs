@@ -11,7 +11,7 @@ use super::{
     advert::GroupAdvert,
     advert_signature::{AdvertSignature, SignatureError, SignedAdvert, check_withdrawal},
 };
-use crate::{model::node_id::NodeId, network::table::GROUPS_MAX};
+use crate::model::{GROUPS_MAX, node_id::NodeId};
 
 /// Interval between repeats of an advert in a small network, and between any two groups' repeats in
 /// a larger one.

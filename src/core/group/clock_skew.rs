@@ -9,6 +9,7 @@ use std::{
 };
 
 use crate::model::{
+    hlc::ClockStatus,
     node_id::NodeId,
     time::{MonotonicUs, UnixMs},
 };
@@ -49,35 +50,6 @@ impl ClockSample {
         };
         let is_old = later.at.since(self.at) > Self::FRESH_US;
         if was_set || is_old || later.round_trip_us <= self.round_trip_us { later } else { self }
-    }
-}
-
-/// State of this node's wall clock relative to the other members' clocks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClockStatus {
-    /// There are no peers to compare with; the clock is trusted.
-    Standalone,
-    /// There are peers, but no sample yet.
-    Unchecked,
-    /// The clock agrees with the majority.
-    InSync,
-    /// The clocks disagree and there is no majority. The slower time is used, so that nothing
-    /// expires early.
-    Disputed,
-    /// The clock disagrees with the majority, whose time is used instead.
-    Skewed,
-}
-
-impl ClockStatus {
-    /// Returns whether this clock may set deadlines and expire objects (rule 22).
-    pub fn is_confirmed(self) -> bool {
-        matches!(self, Self::Standalone | Self::InSync)
-    }
-
-    /// Returns whether the effective time is backed by a majority, with or without this clock. Only
-    /// then can the effects of a wrong clock be repaired (rule 23).
-    pub fn knows_time(self) -> bool {
-        matches!(self, Self::InSync | Self::Skewed)
     }
 }
 

@@ -11,7 +11,8 @@ use libp2p_identity::ed25519::{Keypair, PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{membership::group_name, model::node_id::NodeId};
+use super::group_name;
+use crate::model::node_id::NodeId;
 
 /// A group's secret key, certified by its founder.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ pub mod clock_skew;
 pub mod control;
 pub mod credentials;
 pub mod log_state;
+mod member_status;
 pub mod rejected_peers;
 pub mod released;
 #[deny(missing_docs, reason = "part of the library API")]
@@ -18,5 +19,5 @@ pub mod view_change;
 
 pub use settings::{
     Member, ModeError, PeerError, ReplicationFactorError, RetrievalMode, SettingChange, Settings,
-    StorageMode, founded_name,
+    StorageMode, founded_name, group_name,
 };

@@ -179,6 +179,12 @@ pub fn founded_name(founder: &NodeId) -> String {
     format!("group-{tail}")
 }
 
+/// Returns the name of the group that `founder` founds in `incarnation`. No name is ever reused.
+pub fn group_name(founder: &NodeId, incarnation: u64) -> String {
+    let name = founded_name(founder);
+    if incarnation > 1 { format!("{name}-{incarnation}") } else { name }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

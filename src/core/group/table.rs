@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     group::{Member, ReplicationFactorError, SettingChange, Settings},
-    home::HomeEpoch,
-    model::{node_id::NodeId, wire::CommonVersion},
-    network::TableVersion,
+    model::{HomeEpoch, TableVersion, node_id::NodeId, wire::CommonVersion},
     world::{Position, World},
 };
 
@@ -323,16 +321,14 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 }
 
 impl Configuration {
+    /// Returns a configuration of a standalone group that is not changing.
+    pub const fn stable(epoch: u64, members: BTreeSet<NodeId>, replication_factor: u32) -> Self {
+        Self { epoch, members, replication_factor, old: None, federated: None, table_floor: None }
+    }
+
     /// Returns the empty configuration of epoch 0.
     pub fn empty() -> &'static Self {
-        static EMPTY: Configuration = Configuration {
-            epoch: 0,
-            members: BTreeSet::new(),
-            replication_factor: 0,
-            old: None,
-            federated: None,
-            table_floor: None,
-        };
+        static EMPTY: Configuration = Configuration::stable(0, BTreeSet::new(), 0);
         &EMPTY
     }
 
@@ -492,14 +488,7 @@ impl GroupTable {
     /// Creates the table of a new standalone group with one member.
     pub fn found(name: String, founder: MemberEntry, settings: Settings, capacity: u32) -> Self {
         let node = founder.member.node;
-        let first = Configuration {
-            epoch: 1,
-            members: BTreeSet::from([node]),
-            replication_factor: settings.replication_factor,
-            old: None,
-            federated: None,
-            table_floor: None,
-        };
+        let first = Configuration::stable(1, BTreeSet::from([node]), settings.replication_factor);
         Self {
             name,
             site: founder.member.position,

@@ -9,6 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+pub use super::member_status::{ForeignCell, JoinStatus, JoinWait, MemberPosition};
 use crate::{
     group::{
         Member, PeerError, RetrievalMode, Settings, StorageMode,
@@ -16,8 +17,6 @@ use crate::{
         control::ControlError,
         table::{GroupTable, MemberEntry},
     },
-    home::remote_groups::MemberPosition,
-    membership::{ForeignCell, JoinStatus},
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
@@ -433,8 +432,9 @@ pub fn nearest(view: &View, known: &[GroupAdvert], to: Position) -> Option<Neare
 
 #[cfg(test)]
 mod tests {
+    use super::JoinWait;
     use super::*;
-    use crate::{group::table::TableCommand, membership::JoinWait, model::time::UnixSecs};
+    use crate::group::table::TableCommand;
 
     fn founder(key: u8, x: f64) -> Founder {
         let mut founder = Founder::example(key);
@@ -547,19 +547,9 @@ mod tests {
     fn nearest_site_wins_and_ties_favor_own_group() {
         let view = View::founded("group-m".into(), &founder(7, 1.0));
         let advert = |group: &str, key: u8, x: f64| GroupAdvert {
-            group: group.into(),
-            super_peer: NodeId::from_key([key; 32]),
-            peer: "b:1".into(),
             site: Position { x, y: 0.0 },
-            members: 1,
-            capacity: 5,
             permanent: true,
-            since: UnixSecs(1),
-            is_published: false,
-            epoch: 1,
-            seq: 1,
-            world: crate::world::World::plane(10.0, 10.0),
-            extent: None,
+            ..GroupAdvert::example(group.into(), NodeId::from_key([key; 32]), "b:1".into())
         };
         let known =
             [advert("group-z", 1, 5.0), advert("group-a", 2, 5.0), advert("group-b", 3, 1.0)];

@@ -163,12 +163,9 @@ fn expired() -> HolderResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::node;
 
     const NOW: MonotonicUs = MonotonicUs(1);
-
-    fn node(n: u8) -> NodeId {
-        NodeId::from_key([n; 32])
-    }
 
     fn message(len: usize) -> Bytes {
         (0..len).map(|at| (at % 251) as u8).collect()

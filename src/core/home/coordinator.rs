@@ -3,8 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hashlink::LruCache;
+
 use super::{
     GroupName,
+    directory::{DirectoryContext, DirectoryEffect, DirectoryRequest, DirectoryServer},
     event::{HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
     operation::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
@@ -15,7 +18,6 @@ use super::{
 use crate::{
     home::OwnershipPhase,
     model::{hlc::HybridClock, object::ObjectId, time::MonotonicUs},
-    network::directory::{DirectoryContext, DirectoryEffect, DirectoryRequest, DirectoryServer},
     register::{OpId, RegisterOutcome},
     state_machine::{Now, StateMachine, Ticket},
 };
@@ -37,7 +39,8 @@ pub struct HomeCoordinator {
     /// Outgoing transfers that run in the background, at most one per object.
     transfers: BTreeMap<ObjectId, HomeOpId>,
     resume_queues: ResumeQueues,
-    home_cache: HomeCache,
+    /// The last known home of objects. A stale entry costs one extra request.
+    home_cache: LruCache<ObjectId, GroupName>,
     unreachable: UnreachableGroups,
     directory: DirectoryServer<DirectoryCaller>,
     stats: HomeOpStats,
@@ -60,8 +63,6 @@ pub struct HomeOpStats {
     pub claims_denied: u64,
     /// Objects transferred to another group.
     pub transfers: u64,
-    /// Lookups, claims and records of deletes sent to the directory.
-    pub directory_requests: u64,
 }
 
 /// Recipient of an operation's result.
@@ -87,34 +88,10 @@ enum PendingRequest {
     GroupRequest(OpId, Box<GroupRequest>),
 }
 
-/// Cache of the last known home of objects. A stale entry costs one extra request.
-#[derive(Debug, Default)]
-struct HomeCache {
-    /// Each home with its key in `by_age`.
-    homes: BTreeMap<ObjectId, (u64, GroupName)>,
-    /// Eviction order, oldest first.
-    by_age: BTreeMap<u64, ObjectId>,
-    last_seq: u64,
-}
-
-impl HomeCache {
-    fn record(&mut self, id: &ObjectId, home: Option<GroupName>, capacity: usize) {
-        if let Some((seq, _)) = self.homes.remove(id) {
-            self.by_age.remove(&seq);
-        }
-        let Some(home) = home else { return };
-        self.last_seq += 1;
-        self.by_age.insert(self.last_seq, id.clone());
-        self.homes.insert(id.clone(), (self.last_seq, home));
-        while self.by_age.len() > capacity {
-            self.by_age.pop_first().map(|(_, oldest)| self.homes.remove(&oldest));
-        }
-    }
-}
-
 impl HomeCoordinator {
     pub fn new(options: HomeOptions) -> Self {
         Self {
+            home_cache: LruCache::new(options.home_cache_max),
             clock: HybridClock::new(options.tag, None),
             options,
             tickets: Ticket::default(),
@@ -125,7 +102,6 @@ impl HomeCoordinator {
             timers: BTreeSet::new(),
             transfers: BTreeMap::new(),
             resume_queues: ResumeQueues::new(),
-            home_cache: HomeCache::default(),
             unreachable: UnreachableGroups::default(),
             directory: DirectoryServer::default(),
             stats: HomeOpStats::default(),
@@ -161,8 +137,7 @@ impl StateMachine for HomeCoordinator {
         let mut coordinator = CoordinatorStep { coordinator: self, now, env, out: Vec::new() };
         match event {
             HomeEvent::Begin { op, id, operation, idempotency_key, ownership, deadline } => {
-                let known =
-                    coordinator.coordinator.home_cache.homes.get(&id).map(|(_, home)| home.clone());
+                let known = coordinator.coordinator.home_cache.peek(&id).cloned();
                 let home_op = HomeOp::new(
                     id,
                     HomeOpKind::Object(operation),
@@ -380,7 +355,10 @@ impl CoordinatorStep<'_> {
     fn finish(&mut self, id: &ObjectId, caller: &Caller, end: HomeOpResult) {
         if let HomeOpResult::Object(HomeOutcome { home, result: Ok(_), .. }) = &end {
             let home = home.clone().filter(|home| *home != self.coordinator.options.group);
-            self.coordinator.home_cache.record(id, home, self.coordinator.options.home_cache_max);
+            match home {
+                Some(home) => self.coordinator.home_cache.insert(id.clone(), home),
+                None => self.coordinator.home_cache.remove(id),
+            };
         }
         match (caller, end) {
             (Caller::Request(op), HomeOpResult::Object(end)) => {

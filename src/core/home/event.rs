@@ -6,7 +6,6 @@ use super::{
     Adopted, GroupName, HomeEpoch, HomeFaults,
     group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     holder_message::{HomeClaim, PublishedObject},
-    ownership::{Ownership, OwnershipState},
     resumption::UnfinishedTransfer,
 };
 use crate::{
@@ -14,17 +13,19 @@ use crate::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
-        trace::IdempotencyKey,
-        trace::Traceable,
+        trace::{IdempotencyKey, Traceable},
     },
     network::{NetworkFaults, TableVersion, table::NetworkTable},
-    register::{OpId, RegisterOp, RegisterOutcome, Value},
+    register::{
+        OpId, RegisterOp, RegisterOutcome, Value,
+        ownership_state::{Ownership, OwnershipState},
+    },
     state_machine::Ticket,
     world::Position,
 };
 
 /// Input of the home coordinator.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, strum::IntoStaticStr)]
 pub enum HomeEvent {
     /// A local request for an object that does not live in this group (yet). Ends with
     /// [`HomeEffect::Complete`].
@@ -101,13 +102,7 @@ pub enum HomeEvent {
 
 impl Traceable for HomeEvent {
     fn kind(&self) -> &'static str {
-        match self {
-            Self::CopiesRead { .. } => "CopiesRead",
-            Self::GroupResponded { .. } => "GroupResponded",
-            Self::Executed { .. } => "Executed",
-            Self::Persisted { .. } => "Persisted",
-            _ => "Other",
-        }
+        self.into()
     }
 
     fn detail(&self) -> String {
@@ -297,22 +292,22 @@ impl HomeOptions {
             transfer_timeout_us: 60_000_000,
             retry_for_us: 6_000_000,
             #[cfg(test)]
-            faults: (HomeFaults::NONE, NetworkFaults::NONE),
+            faults: (HomeFaults::default(), NetworkFaults::default()),
         }
     }
 
     /// Returns the fault flags, which are all off outside tests.
-    pub(super) const fn faults(&self) -> HomeFaults {
+    pub(super) fn faults(&self) -> HomeFaults {
         #[cfg(test)]
         return self.faults.0;
         #[cfg(not(test))]
-        return HomeFaults::NONE;
+        return HomeFaults::default();
     }
 
-    pub(super) const fn network_faults(&self) -> NetworkFaults {
+    pub(super) fn network_faults(&self) -> NetworkFaults {
         #[cfg(test)]
         return self.faults.1;
         #[cfg(not(test))]
-        return NetworkFaults::NONE;
+        return NetworkFaults::default();
     }
 }

@@ -42,27 +42,3 @@ pub struct HomeFaults {
     /// Home rule 18: the value of the yielding home is not persisted as a conflict loser.
     pub drops_fork_loser: bool,
 }
-
-impl HomeFaults {
-    /// All flags off.
-    pub const NONE: Self = Self {
-        transfers_unsealed: false,
-        installs_unpublished: false,
-        arrives_unclaimed: false,
-        creates_unclaimed: false,
-        newest_claim_only: false,
-        grants_any_higher: false,
-        compares_epochs_only: false,
-        refusal_not_persisted: false,
-        unsealed_unclaimed: false,
-        unseals_blindly: false,
-        timeout_unseals: false,
-        no_second_lookup: false,
-        timeout_means_absent: false,
-        adopts_any_copy: false,
-        merges_blindly: false,
-        merges_of_any_age: false,
-        ignores_forks: false,
-        drops_fork_loser: false,
-    };
-}

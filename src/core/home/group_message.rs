@@ -8,7 +8,9 @@ use thiserror::Error;
 
 use super::{
     GroupName, HomeEpoch, Ownership, OwnershipPhase, OwnershipState, TransferReceipt,
-    holder::is_plausible_version, holder_message::HomeClaim,
+    directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
+    holder::is_plausible_version,
+    holder_message::HomeClaim,
 };
 use crate::{
     model::{
@@ -17,17 +19,15 @@ use crate::{
         time::UnixMs,
         trace::IdempotencyKey,
     },
-    network::directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
     register::{
         GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp,
-        RegisterOutcome, SalvagedValue, Value,
+        RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
     },
-    transaction::TransactionStep,
     world::Position,
 };
 
 /// An operation on an object, independent of its home.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum ObjectOp {
     /// A safe write.
     Change(Change),
@@ -45,7 +45,7 @@ pub enum ObjectOp {
 }
 
 /// A request from one group to another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum GroupRequest {
     /// Execute the operation if the receiver is the object's home. Response:
     /// [`GroupResponse::Executed`].
@@ -79,6 +79,7 @@ pub enum GroupRequest {
     /// rule 18). Response: [`GroupResponse::Executed`].
     ResolveFork { id: ObjectId, rival: HomeClaim },
     /// Like `Install`, with the object's version vector (home rule 14). Since wire version 9.
+    #[strum(serialize = "Install")]
     InstallWithVector(Box<TransferPayload>, GroupVersionVector),
 }
 

@@ -342,8 +342,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::{
-        group::credentials::certificate_payload,
-        membership::group_name,
+        group::{credentials::certificate_payload, group_name},
         model::{
             node_id::NodeId,
             position::{ObjectPosition, Spot},
@@ -376,17 +375,7 @@ pub(super) mod tests {
     /// A copy of an object whose home is the group of `credentials`.
     pub fn test_record(credentials: &GroupCredentials, id: &str, value: &str) -> PublishedObject {
         let (id, version) = (ObjectId::parse(id).unwrap(), Version { time: 5, node: 5 });
-        let object = Object {
-            id: id.clone(),
-            value: value.to_owned().into(),
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version,
-            content_type: None,
-            checksum: None,
-            position: None,
-        };
+        let object = Object::plain(id.clone(), value.to_owned().into(), version, UnixSecs(1));
         let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: credentials.group().into() };
         let copy = PublishedValue::Whole(object.with_checksum());
         PublishedObject { id, claim, version, copy, at: NOW }

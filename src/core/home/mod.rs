@@ -7,7 +7,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `ownership` | a register's ownership states and their transitions |
+//! | `directory` | the entries of a slot, and the requests that its owner serves |
 //! | `holder` | the published copy that a holder stores |
 //! | `coordinator` | runs all cross-group operations of a node |
 //! | `operation` | one such operation |
@@ -22,7 +22,7 @@
 
 pub mod chunks;
 pub mod coordinator;
-mod epoch;
+pub mod directory;
 pub mod event;
 mod faults;
 pub mod group_message;
@@ -33,7 +33,6 @@ pub mod known_peers;
 pub mod lost_groups;
 mod operation;
 pub mod overlay_read;
-pub mod ownership;
 pub mod publisher;
 pub(crate) mod queues;
 pub mod remote_groups;
@@ -43,8 +42,10 @@ pub mod settler;
 pub mod signed_batch;
 mod unreachable_groups;
 
-pub use epoch::HomeEpoch;
-pub use faults::HomeFaults;
-pub use ownership::{
-    Adopted, GroupName, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+pub use crate::{
+    model::{GroupName, HomeEpoch},
+    register::{
+        Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+    },
 };
+pub use faults::HomeFaults;

@@ -16,13 +16,12 @@ use super::{
 use crate::{
     group::view::Liveness,
     model::{node_id::NodeId, object::Version, time::MonotonicUs},
-    world::Position,
 };
 
 /// Maximum number of other members listed in a proof.
 pub const OTHERS_MAX: usize = 8;
 /// Maximum number of cached groups.
-const GROUPS_MAX: usize = crate::network::table::GROUPS_MAX;
+const GROUPS_MAX: usize = crate::model::GROUPS_MAX;
 /// Maximum number of cached members per group.
 const MEMBERS_MAX: usize = 16;
 /// Maximum number of cached callers from other groups.
@@ -59,18 +58,6 @@ impl Statement for MembershipProof {
         }
         text
     }
-}
-
-/// A member's position and status, as reported to other groups.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberPosition {
-    pub node: NodeId,
-    pub position: Position,
-    pub leads: bool,
-    /// As seen by the reporting member.
-    pub liveness: Liveness,
-    /// Whether the member is being removed from the group.
-    pub is_leaving: bool,
 }
 
 /// A member that is a replica of an object.

@@ -54,7 +54,7 @@ impl SettlerOptions {
 }
 
 /// Input of the [`Settler`].
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, strum::IntoStaticStr)]
 pub enum SettlerEvent {
     Tick,
     /// One page of the objects in this node's care.
@@ -77,12 +77,7 @@ pub enum SettlerEvent {
 
 impl Traceable for SettlerEvent {
     fn kind(&self) -> &'static str {
-        match self {
-            Self::Tick => "Tick",
-            Self::Scanned { .. } => "Scanned",
-            Self::Measured(_) => "Measured",
-            Self::Transferred { .. } => "Transferred",
-        }
+        self.into()
     }
 
     fn object(&self) -> Option<&ObjectId> {

@@ -75,7 +75,7 @@ pub struct MembershipConfig {
 }
 
 /// Planted bugs that the simulation must catch. Only tests can enable them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MembershipFaults {
     /// A node joins another group without advancing its incarnation.
     pub incarnation_is_reused: bool,
@@ -99,29 +99,13 @@ pub struct MembershipFaults {
     pub even_voters: bool,
 }
 
-impl MembershipFaults {
-    /// No planted bugs.
-    pub const NONE: Self = Self {
-        incarnation_is_reused: false,
-        incarnation_is_not_durable: false,
-        no_confirm: false,
-        merge_without_ranking: false,
-        acknowledge_for_others: false,
-        remove_without_reports: false,
-        void_at_once: false,
-        force_out_lease_holders: false,
-        lease_despite_mark: false,
-        even_voters: false,
-    };
-}
-
 impl MembershipConfig {
     /// Returns the planted bugs; always none outside tests.
-    pub(super) const fn faults(&self) -> MembershipFaults {
+    pub(super) fn faults(&self) -> MembershipFaults {
         #[cfg(test)]
         return self.faults;
         #[cfg(not(test))]
-        return MembershipFaults::NONE;
+        return MembershipFaults::default();
     }
 
     /// Creates a configuration with the default timing.
@@ -148,7 +132,7 @@ impl MembershipConfig {
             migration_cooldown_us: 60 * S,
             gather_us: 100_000,
             #[cfg(test)]
-            faults: MembershipFaults::NONE,
+            faults: MembershipFaults::default(),
         }
     }
 }

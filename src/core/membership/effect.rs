@@ -6,7 +6,6 @@ use super::{
     config::MembershipHardState,
     event::{AdminError, RequestId},
     group_choice,
-    join_status::JoinStatus,
     message::{MembershipRequest, MembershipResponse},
 };
 use crate::{
@@ -14,7 +13,7 @@ use crate::{
         advert::{FoundGroups, GroupAdvert, Seeker, Whereabouts},
         credentials::GroupCredentials,
         table::{GroupTable, TableCommand},
-        view::Liveness,
+        view::{JoinStatus, Liveness},
     },
     model::node_id::NodeId,
     state_machine::Ticket,

@@ -11,12 +11,11 @@ use super::{
 };
 use crate::{
     group::{
-        founded_name,
+        group_name,
         log_state::LogState,
         table::{GroupTable, MemberEntry},
         view::RoleState,
     },
-    model::node_id::NodeId,
     model::wire::CommonVersion,
     state_machine::Ticket,
 };
@@ -75,12 +74,6 @@ impl GroupSwitch {
     fn is_founding(&self) -> bool {
         matches!(self.waiting, Some((_, SwitchStep::FoundLog | SwitchStep::AwaitTable)))
     }
-}
-
-/// Returns the name of the group that `founder` founds in `incarnation`. No name is ever reused.
-pub fn group_name(founder: &NodeId, incarnation: u64) -> String {
-    let name = founded_name(founder);
-    if incarnation > 1 { format!("{name}-{incarnation}") } else { name }
 }
 
 impl Membership {

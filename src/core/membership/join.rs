@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     AVOID_MAX, ActiveTime, AskResult, Membership, MembershipEffect, MembershipRefusal,
     MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
-    SearchGoal, group_choice, group_switch::SwitchGoal, join_status::JoinWait,
+    SearchGoal, group_choice, group_switch::SwitchGoal,
 };
 use crate::{
     group::{
         advert::{FoundGroups, GroupAdvert},
         credentials::GroupCredentials,
         log_state::LogState,
+        view::JoinWait,
     },
     model::node_id::NodeId,
 };

@@ -1,47 +1,13 @@
 //! Join progress of a node without a group, and its periodic reporting.
 
-use std::fmt;
-
-use strum::IntoStaticStr;
-
 use super::{Membership, MembershipReport, MembershipStage, join::Joining};
+use crate::group::view::JoinStatus;
 
 /// Report interval for the first `FREQUENT_REPORTS_US` without a group; `SLOW_REPORT_INTERVAL_US`
 /// applies after that.
 const REPORT_INTERVAL_US: u64 = 2_000_000;
 const FREQUENT_REPORTS_US: u64 = 20_000_000;
 const SLOW_REPORT_INTERVAL_US: u64 = 30_000_000;
-
-/// Progress of a pending join.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinStatus {
-    pub group: String,
-    /// The address last contacted.
-    pub address: String,
-    pub wait: JoinWait,
-}
-
-/// The event that a joining node is waiting for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
-pub enum JoinWait {
-    /// The group's response.
-    #[strum(serialize = "its response")]
-    Response,
-    /// The end of the group's election.
-    #[strum(serialize = "its next super-peer")]
-    Election,
-    /// A configuration change: the one that adds this node, or an earlier one.
-    #[strum(serialize = "a change of its members")]
-    Change,
-}
-
-impl fmt::Display for JoinStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { group, address, wait } = self;
-        let wait: &str = wait.into();
-        write!(f, "waiting to join {group}, pending {wait} (last asked: {address})")
-    }
-}
 
 impl Membership {
     /// Returns the status of the pending join, if any.

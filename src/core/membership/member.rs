@@ -29,7 +29,7 @@ const DENIERS_MIN: usize = 2;
 const RANK_US: u64 = 150_000;
 
 /// State of a node while it is a member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct MemberState {
     /// Whether the group currently has a majority, as far as this node knows; `false` during an
     /// election.
@@ -77,8 +77,9 @@ struct FollowerVerdicts {
 }
 
 /// Progress of this node's rescan for a joint epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum RescanState {
+    #[default]
     Idle,
     Running(u64),
     Done(u64),
@@ -87,28 +88,12 @@ enum RescanState {
 impl MemberState {
     fn new(now: ActiveTime, voters_deadline: ActiveTime) -> Self {
         Self {
-            has_majority: false,
             majority_at: now,
-            had_majority: false,
-            has_lost_majority: false,
-            has_voters: false,
             voters_deadline,
-            denials: 0,
-            leader: None,
-            term: 0,
             health_at: now,
-            campaign_at: None,
-            rescan: RescanState::Idle,
-            change: None,
             notify_at: now,
             locate_at: now.plus(RETRY_US),
-            located: BTreeMap::new(),
-            void: BTreeSet::new(),
-            follower_verdicts: FollowerVerdicts::default(),
-            successor_advert: None,
-            leaving: None,
-            lease: MonotonicUs(0),
-            unreachable_since: UnreachableSince::default(),
+            ..Self::default()
         }
     }
 

@@ -7,21 +7,15 @@
 
 use super::{ActiveTime, AdminCommand, AdminError, Membership, MembershipReport, RequestId};
 use crate::{
-    group::table::{GroupTable, TableCommand},
+    group::{
+        table::{GroupTable, TableCommand},
+        view::ForeignCell,
+    },
     position::{OtherGroup, PositionDecision, PositionUpdate, Surroundings},
 };
 
 /// The most times that the cooldown is doubled.
 const DOUBLINGS_MAX: u32 = 5;
-
-/// The cell of another group, in which this node is positioned.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ForeignCell {
-    /// The name of that group.
-    pub cell: String,
-    /// Whether that group has no free slot, so that the node stays.
-    pub is_full: bool,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct MigrationState {

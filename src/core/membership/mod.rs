@@ -22,6 +22,7 @@
 mod admin;
 mod announce;
 mod config;
+pub mod decide;
 mod effect;
 mod event;
 mod extent;
@@ -51,12 +52,9 @@ pub use config::{MembershipConfig, MembershipFaults, MembershipHardState};
 pub use effect::{MembershipEffect, MembershipReport, SearchGoal};
 use event::AdminResult;
 pub use event::{AdminCommand, AdminError, MembershipEvent, ProposeFailure, RequestId};
-pub use group_switch::group_name;
-pub use join_status::{JoinStatus, JoinWait};
 pub use message::{
     AskFailure, AskResult, HealthReport, MembershipRefusal, MembershipRequest, MembershipResponse,
 };
-pub use migration::ForeignCell;
 pub use voters::voter_count;
 
 use admin::{AdminState, completion::CompletionCondition};

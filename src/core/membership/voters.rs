@@ -76,16 +76,14 @@ impl VoterSelection<'_> {
 mod tests {
     use super::*;
     use crate::{
+        fixtures::node,
         group::{
-            Member, RetrievalMode, Settings, StorageMode,
+            Member,
             table::{MemberEntry, TableCommand},
+            view::Founder,
         },
         world::Position,
     };
-
-    fn node(n: u8) -> NodeId {
-        NodeId::from_key([n; 32])
-    }
 
     fn entry(n: u8) -> MemberEntry {
         let (rest, peer, storage) = Default::default();
@@ -94,12 +92,7 @@ mod tests {
     }
 
     fn table(nodes: &[u8]) -> GroupTable {
-        let settings = Settings {
-            storage_mode: StorageMode::Fast,
-            retrieval_mode: RetrievalMode::Fast,
-            migration: false,
-            replication_factor: 3,
-        };
+        let settings = Founder::example(1).settings;
         let mut table = GroupTable::found("g".into(), entry(1), settings, 10);
         let add = nodes.iter().map(|n| entry(*n)).collect();
         table.apply(&TableCommand::Change { add, remove: Vec::new() });

@@ -42,6 +42,13 @@ pub struct Content {
     pub spot: Option<Spot>,
 }
 
+impl Content {
+    /// Returns a value without metadata.
+    pub fn of(value: Bytes) -> Self {
+        Self { value, creation_time: None, expires_at: None, content_type: None, spot: None }
+    }
+}
+
 /// A write as requested by a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
@@ -363,7 +370,7 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::Position;
+    use crate::model::position::Position;
 
     const NOW: UnixSecs = UnixSecs(1_000);
     const V1: Version = Version { time: 1, node: 1 };
@@ -375,11 +382,8 @@ mod tests {
 
     fn content(value: &'static str) -> Content {
         Content {
-            value: Bytes::from_static(value.as_bytes()),
             creation_time: Some(UnixSecs(5)),
-            expires_at: None,
-            content_type: None,
-            spot: None,
+            ..Content::of(Bytes::from_static(value.as_bytes()))
         }
     }
 

@@ -127,6 +127,35 @@ pub fn to_wall(version: Version) -> UnixMs {
     UnixMs(version.time >> COUNTER_BITS)
 }
 
+/// State of this node's wall clock relative to the other members' clocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClockStatus {
+    /// There are no peers to compare with; the clock is trusted.
+    Standalone,
+    /// There are peers, but no sample yet.
+    Unchecked,
+    /// The clock agrees with the majority.
+    InSync,
+    /// The clocks disagree and there is no majority. The slower time is used, so that nothing
+    /// expires early.
+    Disputed,
+    /// The clock disagrees with the majority, whose time is used instead.
+    Skewed,
+}
+
+impl ClockStatus {
+    /// Returns whether this clock may set deadlines and expire objects (rule 22).
+    pub fn is_confirmed(self) -> bool {
+        matches!(self, Self::Standalone | Self::InSync)
+    }
+
+    /// Returns whether the effective time is backed by a majority, with or without this clock. Only
+    /// then can the effects of a wrong clock be repaired (rule 23).
+    pub fn knows_time(self) -> bool {
+        matches!(self, Self::InSync | Self::Skewed)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Basic value types: objects and their changes, versions and time, node ids, trace contexts.
+//! Basic value types: objects and their changes, versions and time, the names of nodes, groups and epochs, trace contexts.
 //!
 //! Invariant: nothing here depends on groups, registers or any protocol.
 
@@ -8,10 +8,12 @@ pub mod byte_order_mark;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod change;
 pub mod checksum;
+pub mod compact_bytes;
 pub mod concurrency_limit;
 pub mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod edit;
+mod epoch;
 mod hex;
 pub mod hlc;
 pub mod log_limiter;
@@ -20,8 +22,19 @@ pub mod node_id;
 pub mod object;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod position;
+mod table_version;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod time;
+pub mod token_bucket;
 pub mod trace;
 pub mod truncate;
 pub mod wire;
+
+pub use epoch::HomeEpoch;
+pub use table_version::{FloorChange, NetworkId, TableVersion};
+
+/// A group's name. Never reused.
+pub type GroupName = std::sync::Arc<str>;
+
+/// Maximum number of live groups in a network.
+pub const GROUPS_MAX: usize = 4_096;

@@ -454,7 +454,7 @@ pub(crate) mod plain_bytes {
             }
 
             fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
-                Ok(Bytes::copy_from_slice(bytes))
+                Ok(crate::model::compact_bytes::copy(bytes))
             }
         }
 
@@ -479,6 +479,22 @@ pub(crate) mod optional_bytes {
 }
 
 impl Object {
+    /// Returns an object that was created at `now`, without any optional field.
+    #[doc(hidden)]
+    pub fn plain(id: ObjectId, value: Bytes, version: Version, now: UnixSecs) -> Self {
+        Self {
+            id,
+            value,
+            creation_time: now,
+            expires_at: None,
+            last_modified: now,
+            version,
+            content_type: None,
+            checksum: None,
+            position: None,
+        }
+    }
+
     /// Returns whether the object has expired at `now`, and so counts as absent.
     pub fn is_expired(&self, now: UnixMs) -> bool {
         self.expires_at.is_some_and(|at| at.is_over(now))
@@ -558,7 +574,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{model::position::Spot, world::Position};
+    use crate::model::position::{Position, Spot};
 
     #[test]
     fn id_enforces_length_and_rejects_control_characters() {
@@ -585,15 +601,13 @@ mod tests {
     fn object_without_position_matches_golden_bytes() {
         let id = ObjectId::parse("a").unwrap();
         let mut object = Object {
-            id: id.clone(),
-            value: Bytes::from_static(b"v"),
-            creation_time: UnixSecs(1),
-            expires_at: None,
             last_modified: UnixSecs(2),
-            version: Version { time: 3, node: 4 },
-            content_type: None,
-            checksum: None,
-            position: None,
+            ..Object::plain(
+                id.clone(),
+                Bytes::from_static(b"v"),
+                Version { time: 3, node: 4 },
+                UnixSecs(1),
+            )
         };
         assert_eq!(
             postcard::to_allocvec(&object).unwrap(),
@@ -613,15 +627,9 @@ mod tests {
         let version = Version { time: 3, node: 4 };
         let spot = Some(Spot::of(Position { x: 1.0, y: 2.0 }));
         let object = Object {
-            id: id.clone(),
-            value: Bytes::from_static(b"v"),
-            creation_time: UnixSecs(1),
-            expires_at: None,
             last_modified: UnixSecs(2),
-            version,
-            content_type: None,
-            checksum: None,
             position: Some(Box::new(ObjectPosition::new(&id, spot, version))),
+            ..Object::plain(id.clone(), Bytes::from_static(b"v"), version, UnixSecs(1))
         };
         let renamed = object.clone().with_checksum().renamed(other).with_checksum();
         assert!(renamed.is_intact() && !Object { id, ..renamed.clone() }.is_intact());
@@ -659,15 +667,13 @@ mod tests {
     #[test]
     fn object_expires_at_exact_millisecond() {
         let object = Object {
-            id: ObjectId::parse("a").unwrap(),
-            value: Bytes::new(),
-            creation_time: UnixSecs(1),
             expires_at: Some(Expiry { secs: 10, ms: 500 }),
-            last_modified: UnixSecs(1),
-            version: Version::default(),
-            content_type: None,
-            checksum: None,
-            position: None,
+            ..Object::plain(
+                ObjectId::parse("a").unwrap(),
+                Bytes::new(),
+                Version::default(),
+                UnixSecs(1),
+            )
         };
         assert!(!object.is_expired(UnixMs(10_499)));
         assert!(object.is_expired(UnixMs(10_500)));

@@ -15,10 +15,18 @@ use super::{
     object::{ObjectId, Version, plain_bytes},
     truncate::truncate,
 };
-use crate::world::Position;
 
 /// Maximum size of the client data attached to a position.
 pub const DETAIL_BYTES_MAX: usize = 64;
+
+/// A point in the world.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+pub struct Position {
+    /// On Earth, the longitude in degrees.
+    pub x: f64,
+    /// On Earth, the latitude in degrees.
+    pub y: f64,
+}
 
 /// A position as supplied by a client: a point with an optional height and payload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -140,23 +148,22 @@ impl ObjectPosition {
 
     fn sum(id: &ObjectId, spot: Option<&Spot>, version: Version) -> Checksum {
         let (numbers, detail) = Self::parts(spot, version);
-        Checksum::over(&[id.as_str().as_bytes(), detail, &numbers])
+        Checksum::over(&[id.as_str().as_bytes(), detail, numbers.as_flattened()])
     }
 
     /// Encodes a position as its fixed-size numeric part and its detail.
-    fn parts(spot: Option<&Spot>, version: Version) -> (Vec<u8>, &[u8]) {
+    fn parts(spot: Option<&Spot>, version: Version) -> ([[u8; 8]; 6], &[u8]) {
         let [x, y, z] = spot.map(Spot::numbers).unwrap_or_default();
         let flags = u64::from(spot.is_some()) | u64::from(z.is_some()) << 1;
-        let numbers = [version.time, version.node, flags].into_iter();
-        let numbers = numbers.chain([x, y, z].map(Option::unwrap_or_default));
+        let [x, y, z] = [x, y, z].map(Option::unwrap_or_default);
         let detail = spot.map(|spot| &spot.detail[..]).unwrap_or_default();
-        (numbers.flat_map(u64::to_le_bytes).collect(), detail)
+        ([version.time, version.node, flags, x, y, z].map(u64::to_le_bytes), detail)
     }
 
     /// Returns an encoding for signatures that is unique to this position.
     pub fn to_bytes(&self) -> Vec<u8> {
         let (numbers, detail) = Self::parts(self.spot.as_ref(), self.version);
-        [&numbers, detail].concat()
+        [numbers.as_flattened(), detail].concat()
     }
 
     /// Returns whether the position matches its checksum and is valid.

@@ -8,7 +8,7 @@ use super::{
     slot::SlotRange,
     table::{EntryState, GroupEntry, GroupInfo, Handover, OwnedSlots},
 };
-use crate::home::GroupName;
+use crate::model::GroupName;
 
 /// Maximum number of slots in one handover, and so fenced at a time in one group.
 const HANDOVER_SLOTS_MAX: u32 = 4_096;

@@ -11,14 +11,12 @@ use super::{
     NetworkFaults, TableVersion,
     status::NetworkError,
     table::{
-        CONTACTS_MAX, ENTRIES_MAX, EntryState, GROUPS_MAX, GroupEntry, GroupInfo, NetworkTable,
-        TableHeader,
+        CONTACTS_MAX, ENTRIES_MAX, EntryState, GroupEntry, GroupInfo, NetworkTable, TableHeader,
     },
 };
 use crate::{
     group::advert::is_group_name,
-    home::GroupName,
-    model::{time::UnixMs, wire::CommonVersion},
+    model::{GROUPS_MAX, GroupName, time::UnixMs, wire::CommonVersion},
     world::Geometry,
 };
 

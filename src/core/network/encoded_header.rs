@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{NetworkId, TableVersion, table::TableHeader};
-use crate::{home::GroupName, model::wire::CommonVersion};
+use crate::model::{GroupName, wire::CommonVersion};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedHeader {

@@ -25,19 +25,3 @@ pub struct NetworkFaults {
     /// Network rule 9: a group with objects is listed as empty.
     pub skips_import: bool,
 }
-
-impl NetworkFaults {
-    /// All flags off.
-    pub const NONE: Self = Self {
-        owner_by_reachability: false,
-        copy_before_fence: false,
-        source_keeps_serving: false,
-        rebuild_skips_a_group: false,
-        sealed_not_reported: false,
-        old_grants_accepted: false,
-        reporter_keeps_serving: false,
-        takeover_without_promises: false,
-        ignores_importing: false,
-        skips_import: false,
-    };
-}

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::table::NetworkTable;
-use crate::{home::GroupName, model::time::UnixMs};
+use crate::model::{GroupName, time::UnixMs};
 
 /// A node's snapshot of its network.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -13,13 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{NetworkId, TableVersion, encoded_header::EncodedHeader, slot::SlotRange};
 use crate::{
-    home::GroupName,
-    model::{node_id::NodeId, time::UnixMs, wire::CommonVersion},
+    model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
     world::{Geometry, Position, World},
 };
 
-/// Maximum number of live groups in a network.
-pub const GROUPS_MAX: usize = 4_096;
 /// Maximum number of entries, including those of ended and lost groups.
 pub const ENTRIES_MAX: usize = 65_536;
 /// Maximum number of members that an entry names.
@@ -275,7 +272,7 @@ impl NetworkTable {
         Self::from_parts(header, BTreeMap::from([(founder, entry)]))
     }
 
-    pub(super) fn from_parts(header: TableHeader, groups: BTreeMap<GroupName, GroupEntry>) -> Self {
+    pub(crate) fn from_parts(header: TableHeader, groups: BTreeMap<GroupName, GroupEntry>) -> Self {
         Self { header, groups, index: CachedIndex::default() }
     }
 

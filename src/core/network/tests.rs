@@ -8,16 +8,16 @@ use proptest::prelude::*;
 use super::{
     NetworkFaults, NetworkId,
     command::{FormerState, NetworkCommand, TableDraft},
-    directory::entry_id,
     slot::{SLOTS, slot_of},
     status::NetworkError,
-    table::{EntryState, GROUPS_MAX, GroupInfo, NetworkTable},
-    update::{SignedTable, table_id},
+    table::{EntryState, GroupInfo, NetworkTable},
 };
 use crate::{
-    home::{GroupName, holder_message::Signed},
-    model::wire::CommonVersion,
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
+    home::{directory::entry_id, holder_message::Signed},
+    model::{
+        GROUPS_MAX, GroupName, node_id::NodeId, object::ObjectId, time::UnixMs, wire::CommonVersion,
+    },
+    network_node::update::{SignedTable, table_id},
     world::{Position, World},
 };
 
@@ -48,7 +48,7 @@ fn try_apply(
     from: usize,
     command: &NetworkCommand,
 ) -> Result<(), NetworkError> {
-    let mut draft = TableDraft::new(table, NetworkFaults::NONE);
+    let mut draft = TableDraft::new(table, NetworkFaults::default());
     let result = draft.apply(&name(from), command);
     if let Some(next) = draft.finish() {
         *table = next;
@@ -301,7 +301,7 @@ fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
     assert!(table.is_upgraded());
     older.header.is_yielding = true;
     for command in [describe, NetworkCommand::Absorb(Box::new(older))] {
-        let result = TableDraft::new(&table, NetworkFaults::NONE).apply(&name(2), &command);
+        let result = TableDraft::new(&table, NetworkFaults::default()).apply(&name(2), &command);
         assert_eq!(result, Err(NetworkError::Busy));
     }
     for (group, is_empty) in [(2, true), (3, false)] {

@@ -8,7 +8,7 @@ use crate::{
     register::Value,
 };
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OutboxEntry {
     /// Size charged against the byte limit.
     pub bytes: u64,
@@ -49,30 +49,9 @@ pub struct OutboxEntry {
 }
 
 impl OutboxEntry {
-    pub fn empty() -> Self {
-        Self {
-            bytes: 0,
-            persisted: None,
-            is_outcome_unknown: false,
-            stale: None,
-            future_version: None,
-            pending: VecDeque::new(),
-            merging: None,
-            merge_started_at: MonotonicUs(0),
-            is_removing: false,
-            is_behind: false,
-            missing_since: None,
-            trace: None,
-            attempts: 0,
-            backlog: None,
-            due: None,
-            indexed: None,
-        }
-    }
-
     /// Creates an entry recovered from disk.
     pub fn persisted(version: Version, bytes: u64) -> Self {
-        Self { bytes, persisted: Some(version), indexed: Some(version), ..Self::empty() }
+        Self { bytes, persisted: Some(version), indexed: Some(version), ..Self::default() }
     }
 
     /// Returns whether a merge or removal is in flight.

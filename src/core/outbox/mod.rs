@@ -294,7 +294,7 @@ impl Outbox {
             }
         } else if let Some(group) = unreachable_home {
             self.check_backlogs(&group, (1, bytes))?;
-            self.entries.insert(entry_id.clone(), OutboxEntry::empty());
+            self.entries.insert(entry_id.clone(), OutboxEntry::default());
             self.set_backlog(&entry_id, Some(group));
         }
         self.clock.observe(env.latest_version());
@@ -336,7 +336,7 @@ impl Outbox {
         (value, version_vector): (Value, GroupVersionVector),
         (version, bytes): (Version, u64),
     ) -> OutboxEffect {
-        let entry = self.entries.entry(id.clone()).or_insert_with(OutboxEntry::empty);
+        let entry = self.entries.entry(id.clone()).or_default();
         entry.missing_since = None;
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;

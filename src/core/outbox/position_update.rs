@@ -31,15 +31,8 @@ pub(super) fn entry(
     now: UnixSecs,
 ) -> Value {
     let object = Object {
-        id: entry_id.clone(),
-        value: Bytes::new(),
-        creation_time: now,
-        expires_at: None,
-        last_modified: now,
-        version,
-        content_type: None,
-        checksum: None,
         position: Some(Box::new(ObjectPosition::new(entry_id, spot, version))),
+        ..Object::plain(entry_id.clone(), Bytes::new(), version, now)
     };
     Value::Live(object.with_checksum())
 }

@@ -131,7 +131,6 @@ impl OverlayPolicy {
 
     fn on_tick(&mut self, now: Now, env: &dyn OverlayEnv) {
         let at = now.monotonic;
-        self.discovery.refill(at.since(self.ticked_at));
         self.ticked_at = at;
         self.close_unwanted(at);
         self.prune(at, env);

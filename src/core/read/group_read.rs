@@ -8,11 +8,8 @@ use super::{
     network_listing::QuorumPage,
 };
 use crate::{
-    group::view::View,
-    home::{
-        GroupName,
-        remote_groups::{MemberPosition, ReplicaLocation},
-    },
+    group::view::{MemberPosition, View},
+    home::{GroupName, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},

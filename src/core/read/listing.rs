@@ -129,7 +129,16 @@ impl ListingRequest {
     }
 }
 
-/// The response to a [`ListingRequest`].
+/// A fast spatial query that a member answers only if it knows of no write that it has missed; otherwise its response has no page. Since wire
+/// version 9.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CurrentQuery {
+    /// The group's name.
+    pub group: String,
+    pub query: SpatialQuery,
+}
+
+/// The response to a [`ListingRequest`] or a [`CurrentQuery`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ListingResponse {
     /// The requested page, and the member's locked objects that belong in it.
@@ -181,6 +190,14 @@ pub fn covers(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bo
         Some(old) => covers(&old.members, old.replication_factor),
         _ => covers(&configuration.members, configuration.replication_factor),
     }
+}
+
+/// Returns the fewest other members that cover a stable group together with `this`. They follow it in the order of the ids, so
+/// that all members get the same load.
+pub fn cover_with(this: NodeId, configuration: &Configuration) -> impl Iterator<Item = NodeId> {
+    let Configuration { members, replication_factor, .. } = configuration;
+    let ring = members.range(this..).chain(members.range(..this)).filter(move |it| **it != this);
+    ring.copied().take(members.len().saturating_sub(*replication_factor as usize))
 }
 
 /// Merges several members' pages into one.
@@ -329,14 +346,11 @@ impl ListingMerge {
 mod tests {
     use super::*;
     use crate::{
+        fixtures::{id, meta, wanted},
         group::{table::OldConfiguration, view::Founder},
         model::time::UnixSecs,
         register::replicas,
     };
-
-    fn id(text: &str) -> ObjectId {
-        ObjectId::parse(text).unwrap()
-    }
 
     fn node(key: u8) -> NodeId {
         Founder::example(key).this.node
@@ -344,30 +358,7 @@ mod tests {
 
     fn group(count: u8) -> Configuration {
         let members = (1..=count).map(node).collect();
-        Configuration {
-            epoch: 1,
-            members,
-            replication_factor: 3,
-            old: None,
-            federated: None,
-            table_floor: None,
-        }
-    }
-
-    fn meta(name: &str, version: u64) -> ObjectMeta {
-        ObjectMeta {
-            id: id(name),
-            size_bytes: 1,
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: Version { time: version, node: 1 },
-            content_type: None,
-        }
-    }
-
-    fn wanted(limit: usize) -> ListingQuery {
-        ListingQuery { prefix: String::new(), after: None, limit }
+        Configuration::stable(1, members, 3)
     }
 
     /// Builds a member's response from its stored objects.
@@ -385,7 +376,7 @@ mod tests {
             configuration.members.iter().map(|node| (*node, BTreeMap::new())).collect();
         for name in names {
             for node in replicas(&id(name), &configuration.members, 3) {
-                stored.entry(node).or_default().insert(id(name), meta(name, 1));
+                stored.entry(node).or_default().insert(id(name), meta(&id(name), 1));
             }
         }
         stored
@@ -407,7 +398,7 @@ mod tests {
         assert!(merge.find_disputed(&configuration).is_empty());
         assert_eq!(merge.locked(), [id("a"), id("b")], "e is after the page");
         merge.resolve_locked(&id("a"), None);
-        merge.resolve_locked(&id("b"), Some(meta("b", 2)));
+        merge.resolve_locked(&id("b"), Some(meta(&id("b"), 2)));
         let page = merge.page(UnixMs(0));
         assert_eq!((names(&page), page.next.clone()), (vec!["b", "c"], Some(id("c"))));
     }
@@ -441,7 +432,7 @@ mod tests {
         let all = ["deleted", "same", "updated"].map(str::to_owned);
         let mut stored = replicated(&configuration, &all);
         let of = |name: &str| replicas(&id(name), &configuration.members, 3);
-        stored.get_mut(&of("updated")[1]).unwrap().insert(id("updated"), meta("updated", 2));
+        stored.get_mut(&of("updated")[1]).unwrap().insert(id("updated"), meta(&id("updated"), 2));
         for node in &of("deleted")[..2] {
             stored.get_mut(node).unwrap().remove(&id("deleted"));
         }
@@ -479,12 +470,12 @@ mod tests {
             let of = replicas(&id(name), &configuration.members, 3);
             *configuration.members.iter().find(|node| !of.contains(node)).unwrap()
         };
-        stored.get_mut(&non_replica("left")).unwrap().insert(id("left"), meta("left", 9));
-        stored.get_mut(&non_replica("old")).unwrap().insert(id("old"), meta("old", 9));
+        stored.get_mut(&non_replica("left")).unwrap().insert(id("left"), meta(&id("left"), 9));
+        stored.get_mut(&non_replica("old")).unwrap().insert(id("old"), meta(&id("old"), 9));
         let queued = QueuedWrites {
             entries: vec![
                 (id("gone"), ListingEntry::Gone(Version { time: 2, node: 1 })),
-                (id("new"), ListingEntry::Live(meta("new", 3))),
+                (id("new"), ListingEntry::Live(meta(&id("new"), 3))),
             ],
             next: None,
         };
@@ -502,7 +493,7 @@ mod tests {
     #[test]
     fn expired_object_is_hidden_by_local_clock() {
         let configuration = group(1);
-        let expiring = ObjectMeta { expires_at: Some(UnixSecs(10).into()), ..meta("a", 1) };
+        let expiring = ObjectMeta { expires_at: Some(UnixSecs(10).into()), ..meta(&id("a"), 1) };
         for (now, count) in [(9_999, 1), (10_000, 0)] {
             let mut merge = ListingMerge::new(wanted(10), QueuedWrites::default());
             merge.add_page(node(1), ListingPage { items: vec![expiring.clone()], next: None });
@@ -515,7 +506,7 @@ mod tests {
     fn page_not_matching_query_is_ignored() {
         let wanted = ListingQuery { prefix: "p/".into(), after: Some("p/b".into()), limit: 2 };
         let of = |names: &[&str], next: Option<&str>| ListingPage {
-            items: names.iter().map(|name| meta(name, 1)).collect(),
+            items: names.iter().map(|name| meta(&id(name), 1)).collect(),
             next: next.map(id),
         };
         for (page, is_valid_page) in [
@@ -540,7 +531,7 @@ mod tests {
             ListingMerge::new(super::ListingQuery { limit: 5, ..wanted }, QueuedWrites::default());
         merge.add_page(node(1), of(&["p/c"], None));
         merge.find_disputed(&group(1));
-        merge.resolve(&[id("p/c")], vec![ListingEntry::Live(meta("p/z", 9))]);
+        merge.resolve(&[id("p/c")], vec![ListingEntry::Live(meta(&id("p/z"), 9))]);
         assert_eq!(names(&merge.page(UnixMs(1))), ["p/c"]);
     }
 
@@ -561,5 +552,21 @@ mod tests {
         let mut forced = Configuration { old: old(&[1, 2]), ..group(5) };
         forced.members = responded(&[3, 4, 5]);
         assert!(covers(&forced, &responded(&[3, 4, 5])) && !covers(&forced, &responded(&[3, 4])));
+    }
+
+    #[test]
+    fn cover_is_sufficient_and_minimal() {
+        for (count, replication_factor) in [(3, 3), (4, 3), (5, 3), (7, 3), (5, 1), (2, 3)] {
+            let members: BTreeSet<_> = (1..=count).map(|key| NodeId::from_key([key; 32])).collect();
+            let configuration =
+                Configuration { members, replication_factor, ..Configuration::empty().clone() };
+            for this in &configuration.members {
+                let mut asked: Vec<_> =
+                    [*this].into_iter().chain(cover_with(*this, &configuration)).collect();
+                assert!(covers(&configuration, &asked.iter().copied().collect()));
+                asked.pop();
+                assert!(!covers(&configuration, &asked.into_iter().collect()));
+            }
+        }
     }
 }

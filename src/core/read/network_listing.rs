@@ -156,31 +156,12 @@ mod tests {
 
     use super::*;
     use crate::{
-        model::{object::Version, time::UnixSecs},
+        fixtures::{id, meta, wanted},
+        model::object::Version,
         network::slot::slot_of,
     };
 
     const NOW: UnixMs = UnixMs(5);
-
-    fn id(text: &str) -> ObjectId {
-        ObjectId::parse(text).unwrap()
-    }
-
-    fn meta(id: &ObjectId, version: u64) -> ObjectMeta {
-        ObjectMeta {
-            id: id.clone(),
-            size_bytes: 1,
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: Version { time: version, node: 1 },
-            content_type: None,
-        }
-    }
-
-    fn wanted(limit: usize) -> ListingQuery {
-        ListingQuery { prefix: String::new(), after: None, limit }
-    }
 
     fn unresolved(names: &[&str], next: Option<&str>) -> QuorumPage {
         let unresolved = names.iter().map(|name| id(name)).collect();

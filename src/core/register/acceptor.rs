@@ -22,9 +22,6 @@ use crate::model::{
 /// more, and more could exhaust the counter space.
 const COUNTER_LEAD_MAX: u64 = 1 << 48;
 
-/// Capacity of the negative cache: objects known to be absent from the store.
-const UNKNOWN_MAX: usize = 64;
-
 /// Returns whether a value is arriving from another group, which issued its version.
 fn is_transferred_in(held: Option<&Register>, history: &History) -> bool {
     let here = held.and_then(|held| held.history.ownership()).map(|ownership| ownership.epoch);
@@ -48,14 +45,8 @@ impl Registers {
         if let Some((newest, _)) = self.pending_writes.newest(id) {
             return Ok(newest.cloned());
         }
-        if self.unknown.contains(id) {
-            return Ok(None);
-        }
         let mut stored = step.env.register(id).map_err(|_| self.counts.read_failures += 1)?;
         let Some(register) = stored.as_mut().filter(|stored| stored.value.is_damaged()) else {
-            if stored.is_none() {
-                self.remember_unknown(id);
-            }
             return Ok(stored);
         };
         self.counts.damaged += 1;
@@ -69,21 +60,6 @@ impl Registers {
             register.history = History::begin(ceiling.epoch, ceiling);
         }
         Ok(stored)
-    }
-
-    /// Caches that the store has no register for an object. A round that creates the object reads
-    /// it again in the local prepare and in the local accept.
-    fn remember_unknown(&mut self, id: &ObjectId) {
-        if self.unknown.len() >= UNKNOWN_MAX {
-            self.unknown.clear();
-        }
-        self.unknown.insert(id.clone());
-    }
-
-    /// Stages a register write in this step; `None` deletes the register.
-    pub(super) fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
-        self.unknown.remove(id);
-        self.pending_writes.write(id, register)
     }
 
     pub(super) fn floor(&self) -> Ballot {
@@ -180,7 +156,7 @@ impl Registers {
                 return Some((promise, self.pending_writes.pending(&id)));
             }
             let register = Register { promised: ballot, ..register };
-            return Some((promise, Some(self.write(&id, Some(register)))));
+            return Some((promise, Some(self.pending_writes.write(&id, Some(register)))));
         }
         // A repeated prepare whose response was lost. Nothing was accepted since, or the promise
         // would be higher.
@@ -227,7 +203,7 @@ impl Registers {
         self.promises.forget(&id);
         self.observe_accept(&id, (&value, &history));
         let register = self.accepted_register(ballot, value, history);
-        let ticket = self.write(&id, Some(register));
+        let ticket = self.pending_writes.write(&id, Some(register));
         Some((accepted, Some(ticket)))
     }
 
@@ -298,7 +274,7 @@ impl Registers {
         if promised == register.promised || faults.no_floor || faults.floor_is_accepted {
             self.promises.forget(id);
         }
-        self.write(id, None);
+        self.pending_writes.write(id, None);
     }
 
     /// Raises the promise ceiling when ballots approach it. It is persisted with this step's

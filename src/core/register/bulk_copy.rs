@@ -358,7 +358,8 @@ impl Registers {
             return None;
         }
         let promised = self.promised(&id, held.as_ref()).max(ballot);
-        self.write(&id, Some(Register { promised, accepted: ballot, value, history }));
+        self.pending_writes
+            .write(&id, Some(Register { promised, accepted: ballot, value, history }));
         Some(BulkState::Same)
     }
 }

@@ -1,20 +1,17 @@
 //! The CASPaxos change function: applies a task to the value that phase 1 found.
 
 use super::{
-    GroupVersionVector, History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome,
-    Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
-    round::{PendingOp, RoundTask},
+    GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
+    RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
+    intent::Intent,
+    round::{Outcomes, PendingOp, RoundTask},
 };
-use crate::{
-    home::Ownership,
-    model::{
-        change::{Change, WriteDecision, WriteRefusal},
-        hlc::{self, Skew},
-        object::{ObjectId, Version},
-        time::UnixMs,
-        trace::IdempotencyKey,
-    },
-    transaction::Intent,
+use crate::model::{
+    change::{Change, WriteDecision, WriteRefusal},
+    hlc::{self, Skew},
+    object::{ObjectId, Version},
+    time::UnixMs,
+    trace::IdempotencyKey,
 };
 
 /// The clocks used to evaluate a task.
@@ -40,7 +37,7 @@ pub(super) struct Evaluation {
     /// The new value; `None` = unchanged.
     pub value: Option<Value>,
     /// The outcome of each operation, once the value is decided.
-    pub results: Vec<(OpId, RegisterOutcome)>,
+    pub results: Outcomes,
     /// Records for the operations that have an idempotency key.
     pub idempotency_records: Vec<IdempotencyRecord>,
     /// Version vector entries to merge into the history.
@@ -54,7 +51,7 @@ pub(super) struct Evaluation {
 impl Evaluation {
     /// Returns an evaluation that only completes `op`.
     pub fn no_change(op: OpId, ended: RegisterOutcome) -> Self {
-        Self { results: vec![(op, ended)], ..Self::default() }
+        Self { results: [(op, ended)].into(), ..Self::default() }
     }
 
     /// Records this evaluation in the history of the new value.

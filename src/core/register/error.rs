@@ -9,8 +9,8 @@ use crate::{
         PeerError,
         view::{DISCOVERING, Liveness, View},
     },
-    home::GroupName,
     model::{
+        GroupName,
         change::{WriteRefusal, Written},
         node_id::NodeId,
         object::Object,

@@ -3,27 +3,32 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
-use super::{Declined, Register, RegisterMessage, SalvagedValue, ShardState, Value};
+use super::{
+    Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
+    RegisterMessage, SalvagedValue, ShardState, Value,
+    intent::{LockedObject, StepOutcome, TransactionStep},
+};
 use crate::{
-    feed::RegisterChange,
     group::table::Configuration,
-    home::{HomeEpoch, Ownership, OwnershipChange, OwnershipState},
-    model::wire::CommonVersion,
     model::{
+        HomeEpoch, TableVersion,
         change::{Change, WriteRefusal},
         node_id::NodeId,
         object::{Object, ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
+        wire::CommonVersion,
     },
-    network::TableVersion,
     state_machine::Ticket,
-    transaction::{LockedObject, StepOutcome, TransactionStep},
 };
 
 /// Identifies a local operation within one shard.
 pub type OpId = u64;
+
+/// The registers that one step writes; `None` = deleted.
+pub type RegisterWrites = SmallVec<[(ObjectId, Option<Register>); 1]>;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum RegisterEvent {
@@ -196,12 +201,7 @@ pub enum RegisterEffect {
         ticket: Ticket,
         /// The shard state, if it changed.
         state: Option<ShardState>,
-        /// Registers; `None` = deleted.
-        writes: Vec<(ObjectId, Option<Register>)>,
-        /// The operations that this write completes. Their callers may get the outcome as soon as
-        /// it is durable; [`RegisterEffect::End`] follows regardless.
-        /// Replying from the writer thread saves a hop through the actor.
-        ends: Vec<(OpId, RegisterOutcome)>,
+        writes: RegisterWrites,
     },
     /// Install a configuration: persist `state` and, if the configuration is stable, atomically
     /// delete every register for which [`is_replica`](super::is_replica) is false. Completes with

@@ -4,15 +4,66 @@
 //! value or of an unknown outcome.
 
 use super::{
-    OpId, RegisterEffect, RegisterOutcome, Registers, Value,
+    OpId, OwnershipChange, RegisterEffect, RegisterOutcome, Registers, Value,
     pending_writes::OnDurable,
     round::{Round, RoundTask},
 };
 use crate::{
-    feed::{PriorState, RegisterChange},
-    home::OwnershipChange,
-    model::object::ObjectId,
+    model::object::{ObjectId, Version},
+    world::Position,
 };
+
+/// The end of a round that this node has proposed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegisterChange {
+    pub id: ObjectId,
+    /// The chosen value; `None` if the round was given up after a proposal, which may still be
+    /// chosen.
+    pub chosen: Option<Value>,
+    /// The chosen value that the round started from; `None` if the replicas differed.
+    pub prior: Option<PriorState>,
+    /// Whether the round may have changed more than the position.
+    pub is_write: bool,
+    /// The version that a write has decided, if it identifies the register's content.
+    pub committed: Option<Version>,
+}
+
+impl RegisterChange {
+    /// Returns the change for a round with an unknown outcome.
+    pub fn unknown(id: ObjectId, is_write: bool) -> Self {
+        Self { id, chosen: None, prior: None, is_write, committed: None }
+    }
+
+    /// Returns the versions of the value and of the position, if the round may have moved the object.
+    pub fn as_move(&self) -> Option<(Version, Version)> {
+        let object = self.chosen.as_ref()?.object()?;
+        let version = object.position.as_ref()?.version;
+        let is_new = self.prior.is_none_or(|prior| prior.position_version != Some(version));
+        (is_new && version != object.version).then_some((object.version, version))
+    }
+}
+
+/// The versions and the position of a value that a round has replaced.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct PriorState {
+    pub(crate) version: Option<Version>,
+    pub(crate) at: Option<Position>,
+    pub(crate) position_version: Option<Version>,
+}
+
+// Stored positions are finite.
+impl Eq for PriorState {}
+
+impl PriorState {
+    pub fn of(value: &Value) -> Self {
+        let position = value.object().and_then(|object| object.position.as_deref());
+        Self {
+            version: value.version(),
+            at: position.and_then(|position| position.spot.as_ref()).map(|spot| spot.at),
+            position_version: position.map(|position| position.version),
+        }
+    }
+}
 
 /// The outcomes of a round's operations.
 type Results<'a> = &'a [(OpId, RegisterOutcome)];

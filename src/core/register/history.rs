@@ -10,17 +10,16 @@
 //! The history also holds the register's cross-group state and its intent, which therefore travel
 //! with every promise and accept.
 
-use serde::{Deserialize, Serialize};
+use std::{fmt, sync::Arc};
 
-use super::{Ballot, GroupVersionVector, RegisterOutcome, Value};
-use crate::{
-    home::{HomeEpoch, Ownership},
-    model::{
-        hlc,
-        object::Version,
-        trace::{IdempotencyKey, KeyDigest},
-    },
-    transaction::Intent,
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
+
+use super::{Ballot, GroupVersionVector, Ownership, RegisterOutcome, Value, intent::Intent};
+use crate::model::{
+    HomeEpoch, hlc,
+    object::Version,
+    trace::{IdempotencyKey, KeyDigest},
 };
 
 /// Maximum number of proposers whose last effect is recorded.
@@ -35,6 +34,9 @@ const TRANSACTION_RECORDS_MAX: usize = 256;
 const RESENT_RECORDS_MAX: usize = 128;
 pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize =
     INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX + TRANSACTION_RECORDS_MAX + RESENT_RECORDS_MAX + 1;
+
+/// Typical memory of a version vector and an ownership.
+const EXTENSION_BYTES: usize = 384;
 
 /// The records of each class are evicted in order, independently of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,24 +63,95 @@ impl RecordClass {
     }
 }
 
-/// A bounded summary of a value's lineage.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct History {
+/// A bounded summary of a value's lineage. Clones share it until one of them is changed.
+#[derive(Clone, Default)]
+pub struct History(Option<Arc<Lineage>>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "History")]
+struct Lineage {
     /// Effects at or below this ballot are unknown, unless they are in `last`.
     since: Ballot,
     /// The last effect of each proposer, lowest ballot first.
-    last: Vec<Ballot>,
+    #[serde(with = "ballots")]
+    last: Ballots,
     /// The most recent requests with an idempotency key, oldest first.
     idempotency_records: Vec<IdempotencyRecord>,
     extension: Extension,
 }
 
+/// Few objects have more than three proposers.
+type Ballots = SmallVec<[Ballot; 3]>;
+
+static EMPTY: Lineage = Lineage {
+    since: Ballot::NONE,
+    last: Ballots::new_const(),
+    idempotency_records: Vec::new(),
+    extension: Extension::Nothing,
+};
+
+/// Encodes [`Ballots`] like a `Vec`.
+mod ballots {
+    use std::fmt;
+
+    use serde::{Deserializer, Serializer, de};
+
+    use super::Ballots;
+
+    pub fn serialize<S: Serializer>(ballots: &Ballots, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(ballots)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Ballots, D::Error> {
+        struct Visitor;
+
+        impl<'de> de::Visitor<'de> for Visitor {
+            type Value = Ballots;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a sequence of ballots")
+            }
+
+            fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Ballots, A::Error> {
+                std::iter::from_fn(|| items.next_element().transpose()).collect()
+            }
+        }
+
+        from.deserialize_seq(Visitor)
+    }
+}
+
+impl fmt::Debug for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.lineage().fmt(f)
+    }
+}
+
+impl PartialEq for History {
+    fn eq(&self, other: &Self) -> bool {
+        self.lineage() == other.lineage()
+    }
+}
+
+impl Eq for History {}
+
+impl Serialize for History {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.lineage().serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for History {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Lineage::deserialize(from).map(|lineage| Self(Some(Arc::new(lineage))))
+    }
+}
+
 /// The parts that most registers lack. Do not reorder: the first two variants must encode like an
 /// `Option` of a version vector.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Extension {
     /// The common case.
-    #[default]
     Nothing,
     /// The versions merged from former groups.
     FormerGroups(Box<GroupVersionVector>),
@@ -175,38 +248,46 @@ impl RecordedEffect {
 }
 
 impl History {
+    fn lineage(&self) -> &Lineage {
+        self.0.as_deref().unwrap_or(&EMPTY)
+    }
+
+    fn lineage_mut(&mut self) -> &mut Lineage {
+        Arc::make_mut(self.0.get_or_insert_with(|| Arc::new(EMPTY.clone())))
+    }
+
     /// Starts the lineage of an absent value in `epoch`. `floor` is the highest floor that the
     /// replicas reported. Anything dropped earlier was below that floor, or in an earlier epoch.
     #[must_use]
     pub fn begin(epoch: u64, floor: Ballot) -> Self {
         let since = floor.max(Ballot { epoch, ..Ballot::NONE });
-        Self { since, ..Self::default() }
+        Self(Some(Arc::new(Lineage { since, ..EMPTY.clone() })))
     }
 
     /// Returns whether the lineage records an effect under this ballot.
     pub fn has(&self, ballot: Ballot) -> bool {
-        self.last.contains(&ballot)
+        self.lineage().last.contains(&ballot)
     }
 
     /// Returns whether an effect of a running round under this ballot would be recorded if it were
     /// in the lineage.
     pub fn knows(&self, ballot: Ballot) -> bool {
-        self.since < ballot
+        self.lineage().since < ballot
     }
 
     /// Returns whether every proposer's last effect since the absent value is recorded.
     pub(super) fn is_complete(&self) -> bool {
         // The history of an unreadable register begins at the promise ceiling, which is no node's.
-        self.last.len() < LAST_MAX && self.since.node != u64::MAX
+        self.lineage().last.len() < LAST_MAX && self.lineage().since.node != u64::MAX
     }
 
     /// Records a proposer's effect. It replaces that proposer's earlier one, whose round has ended.
     pub(super) fn add(&mut self, ballot: Ballot) {
-        self.last.retain(|last| last.node != ballot.node);
-        let index = self.last.partition_point(|last| *last < ballot);
-        self.last.insert(index, ballot);
-        if self.last.len() > LAST_MAX {
-            self.since = self.since.max(self.last.remove(0));
+        let Lineage { since, last, .. } = self.lineage_mut();
+        last.retain(|last| last.node != ballot.node);
+        last.insert(last.partition_point(|last| *last < ballot), ballot);
+        if last.len() > LAST_MAX {
+            *since = last.remove(0).max(*since);
         }
     }
 
@@ -215,11 +296,18 @@ impl History {
         &mut self,
         idempotency_records: impl IntoIterator<Item = IdempotencyRecord>,
     ) {
-        self.idempotency_records.extend(idempotency_records);
+        let mut added = idempotency_records.into_iter().peekable();
+        if added.peek().is_none() {
+            return;
+        }
+        let records = &mut self.lineage_mut().idempotency_records;
+        // A cache may retain the history, so it gets no spare capacity.
+        records.reserve_exact(added.size_hint().0);
+        records.extend(added);
         for class in RecordClass::ALL {
             let is_of_kind = |record: &IdempotencyRecord| record.effect.class() == class;
-            let mut count = self.idempotency_records.iter().filter(|it| is_of_kind(it)).count();
-            self.idempotency_records.retain(|record| {
+            let mut count = records.iter().filter(|it| is_of_kind(it)).count();
+            records.retain(|record| {
                 let is_evicted = count > class.limit() && is_of_kind(record);
                 count -= usize::from(is_evicted);
                 !is_evicted
@@ -233,16 +321,17 @@ impl History {
     ) -> Vec<IdempotencyRecord> {
         let mut history = Self::default();
         history.add_idempotency_records(records);
-        history.idempotency_records
+        history.idempotency_records().to_vec()
     }
 
     pub(super) fn idempotency_records(&self) -> &[IdempotencyRecord] {
-        &self.idempotency_records
+        &self.lineage().idempotency_records
     }
 
     /// Returns the record with this key's id, if any. It may be for a different request.
     pub(crate) fn find(&self, key: IdempotencyKey) -> Option<IdempotencyRecord> {
-        self.idempotency_records
+        self.lineage()
+            .idempotency_records
             .iter()
             .find(|record| record.key.id_hash() == key.id_hash())
             .copied()
@@ -264,7 +353,7 @@ impl History {
             resend.is_previous(record.key)
                 || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
         };
-        let records = &self.idempotency_records;
+        let records = &self.lineage().idempotency_records;
         let later = records.rsplit(is_older).next().unwrap_or_default();
         let is_full = |class: RecordClass| {
             later.iter().filter(|it| it.effect.class() == class).count() >= class.limit()
@@ -277,7 +366,7 @@ impl History {
 
     /// Returns the versions merged from former groups.
     pub fn version_vector(&self) -> &GroupVersionVector {
-        match &self.extension {
+        match &self.lineage().extension {
             Extension::Nothing => GroupVersionVector::NONE,
             Extension::FormerGroups(version_vector) => version_vector,
             Extension::Ownership(both) => &both.0,
@@ -290,9 +379,9 @@ impl History {
         if version_vector.is_empty() {
             return;
         }
-        match &mut self.extension {
-            Extension::Nothing => {
-                self.extension = Extension::FormerGroups(Box::new(version_vector.clone()))
+        match &mut self.lineage_mut().extension {
+            nothing @ Extension::Nothing => {
+                *nothing = Extension::FormerGroups(Box::new(version_vector.clone()))
             }
             Extension::FormerGroups(known) => known.merge(version_vector),
             Extension::Ownership(both) => both.0.merge(version_vector),
@@ -302,7 +391,7 @@ impl History {
 
     /// Returns the explicit ownership; `None` = [`Ownership::implicit`] of the value applies.
     pub fn ownership(&self) -> Option<&Ownership> {
-        match &self.extension {
+        match &self.lineage().extension {
             Extension::Ownership(both) => Some(&both.1),
             Extension::Locked(all) => all.1.as_ref(),
             Extension::Nothing | Extension::FormerGroups(_) => None,
@@ -311,7 +400,7 @@ impl History {
 
     /// Returns the intent of the transaction that has locked the object, if any.
     pub fn intent(&self) -> Option<&Intent> {
-        match &self.extension {
+        match &self.lineage().extension {
             Extension::Locked(all) => Some(&all.2),
             _ => None,
         }
@@ -326,7 +415,7 @@ impl History {
     pub fn set_intent(&mut self, intent: Option<Intent>) {
         let (version_vector, ownership) =
             (self.version_vector().clone(), self.ownership().cloned());
-        self.extension = match (ownership, intent) {
+        self.lineage_mut().extension = match (ownership, intent) {
             (ownership, Some(intent)) => {
                 Extension::Locked(Box::new((version_vector, ownership, intent)))
             }
@@ -343,29 +432,34 @@ impl History {
             self.record_change(value, ownership);
             return self.set_intent(Some(intent));
         }
-        match (ownership, &mut self.extension) {
+        let is_adopted = self.ownership().is_some_and(|it| it.adopted.is_some());
+        if ownership.is_none() && !is_adopted && *value != Value::Absent {
+            return;
+        }
+        match (ownership, &mut self.lineage_mut().extension) {
             (Some(ownership), Extension::Ownership(both)) => both.1 = ownership,
             (Some(ownership), _) if ownership == Ownership::implicit(value) => {}
             (Some(ownership), _) => {
                 let version_vector = self.version_vector().clone();
-                self.extension = Extension::Ownership(Box::new((version_vector, ownership)));
+                self.lineage_mut().extension =
+                    Extension::Ownership(Box::new((version_vector, ownership)));
             }
             (None, Extension::Ownership(both)) => both.1.adopted = None,
             (None, _) => {}
         }
         if *value == Value::Absent {
             // The records have left with the object.
-            self.idempotency_records.clear();
+            self.lineage_mut().idempotency_records.clear();
         }
     }
 
     /// Returns whether this is a possible history in `epoch`.
     pub(super) fn is_valid(&self, epoch: u64) -> bool {
-        self.last.len() <= LAST_MAX
-            && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
-            && self.since.epoch <= epoch
-            && self.last.iter().all(|last| last.epoch <= epoch)
-            && self.last.is_sorted()
+        self.lineage().last.len() <= LAST_MAX
+            && self.lineage().idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+            && self.lineage().since.epoch <= epoch
+            && self.lineage().last.iter().all(|last| last.epoch <= epoch)
+            && self.lineage().last.is_sorted()
             && self.version_vector().is_valid()
             && self.ownership().is_none_or(Ownership::is_valid)
             && self.intent().is_none_or(Intent::is_valid)
@@ -373,11 +467,21 @@ impl History {
 
     /// Returns whether the history has a version vector, an ownership or an intent.
     pub fn is_extended(&self) -> bool {
-        self.extension != Extension::Nothing
+        self.lineage().extension != Extension::Nothing
     }
 
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        *self.lineage() == EMPTY
+    }
+
+    /// Estimates the memory of a history without an intent.
+    pub fn memory_bytes(&self) -> usize {
+        let Lineage { last, idempotency_records, .. } = self.lineage();
+        let receipts = self.ownership().map_or(0, |it| size_of_val(&it.receipts[..]));
+        size_of::<Lineage>()
+            + usize::from(last.spilled()) * last.capacity() * size_of::<Ballot>()
+            + idempotency_records.capacity() * size_of::<IdempotencyRecord>()
+            + usize::from(self.is_extended()) * (EXTENSION_BYTES + receipts)
     }
 }
 
@@ -434,7 +538,7 @@ mod tests {
         version_vector.observe("g", Version { time: 5, node: 6 });
         history.merge_version_vector(&version_vector);
         assert_eq!(postcard::to_allocvec(&history).unwrap(), [3, 0, 0, 0, 0, 1, 1, 1, b'g', 5, 6]);
-        let ownership = Ownership { top: crate::home::HomeEpoch::FIRST, ..Ownership::default() };
+        let ownership = Ownership { top: crate::model::HomeEpoch::FIRST, ..Ownership::default() };
         history.record_change(&Value::Absent, Some(ownership.clone()));
         let read: History =
             postcard::from_bytes(&postcard::to_allocvec(&history).unwrap()).unwrap();

@@ -87,11 +87,9 @@ mod tests {
             let all = known.iter().cloned().fold(Value::Absent, Value::merged);
             let spot = |x| Some(Spot::of(Position { x, y: 0.0 }));
             let content = Content {
-                value: time.to_string().into(),
                 creation_time: Some(UnixSecs(1)),
-                expires_at: None,
-                content_type: None,
                 spot: rng.random_bool(0.3).then(|| spot(-(time as f64))).flatten(),
+                ..Content::of(time.to_string().into())
             };
             let (change, seen) = match rng.random_range(0..5) {
                 0 => (Change::Delete { condition: Condition::Any }, all),

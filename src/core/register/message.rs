@@ -4,12 +4,10 @@
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use super::{Ballot, BulkEntry, BulkState, History, PositionDelta, Value};
-use crate::{
-    home::Ownership,
-    model::{object::ObjectId, time::UnixMs},
-    transaction::LockedObject,
+use super::{
+    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, intent::LockedObject,
 };
+use crate::model::{GroupName, object::ObjectId, time::UnixMs};
 
 /// Exclusive upper bound of counters. No round comes near it.
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
@@ -22,7 +20,7 @@ pub(super) const REASON_BYTES_MAX: usize = 512;
 /// A message from one member to another. The link authenticates the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterMessage {
-    pub group: String,
+    pub group: GroupName,
     /// The sender's installed epoch.
     pub epoch: u64,
     pub body: PaxosMessage,

@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `acceptor` | serves the rounds of all members |
 //! | `proposer` | runs this node's rounds |
+//! | `proposal_choice` | decides what phase 2 proposes |
+//! | `sole_replica` | runs the rounds of an object that has one replica |
 //! | `own_record` | lets a replica skip phase 1 |
 //! | `combined_round` | runs both phases in one round trip |
 //! | `change_function` | applies an operation to a value |
-//! | `transaction_step` | applies a step of a transaction |
+//! | `intent`, `transaction_step` | the locks of transactions, and the steps that change them |
 //! | `quorum_read` | linearizable reads |
 //! | `history` | tells a preempted write whether it was decided |
 //! | `version_vector` | detects concurrent changes in two groups |
@@ -24,7 +26,7 @@
 //! | `rescan` | re-replicates objects for the next configuration |
 //! | `bulk_copy` | copies decided values during a rescan, without rounds |
 //! | `eligibility` | boot acknowledgements and the lease |
-//! | `ownership` | decides whether this group is the object's home |
+//! | `ownership_state`, `ownership` | whether this group is the object's home |
 //! | `feed` | reports chosen values and unknown outcomes |
 //! | `position_delta` | sends moves without their values |
 //!
@@ -41,17 +43,20 @@ pub mod error;
 pub mod event;
 mod feed;
 pub mod history;
+pub mod intent;
 mod last_written;
 mod merge;
 pub mod message;
 pub mod options;
 mod own_record;
 mod ownership;
+pub mod ownership_state;
 mod pending_ops;
 mod pending_writes;
 pub mod placement;
 mod position_delta;
 mod promises;
+mod proposal_choice;
 mod proposer;
 mod quorum_read;
 mod reconfiguration;
@@ -59,6 +64,7 @@ mod refused_values;
 mod rescan;
 mod round;
 mod shard;
+mod sole_replica;
 pub mod state;
 pub mod status;
 mod store_refusal;
@@ -70,11 +76,17 @@ pub mod version_vector;
 
 pub use ballot::Ballot;
 pub use bulk_copy::{BulkEntry, BulkState};
-pub use event::{OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome};
+pub use event::{
+    OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome, RegisterWrites,
+};
+pub use feed::{PriorState, RegisterChange};
 pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
 pub use history::{History, IdempotencyRecord, RecordedEffect};
 pub use message::{Declined, PaxosMessage, RegisterMessage};
 pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
+pub use ownership_state::{
+    Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+};
 pub use placement::{
     RegisterFate, ReplicaMask, ReplicaSet, fate, is_forced, is_replica, is_rescanned, replicas,
     rescan_order,
@@ -150,9 +162,6 @@ pub struct Registers {
     entropy: u64,
     /// The local acceptor's responses to this node's own rounds, handled within the step.
     local_responses: VecDeque<PaxosMessage>,
-    /// Negative cache: objects absent from the store. It stays valid because this shard is the only
-    /// writer.
-    unknown: BTreeSet<ObjectId>,
     /// Objects whose queues may be able to advance in this step.
     runnable: BTreeSet<ObjectId>,
     out: Vec<RegisterEffect>,

@@ -1,15 +1,13 @@
 //! Options of a register shard: owner, limits, timing and fault flags.
 
-use crate::{
-    model::{node_id::NodeId, wire::CommonVersion},
-    transaction::TransactionFaults,
-};
+use super::intent::TransactionFaults;
+use crate::model::{GroupName, node_id::NodeId, wire::CommonVersion};
 
 /// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardOwner {
     pub node: NodeId,
-    pub group: String,
+    pub group: GroupName,
     pub incarnation: u64,
 }
 
@@ -93,18 +91,18 @@ impl Default for RegisterOptions {
             backoff_max_us: 1_000_000,
             wire_version: CommonVersion::NEWEST,
             #[cfg(test)]
-            faults: RegisterFaults::NONE,
+            faults: RegisterFaults::default(),
         }
     }
 }
 
 impl RegisterOptions {
     /// Returns the fault flags; all are off outside tests.
-    pub(super) const fn faults(&self) -> RegisterFaults {
+    pub(super) fn faults(&self) -> RegisterFaults {
         #[cfg(test)]
         return self.faults;
         #[cfg(not(test))]
-        return RegisterFaults::NONE;
+        return RegisterFaults::default();
     }
 }
 
@@ -222,65 +220,4 @@ pub struct RegisterFaults {
     /// Watch rule 1: a value is reported when it is proposed.
     pub reports_on_accept: bool,
     pub transactions: TransactionFaults,
-}
-
-impl RegisterFaults {
-    /// All flags off.
-    pub const NONE: Self = Self {
-        ballot_without_epoch: false,
-        volatile_counter: false,
-        reply_before_durable: false,
-        volatile_promise: false,
-        skip_configurations: false,
-        no_epoch_check: false,
-        unchecked_value: false,
-        declined_is_not_final: false,
-        declined_by_some: false,
-        undone_promise_is_lost: false,
-        joint_quorum_of_new: false,
-        joint_quorum_of_old: false,
-        evaluate_again: false,
-        forget_proposals: false,
-        proposals_of_any_epoch: false,
-        history_assumed_complete: false,
-        history_is_lost: false,
-        unconfirmed_refusal: false,
-        refuse_with_proposals: false,
-        read_highest: false,
-        no_rescan: false,
-        rescanned_at_once: false,
-        drop_by_majority: false,
-        no_floor: false,
-        floor_is_accepted: false,
-        volatile_floor: false,
-        piggyback_across_epochs: false,
-        piggyback_without_promise: false,
-        piggyback_unconfirmed: false,
-        expire_as_newest: false,
-        damage_is_absence: false,
-        damage_counts: false,
-        forced_needs_only_majority: false,
-        lease_has_no_end: false,
-        eligible_at_once: false,
-        eligible_by_majority: false,
-        local_clock_expires: false,
-        any_deadline: false,
-        versions_of_any_time: false,
-        moves_any_base: false,
-        same_value_unchecked: false,
-        bulk_overwrites: false,
-        bulk_ends_early: false,
-        combined_accepts_first: false,
-        combines_without_promise: false,
-        combines_any_base: false,
-        combines_any_size: false,
-        combined_ignores_purge: false,
-        sealed_serves: false,
-        arrives_any_time: false,
-        refusal_is_not_written: false,
-        no_home_floor: false,
-        forgets_homes: false,
-        reports_on_accept: false,
-        transactions: TransactionFaults::NONE,
-    };
 }

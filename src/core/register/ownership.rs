@@ -5,15 +5,13 @@
 //! register.
 
 use super::{
-    History, IdempotencyRecord, OpId, RegisterOutcome, Registers, Value,
+    History, IdempotencyRecord, OpId, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
+    RegisterOutcome, Registers, Value,
     change_function::Evaluation,
+    intent::LockedObject,
     round::{PendingOp, ReadResponse},
 };
-use crate::{
-    home::{HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState},
-    model::object::ObjectId,
-    transaction::LockedObject,
-};
+use crate::model::{HomeEpoch, object::ObjectId};
 
 impl Registers {
     /// Returns the ownership recorded in the register.

@@ -1,5 +1,7 @@
 //! Deadlines and completion of local operations. Each operation completes exactly once.
 
+use smallvec::SmallVec;
+
 use super::{
     OpId, RegisterEffect, RegisterOutcome, Registers, ReplicaMask, Ticket, Timer,
     pending_writes::OnDurable,
@@ -151,10 +153,10 @@ fn no_quorum(round: &Round) -> RegisterOutcome {
 
 impl Round {
     /// Returns the operations that this round decides.
-    pub fn ops(&self) -> Vec<OpId> {
+    pub fn ops(&self) -> SmallVec<[OpId; 4]> {
         match &self.task {
             RoundTask::Changes(changes) => changes.iter().map(|(op, _)| *op).collect(),
-            _ => self.ops.clone(),
+            _ => self.ops[..].into(),
         }
     }
 }

@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    Ballot, OpId, PaxosMessage, Register, RegisterEffect, RegisterMessage, RegisterOutcome,
-    ShardState, Ticket,
+    Ballot, OpId, PaxosMessage, Register, RegisterChange, RegisterEffect, RegisterMessage,
+    RegisterOutcome, ShardState, Ticket,
 };
-use crate::{
-    feed::RegisterChange,
-    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-};
+use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
+
+/// Maximum number of spare batches, and of the entries that one has room for.
+const SPARE_MAX: usize = 16;
+const SPARE_ENTRIES_MAX: usize = 4;
 
 /// An action deferred until a ticket is durable.
 #[derive(Debug)]
@@ -70,6 +71,8 @@ pub(super) struct PendingWrites {
     bytes: usize,
     /// The batch of the current step.
     staged: PendingBatch,
+    /// Emptied batches, whose buffers are used again.
+    spare: Vec<PendingBatch>,
     last_with_state: Ticket,
 }
 
@@ -146,20 +149,15 @@ impl PendingWrites {
             return None;
         }
         let ticket = self.ticket();
-        let mut batch = std::mem::take(&mut self.staged);
+        let mut batch = std::mem::replace(&mut self.staged, self.spare.pop().unwrap_or_default());
         if let Some(state) = &state {
             self.last_with_state = ticket;
             batch.limits = Some((state.counter_limit, state.version_limit, state.ceiling));
         }
         let register = |id: &ObjectId| self.dirty.get(id).and_then(|held| held.register.clone());
         let writes = batch.ids.iter().map(|id| (id.clone(), register(id))).collect();
-        let end = |after: &OnDurable| match after {
-            OnDurable::End { op, ended } => Some((*op, ended.clone())),
-            OnDurable::Send { .. } | OnDurable::Reply(_) | OnDurable::Report(_) => None,
-        };
-        let ends = batch.on_durable.iter().filter_map(end).collect();
         self.outstanding.push_back(batch);
-        Some(RegisterEffect::Persist { ticket, state, writes, ends })
+        Some(RegisterEffect::Persist { ticket, state, writes })
     }
 
     /// Pops the oldest outstanding batch as durable, unless `ticket` has already completed.
@@ -177,9 +175,16 @@ impl PendingWrites {
         }
         Some(batch)
     }
-}
 
-impl PendingWrites {
+    /// Takes back a batch whose actions have run.
+    pub fn recycle(&mut self, PendingBatch { mut ids, on_durable, .. }: PendingBatch) {
+        let entries = ids.capacity().max(on_durable.capacity());
+        if self.spare.len() < SPARE_MAX && entries <= SPARE_ENTRIES_MAX {
+            ids.clear();
+            self.spare.push(PendingBatch { ids, on_durable, ..PendingBatch::default() });
+        }
+    }
+
     /// Marks a ticket as refused. The rollback waits for the completions of earlier tickets,
     /// because the durable state is unknown until then.
     pub fn mark_refused(&mut self, ticket: Ticket, reason: &str) {

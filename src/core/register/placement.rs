@@ -1,8 +1,9 @@
 //! Replica placement and quorums. Placement is the same on every node and must never change, or
 //! existing objects would not be found.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -15,19 +16,23 @@ use crate::{
 /// 1998). The score is XXH3 (64 bits, seed 0) over the 32 bytes of the member's key followed by the
 /// id. Higher scores come first; the lesser [`NodeId`] wins a tie.
 pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) -> Vec<NodeId> {
-    let mut input = Vec::with_capacity(32 + id.as_str().len());
-    let mut ranked: Vec<_> = members
-        .iter()
-        .map(|node| {
-            input.clear();
-            input.extend_from_slice(node.key());
-            input.extend_from_slice(id.as_str().as_bytes());
-            (std::cmp::Reverse(xxh3_64(&input)), *node)
-        })
-        .collect();
+    ranked(id, members, replication_factor).into_vec()
+}
+
+/// Room for the largest common replica set, which is computed several times per round.
+type Nodes = SmallVec<[NodeId; 5]>;
+
+fn ranked(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) -> Nodes {
+    let mut input = SmallVec::<[u8; 128]>::new();
+    let score = |node: &NodeId| {
+        input.clear();
+        input.extend_from_slice(node.key());
+        input.extend_from_slice(id.as_str().as_bytes());
+        Reverse(xxh3_64(&input))
+    };
+    let mut ranked: SmallVec<[_; 16]> = members.iter().map(score).zip(members).collect();
     ranked.sort_unstable();
-    ranked.truncate(replication_factor as usize);
-    ranked.into_iter().map(|(_, node)| node).collect()
+    ranked.iter().take(replication_factor as usize).map(|(_, node)| **node).collect()
 }
 
 /// Returns whether a node is a replica of an object. If not, it deletes its copy when it installs
@@ -167,9 +172,9 @@ impl ReplicaMask {
 }
 
 /// The replicas of one object in one configuration. A joint configuration has an old and a new set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicaSet {
-    nodes: Vec<NodeId>,
+    nodes: Nodes,
     new: ReplicaMask,
     old: Option<OldReplicas>,
 }
@@ -200,10 +205,10 @@ impl ReplicaSet {
 
     pub fn of(id: &ObjectId, configuration: &Configuration) -> Self {
         let Configuration { members, replication_factor, .. } = configuration;
-        let mut set = Self { nodes: Vec::new(), new: ReplicaMask(0), old: None };
-        set.new = set.add_nodes(replicas(id, members, *replication_factor));
+        let mut set = Self::default();
+        set.new = set.add_nodes(ranked(id, members, *replication_factor));
         if let Some(old) = &configuration.old {
-            let mut nodes = replicas(id, &old.members, old.replication_factor);
+            let mut nodes = ranked(id, &old.members, old.replication_factor);
             let count = nodes.len() as u32;
             nodes.retain(|node| !old.lost.contains(node));
             set.old = Some(OldReplicas { surviving: set.add_nodes(nodes), count });
@@ -211,7 +216,7 @@ impl ReplicaSet {
         set
     }
 
-    fn add_nodes(&mut self, nodes: Vec<NodeId>) -> ReplicaMask {
+    fn add_nodes(&mut self, nodes: Nodes) -> ReplicaMask {
         let mut mask = ReplicaMask(0);
         for node in nodes {
             let known = self.nodes.iter().position(|held| *held == node);
@@ -242,7 +247,7 @@ impl ReplicaSet {
             .iter()
             .enumerate()
             .filter(|(index, _)| old.surviving.contains(*index as u32));
-        let nodes: Vec<_> = of_old.map(|(_, node)| *node).collect();
+        let nodes: Nodes = of_old.map(|(_, node)| *node).collect();
         let new = (0..nodes.len() as u32).fold(ReplicaMask(0), ReplicaMask::with);
         Self { nodes, new, old: None }
     }
@@ -269,7 +274,7 @@ impl ReplicaSet {
 
     /// Returns whether `node` is the only replica and the configuration is stable.
     pub fn is_sole_replica(&self, node: NodeId) -> bool {
-        self.old.is_none() && self.nodes == [node]
+        self.old.is_none() && self.nodes[..] == [node]
     }
 
     /// Returns whether the object has lost the majority of its old replicas (rule 14).
@@ -356,18 +361,13 @@ impl ReplicaSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::register::shard_of;
-
-    fn node(n: u8) -> NodeId {
-        NodeId::from_key([n; 32])
-    }
+    use crate::{
+        fixtures::{id, node},
+        register::shard_of,
+    };
 
     fn nodes(range: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
         range.into_iter().map(node).collect()
-    }
-
-    fn id(text: &str) -> ObjectId {
-        ObjectId::parse(text).unwrap()
     }
 
     /// The vectors come from an independent implementation: python-xxhash 4.1.0,
@@ -414,14 +414,8 @@ mod tests {
     fn joint_needs_both_quorums_and_forced_needs_all() {
         let old =
             OldConfiguration { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) };
-        let mut joint = Configuration {
-            epoch: 2,
-            members: nodes(3..=5),
-            replication_factor: 3,
-            old: Some(old),
-            federated: None,
-            table_floor: None,
-        };
+        let mut joint =
+            Configuration { old: Some(old), ..Configuration::stable(2, nodes(3..=5), 3) };
         let id = id("a");
         let set = ReplicaSet::of(&id, &joint);
         let mask = |which: &[u8]| {
@@ -483,14 +477,7 @@ mod tests {
             lost: nodes([]),
         });
         let (epoch, members) = (2, nodes(2..=4));
-        let joint = Configuration {
-            epoch,
-            members,
-            replication_factor: 3,
-            old,
-            federated: None,
-            table_floor: None,
-        };
+        let joint = Configuration { old, ..Configuration::stable(epoch, members, 3) };
         let ids: Vec<_> = (0..300).map(|n| id(&format!("object-{n}"))).collect();
         let [one, another] = [2, 3].map(|n| rescan_order(node(n), ids.clone(), &joint));
         let first = |ids: &[ObjectId]| ids[..60].iter().cloned().collect::<BTreeSet<_>>();
@@ -500,14 +487,7 @@ mod tests {
 
     #[test]
     fn sole_replica_requires_stable_configuration() {
-        let mut of_one = Configuration {
-            epoch: 1,
-            members: nodes(1..=1),
-            replication_factor: 3,
-            old: None,
-            federated: None,
-            table_floor: None,
-        };
+        let mut of_one = Configuration::stable(1, nodes(1..=1), 3);
         assert!(ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(1)));
         assert!(!ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(2)));
         of_one.old = Some(OldConfiguration {

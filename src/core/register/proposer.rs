@@ -1,14 +1,15 @@
 //! The proposer: runs this node's rounds, one at a time per object (rules 5 to 7, 10 and 11).
 
 use super::{
-    Ballot, History, OpId, PaxosMessage, Register, RegisterOutcome, Registers, StepContext, Timer,
-    Value,
+    Ballot, History, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Timer, Value,
     change_function::TaskTime,
     message::COUNTER_MAX,
     pending_writes::OnDurable,
     placement::{ReplicaMask, ReplicaSet},
     position_delta::Base,
-    round::{PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask},
+    round::{
+        Outcomes, PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask,
+    },
 };
 use crate::{
     group::table::Configuration,
@@ -98,14 +99,11 @@ impl Registers {
         };
         let Some(round) = queue.and_then(|queue| queue.round.take_if(may_preempt)) else { return };
         let (responded, _) = round.responses();
-        let damage_counts = self.options.faults().damage_counts;
         match (&round.task, &round.phase) {
             (RoundTask::PurgeTombstone(_), _) => {
                 self.yield_round(id, round, &RegisterOutcome::Busy)
             }
-            (_, RoundPhase::Prepare(found))
-                if found.has_quorum(&round.set, round.ballot.epoch, damage_counts) =>
-            {
+            (_, RoundPhase::Prepare(found)) if self.has_quorum(found, &round.set, round.ballot) => {
                 self.finish_prepare(step, id, round);
             }
             (_, RoundPhase::Accept { .. }) if round.set.is_write_quorum(responded) => {
@@ -164,7 +162,7 @@ impl Registers {
         round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
         if self.is_purge_skipped(&round.task, (&value, &history)) {
-            return self.complete(step, id, round, (&value, &history), Vec::new());
+            return self.complete(step, id, round, (&value, &history), Outcomes::new());
         }
         let time = TaskTime::local(step);
         let mut evaluation = self.evaluate(time, id, &round.task, (&value, &history));
@@ -205,7 +203,12 @@ impl Registers {
     }
 
     /// Returns whether the value to be merged is from the future by the local clock.
-    fn is_future_merge(&self, step: StepContext<'_>, task: &RoundTask, value: &Value) -> bool {
+    pub(super) fn is_future_merge(
+        &self,
+        step: StepContext<'_>,
+        task: &RoundTask,
+        value: &Value,
+    ) -> bool {
         let RoundTask::Merge(_, merged) = task else { return false };
         self.is_future_version(
             step.now.wall,
@@ -261,16 +264,17 @@ impl Registers {
         round.ballot = ballot;
         let (now, this) = (step.now.monotonic, self.owner.node);
         // A write to an object that is new to this replica rarely conflicts, so a thrifty quorum
-        // suffices.
-        let is_new = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
-            && matches!(held, Some(None))
-            && self.promises.held(id) == Ballot::NONE
-            && round.set.index_of(this).is_some();
+        // suffices. A non-replica tries that once.
+        let is_thrifty = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
+            && match round.set.index_of(this) {
+                Some(_) => matches!(held, Some(None)) && self.promises.held(id) == Ballot::NONE,
+                None => round.tries == 1,
+            };
         // A non-replica uses the value that it last wrote.
         round.base = Self::local_base(held.flatten()).or(round.base.take());
         round.phase = RoundPhase::Prepare(PrepareTally::default());
         round.due = self.resend_at(step, 0);
-        round.skipped = match is_new {
+        round.skipped = match is_thrifty {
             true => self.thrifty_prepares.skipped(now, this, &round.set),
             false => ReplicaMask::default(),
         };
@@ -368,7 +372,7 @@ impl Registers {
                 found.add(promised);
             }
             let promised = found.promised;
-            if found.has_quorum(&round.set, round.ballot.epoch, self.options.faults().damage_counts)
+            if self.has_quorum(found, &round.set, round.ballot)
                 && !self.waits_for_all(step, &id, &mut round, promised)
                 && !self.waits_for_joiners(step, &id, &round)
                 && !round.waits_for_writable()
@@ -431,157 +435,6 @@ impl Registers {
             .is_some_and(|queue| !queue.tasks.is_empty() || !queue.round_readers.is_empty())
     }
 
-    /// Ends phase 1 and decides what phase 2 proposes (rules 6 and 7).
-    fn finish_prepare(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
-        let RoundPhase::Prepare(mut found) =
-            std::mem::replace(&mut round.phase, RoundPhase::Parked)
-        else {
-            return self.put_round(id, round);
-        };
-        let faults = self.options.faults();
-        let is_unrecoverable =
-            found.may_miss_decided(&round.set, round.ballot.epoch) && !faults.damage_counts;
-        let (highest, value, mut history) = if is_unrecoverable {
-            // All replicas have responded, and none has a readable copy of the newest value.
-            let (highest, version, history) = std::mem::take(&mut found.highest_damaged);
-            (highest, Value::Unrecoverable(version), history)
-        } else {
-            std::mem::take(&mut found.highest)
-        };
-        if faults.history_is_lost && highest.node != self.owner.node.tag() {
-            history = History::default();
-        }
-        if highest == Ballot::NONE {
-            let epoch = if faults.proposals_of_any_epoch { 0 } else { self.epoch().unwrap_or(0) };
-            history = History::begin(epoch, found.floor);
-        }
-        round.prior = self.prior_state(id, &value).filter(|_| !found.is_mixed);
-        if is_unrecoverable && !round.proposals.is_empty() {
-            return self.give_up(id, round);
-        }
-        if !round.proposals.is_empty() && !faults.evaluate_again {
-            if let Some(proposal) =
-                round.proposals.iter().find(|proposal| history.has(proposal.ballot))
-            {
-                // The value descends from one of this round's proposals: finish it, with that
-                // proposal's results.
-                let results = proposal.results.clone();
-                return self.accept(step, id, round, (value, history), results, false);
-            }
-            let is_complete = round.is_unpurged && self.sees_purges(id) && history.is_complete();
-            let is_known = |proposal: &Proposal| {
-                is_complete || history.knows(proposal.ballot) || faults.history_assumed_complete
-            };
-            if !round.proposals.iter().all(is_known) {
-                return self.give_up(id, round);
-            }
-            // None is decided so far. Another proposer may still complete one, so remember them.
-            if faults.forget_proposals {
-                round.proposals.clear();
-            }
-        }
-        if self.is_purge_skipped(&round.task, (&value, &history)) {
-            return self.complete(step, id, round, (&value, &history), Vec::new());
-        }
-        let own = step.now.wall;
-        let earliest = found.earliest.filter(|_| !faults.local_clock_expires).unwrap_or(own);
-        if let RoundTask::Merge(op, merged) = &round.task
-            && self.is_future_version(
-                earliest,
-                step.now.skew,
-                merged.latest_version(),
-                value.latest_version(),
-            )
-            && self.ownership_if_not_home(id, (&value, &history), self.create_epoch(*op)).is_none()
-        {
-            // Do not propose a future version. Its outbox may give it a new version in the meantime
-            // (rule 23).
-            self.counts.future_versions += 1;
-            let was_proposed =
-                |op: &OpId| self.pending_ops.get(op).is_some_and(|waiter| waiter.is_proposed);
-            let ended = match round.ops.iter().any(was_proposed) {
-                // It was proposed before a clock was set back.
-                true => RegisterOutcome::Unknown,
-                false => RegisterOutcome::FutureVersion { here: value.latest_version() },
-            };
-            return self.yield_round(id, round, &ended);
-        }
-        let may_end = !matches!(
-            round.task,
-            RoundTask::Rescan | RoundTask::Repair | RoundTask::PurgeTombstone(_)
-        );
-        let may_expire = may_end && self.may_expire(id, (&value, &history));
-        let tombstone = self.expiry_tombstone(step, &value, earliest).filter(|_| may_expire);
-        // Cap the clock: replicas would reject a version that is far ahead of all their clocks.
-        let elsewhere = found.latest_remote.map(|latest| step.now.skew.after(latest, 1));
-        let now = elsewhere.map_or(own, |most| own.min(most));
-        let time = TaskTime { now, skew: step.now.skew, earliest };
-        let mut evaluation =
-            self.evaluate(time, id, &round.task, (tombstone.as_ref().unwrap_or(&value), &history));
-        let results = std::mem::take(&mut evaluation.results);
-        let changed = evaluation.value.take();
-        let is_expiry = matches!(round.task, RoundTask::Expire);
-        if let Some(changed) = changed.or_else(|| tombstone.clone().filter(|_| is_expiry)) {
-            // An already stored value needs no space, so objects can leave a group whose disks are
-            // full.
-            let is_stored = value.object().is_some() && changed.version() == value.version();
-            // A lock needs the space that its value will take.
-            let intent = evaluation.intent.as_ref().and_then(Option::as_ref);
-            let staged =
-                intent.filter(|_| history.intent().is_none()).and_then(|it| it.next.as_ref());
-            let unwritable = found.unwritable(staged.unwrap_or(if is_stored {
-                &Value::Absent
-            } else {
-                &changed
-            }));
-            if !round.set.is_write_quorum(round.set.all().without(unwritable)) {
-                // Do not propose what no quorum would accept, so that the outcome stays known.
-                return if round.proposals.is_empty() {
-                    self.decline(id, round)
-                } else {
-                    self.back_off(step, id, round)
-                };
-            }
-            round.base = (highest != Ballot::NONE).then(|| {
-                let (value, history) = (value.clone(), history.clone());
-                Base { ballot: highest, value, history }
-            });
-            round.record_effect(&mut history);
-            evaluation.record_in(&mut history, &changed);
-            return self.accept(step, id, round, (changed, history), results, true);
-        }
-        if let Some(tombstone) = tombstone.filter(|_| !faults.refuse_with_proposals) {
-            // Write the tombstone, or the next quorum may find the object alive or complete a
-            // proposal of this round.
-            history.record_change(&tombstone, None);
-            return self.accept(step, id, round, (tombstone, history), results, false);
-        }
-        round.is_expiry_checked = may_end;
-        let is_agreed = if is_unrecoverable {
-            // Only a rescan has to write this to the new replicas.
-            !matches!(round.task, RoundTask::Rescan)
-        } else {
-            !found.is_mixed
-                && (round.proposals.is_empty()
-                    || faults.evaluate_again
-                    || faults.refuse_with_proposals)
-                && match round.task {
-                    RoundTask::PurgeTombstone(_) => false,
-                    RoundTask::Repair => round.set.has_all(found.promised),
-                    _ => true,
-                }
-        };
-        let is_unconfirmed = faults.unconfirmed_refusal
-            && matches!(round.task, RoundTask::Changes(_) | RoundTask::Identity);
-        if is_agreed || is_unconfirmed {
-            // Nothing was written, so the next round has nothing to build on.
-            round.ballot = Ballot::NONE;
-            self.report_chosen(id, &round, (&value, &results));
-            return self.complete(step, id, round, (&value, &history), results);
-        }
-        self.accept(step, id, round, (value, history), results, false);
-    }
-
     /// Starts phase 2.
     pub(super) fn accept(
         &mut self,
@@ -589,7 +442,7 @@ impl Registers {
         id: &ObjectId,
         mut round: Box<Round>,
         (value, history): (Value, History),
-        results: Vec<(OpId, RegisterOutcome)>,
+        results: Outcomes,
         is_effect: bool,
     ) {
         if round.proposals.len() >= PROPOSALS_MAX {
@@ -699,13 +552,13 @@ impl Registers {
     }
 
     /// Ends a round with a known outcome, and lets the next one start.
-    fn complete(
+    pub(super) fn complete(
         &mut self,
         step: StepContext<'_>,
         id: &ObjectId,
         round: Box<Round>,
         (value, history): (&Value, &History),
-        results: Vec<(OpId, RegisterOutcome)>,
+        results: Outcomes,
     ) {
         self.cancel_timer(id, &round);
         let Round { task, ops, readers, is_expiry_checked, .. } = *round;
@@ -871,11 +724,7 @@ impl Registers {
             RoundPhase::Prepare(found)
                 if (matches!(round.task, RoundTask::Repair | RoundTask::Rescan)
                     || found.has_unwritable())
-                    && found.has_quorum(
-                        &round.set,
-                        round.ballot.epoch,
-                        self.options.faults().damage_counts,
-                    ) =>
+                    && self.has_quorum(found, &round.set, round.ballot) =>
             {
                 // Stop waiting for the remaining replicas.
                 return self.finish_prepare(step, id, round);
@@ -930,104 +779,5 @@ impl Registers {
         // Add up to 25% jitter, so that messages lost together are not resent together.
         let spread = self.next_random() % (wait / 4).max(1);
         step.now.monotonic.plus_us(wait + spread)
-    }
-
-    /// Serves an object's whole queue when this node is its only replica. Both phases collapse into
-    /// one write.
-    fn serve_as_sole_replica(&mut self, step: StepContext<'_>, id: &ObjectId) {
-        while let Some(queue) = self.queues.get_mut(id) {
-            let mut readers = std::mem::take(&mut queue.readers);
-            readers.append(&mut queue.round_readers);
-            let next = queue.next_task(usize::MAX, usize::MAX);
-            if readers.is_empty() && next.is_none() {
-                break;
-            }
-            let (task, ops) = next.unwrap_or((RoundTask::Identity, Vec::new()));
-            let Ok(held) = self.register(step, id) else {
-                // The store is unreadable, and there is no other replica.
-                let mut round = Round::new(task, ops, self.replica_set(id));
-                round.readers = readers;
-                self.fail(id, &round);
-                continue;
-            };
-            let promised = self.promised(id, held.as_ref());
-            let Register { accepted, mut value, mut history, .. } = held.unwrap_or_default();
-            if let Value::Damaged(version) = value {
-                value = Value::Unrecoverable(version);
-            }
-            if accepted == Ballot::NONE {
-                history = History::begin(self.epoch().unwrap_or(0), self.floor());
-            }
-            if !readers.is_empty() {
-                let tombstone = self.expiry_tombstone(step, &value, step.now.wall);
-                let tombstone = tombstone.filter(|_| self.may_expire(id, (&value, &history)));
-                let shown =
-                    self.read_response(id, (tombstone.as_ref().unwrap_or(&value), &history));
-                self.complete_reads_after(self.pending_writes.pending(id), readers, &shown);
-            }
-            self.serve_task_as_sole_replica(step, id, (task, ops), (value, history, promised));
-        }
-        self.runnable.insert(id.clone());
-    }
-
-    fn serve_task_as_sole_replica(
-        &mut self,
-        step: StepContext<'_>,
-        id: &ObjectId,
-        (task, ops): (RoundTask, Vec<OpId>),
-        (found, mut history, promised): (Value, History, Ballot),
-    ) {
-        // Check only if the clock was compared with others. Otherwise the local clock is
-        // authoritative.
-        if step.now.clock.knows_time() && self.is_future_merge(step, &task, &found) {
-            self.counts.future_versions += 1;
-            return self
-                .end_each(ops, &RegisterOutcome::FutureVersion { here: found.latest_version() });
-        }
-        let may_expire = self.may_expire(id, (&found, &history));
-        let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| may_expire);
-        let time = TaskTime::local(step);
-        let mut evaluation =
-            self.evaluate(time, id, &task, (tombstone.as_ref().unwrap_or(&found), &history));
-        let done = task.outcome(&found);
-        let results = std::mem::take(&mut evaluation.results);
-        let value = evaluation.value.take();
-        let value = value.or_else(|| tombstone.filter(|_| matches!(task, RoundTask::Expire)));
-        let is_purge = matches!(task, RoundTask::PurgeTombstone(_))
-            && !self.is_purge_skipped(&task, (&found, &history));
-        let report = task.sole_replica_report(id, &results, &found, value.as_ref());
-        if value.is_some() || is_purge {
-            let Some(ballot) = self.ballot_above(promised) else {
-                return self.fail(id, &Round::new(task, ops, self.replica_set(id)));
-            };
-            self.counters.observe_counter(ballot.counter + 1);
-            self.reserve();
-            // There is no other proposer and the round ends here, so the history does not need its
-            // ballot.
-            let value = value.unwrap_or(found);
-            evaluation.record_in(&mut history, &value);
-            let register = self.accepted_register(ballot, value, history);
-            self.write(id, Some(register));
-            if is_purge {
-                self.serve_drop(step, id, ballot);
-            }
-        }
-        let pending = self.pending_writes.pending(id);
-        if let Some(report) = report {
-            self.when_durable(pending, report);
-        }
-        let others = ops.into_iter().map(|op| (op, done.clone()));
-        for (op, ended) in results.into_iter().chain(others) {
-            if let Some(waiter) = self.pending_ops.get_mut(&op) {
-                waiter.is_proposed = !matches!(
-                    ended,
-                    RegisterOutcome::Refused(_)
-                        | RegisterOutcome::Blocked
-                        | RegisterOutcome::Concurrent(_)
-                        | RegisterOutcome::NotHome(_)
-                );
-            }
-            self.end_after(pending, op, ended);
-        }
     }
 }

@@ -103,7 +103,7 @@ impl Registers {
         };
         self.reconfiguration.known = chain.into_iter().map(|next| (next.epoch, next)).collect();
         let state = ShardState {
-            group: self.owner.group.clone(),
+            group: self.owner.group.to_string(),
             incarnation: self.owner.incarnation,
             configuration,
             counter_limit: 0,

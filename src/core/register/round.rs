@@ -2,24 +2,27 @@
 
 use std::collections::VecDeque;
 
+use smallvec::SmallVec;
+
 use super::{
-    Ballot, History, OpId, PaxosMessage, RegisterOutcome, SalvagedValue, Value,
+    Ballot, History, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState, RegisterOutcome,
+    SalvagedValue, Value,
     combined_round::CombinedAttempt,
+    intent::{LockedObject, TransactionStep},
     placement::{ReplicaMask, ReplicaSet},
     position_delta::Base,
 };
-use crate::{
-    feed::PriorState,
-    home::{HomeEpoch, Ownership, OwnershipChange},
-    model::{
-        change::Change,
-        object::{ObjectId, Version},
-        time::{MonotonicUs, UnixMs},
-        trace::{IdempotencyKey, TraceContext},
-    },
-    network::TableVersion,
-    transaction::{LockedObject, TransactionStep},
+use crate::model::{
+    HomeEpoch, TableVersion,
+    change::Change,
+    object::{ObjectId, Version},
+    time::{MonotonicUs, UnixMs},
+    trace::{IdempotencyKey, TraceContext},
 };
+
+/// The changes of a round, and their outcomes. Most rounds have one.
+pub(super) type Changes = SmallVec<[(OpId, Change); 1]>;
+pub(super) type Outcomes = SmallVec<[(OpId, RegisterOutcome); 1]>;
 
 /// A local operation in flight.
 #[derive(Debug)]
@@ -36,11 +39,12 @@ pub(super) struct PendingOp {
 }
 
 /// The change function of a round.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum RoundTask {
     /// A batch of client changes, applied in order.
-    Changes(Vec<(OpId, Change)>),
+    Changes(Changes),
     /// No change; serves waiting reads.
+    #[default]
     Identity,
     /// A last-writer-wins merge.
     Merge(OpId, Value),
@@ -82,7 +86,7 @@ pub(super) struct QueuedTask {
     pub task: RoundTask,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Round {
     pub task: RoundTask,
     /// The waiting operations. [`RoundTask::Changes`] holds its own.
@@ -101,7 +105,7 @@ pub(super) struct Round {
     /// Replicas that got a move's full value since the last transmission (rule 24).
     pub sent_full_value: ReplicaMask,
     /// Every ballot under which this round has proposed a change (rule 6).
-    pub proposals: Vec<Proposal>,
+    pub proposals: SmallVec<[Proposal; 1]>,
     /// Set if the current attempt has combined both phases (rule 26).
     pub combined: Option<CombinedAttempt>,
     /// Whether the local replica shows that no lineage with one of the proposals was purged (rule
@@ -127,10 +131,10 @@ pub(super) struct Round {
     pub decline_reason: String,
 }
 
-#[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a round is boxed as a whole")]
+#[derive(Debug, Default)]
 pub(super) enum RoundPhase {
     /// Waiting to start or restart.
+    #[default]
     Parked,
     /// Phase 1.
     Prepare(PrepareTally),
@@ -138,7 +142,7 @@ pub(super) enum RoundPhase {
     Accept {
         value: Value,
         history: History,
-        results: Vec<(OpId, RegisterOutcome)>,
+        results: Outcomes,
         accepted: ReplicaMask,
         refused: ReplicaMask,
         /// Replicas whose stores refused the value, and that will never accept it.
@@ -189,7 +193,7 @@ pub(super) struct PromiseReport {
 #[derive(Debug, Clone)]
 pub(super) struct Proposal {
     pub ballot: Ballot,
-    pub results: Vec<(OpId, RegisterOutcome)>,
+    pub results: Outcomes,
 }
 
 /// A replica's response to a read.
@@ -265,12 +269,7 @@ impl ObjectQueue {
     }
 
     /// Appends the changes at the head of the queue to a batch.
-    pub fn add_changes(
-        &mut self,
-        changes: &mut Vec<(OpId, Change)>,
-        count_max: usize,
-        bytes_max: usize,
-    ) {
+    pub fn add_changes(&mut self, changes: &mut Changes, count_max: usize, bytes_max: usize) {
         let mut bytes: usize = changes.iter().map(|(_, change)| change.value_bytes()).sum();
         while let Some(QueuedTask { task: RoundTask::Changes(next), .. }) = self.tasks.front_mut() {
             let more: usize = next.iter().map(|(_, change)| change.value_bytes()).sum();
@@ -306,30 +305,7 @@ impl ObjectQueue {
 impl Round {
     /// Creates a parked round.
     pub fn new(task: RoundTask, ops: Vec<OpId>, set: ReplicaSet) -> Self {
-        Self {
-            task,
-            ops,
-            readers: Vec::new(),
-            ballot: Ballot::NONE,
-            set,
-            phase: RoundPhase::Parked,
-            base: None,
-            prior: None,
-            skipped: ReplicaMask::default(),
-            sent_full_value: ReplicaMask::default(),
-            proposals: Vec::new(),
-            combined: None,
-            is_unpurged: false,
-            is_expiry_checked: false,
-            quorum_since: None,
-            tries: 0,
-            started_at: MonotonicUs(0),
-            resends: 0,
-            due: MonotonicUs(0),
-            timer_at: None,
-            trace: TraceContext::default(),
-            decline_reason: String::new(),
-        }
+        Self { task, ops, set, ..Self::default() }
     }
 
     /// Returns the phase 1 request.

@@ -1,9 +1,9 @@
 //! The shard's step function: dispatches an event and returns the effects.
 
 use super::{
-    Ballot, Now, OpId, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
-    RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask, ShardOwner, ShardState,
-    ShardStats, StepContext, Ticket, Timer, Value,
+    Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
+    RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask,
+    ShardOwner, ShardState, ShardStats, StepContext, Ticket, Timer, Value,
     counters::ReservedCounters,
     eligibility::{BootAcks, Lease},
     last_written::LastWritten,
@@ -15,7 +15,6 @@ use super::{
     round::{PendingOp, QueuedTask, RoundTask},
 };
 use crate::{
-    home::OwnershipChange,
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
@@ -25,6 +24,7 @@ use crate::{
     state_machine::StateMachine,
 };
 use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 impl StateMachine for Registers {
@@ -39,6 +39,80 @@ impl StateMachine for Registers {
         event: RegisterEvent,
         env: &(dyn RegisterEnv + '_),
     ) -> Vec<RegisterEffect> {
+        let mut effects = Vec::new();
+        self.step_into(now, event, env, &mut effects);
+        effects
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        if self.reconfiguration.is_resuming() {
+            return Some(MonotonicUs(0));
+        }
+        self.timers.first().map(|(due, _)| *due)
+    }
+}
+
+impl Registers {
+    /// Creates a shard from its persisted state. State of another group or incarnation is ignored;
+    /// the caller must have wiped its registers. `latest_version` is the highest version that this
+    /// node is known to have issued.
+    pub fn new(
+        owner: ShardOwner,
+        state: Option<ShardState>,
+        latest_version: Option<Version>,
+        options: RegisterOptions,
+    ) -> Self {
+        let is_own = |state: &ShardState| {
+            *state.group == *owner.group && state.incarnation == owner.incarnation
+        };
+        let state = state.filter(is_own);
+        let counters = ReservedCounters::new(
+            owner.node.tag(),
+            state.as_ref(),
+            latest_version,
+            options.faults(),
+        );
+        let promises = Promises::new(state.as_ref(), options.faults());
+        Self {
+            unconfirmed: UnconfirmedProposals::up_to(counters.counter()),
+            counters,
+            promises,
+            reconfiguration: Reconfiguration::new(state.as_ref()),
+            boot_acks: BootAcks::default(),
+            lease: Lease::default(),
+            owner,
+            options,
+            state,
+            is_state_dirty: false,
+            is_state_refused: false,
+            pending_writes: PendingWrites::default(),
+            rescan: None,
+            queues: BTreeMap::new(),
+            pending_ops: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            last_written: LastWritten::default(),
+            refused_values: BTreeMap::new(),
+            unwritable: BTreeMap::new(),
+            combine_until: MonotonicUs(0),
+            thrifty_reads: Default::default(),
+            thrifty_prepares: Default::default(),
+            counts: ShardStats::default(),
+            entropy: 0,
+            local_responses: VecDeque::new(),
+            runnable: BTreeSet::new(),
+            out: Vec::new(),
+        }
+    }
+
+    /// Like [`step`](StateMachine::step), but appends the effects to a buffer that the caller reuses.
+    pub fn step_into(
+        &mut self,
+        now: Now,
+        event: RegisterEvent,
+        env: &dyn RegisterEnv,
+        effects: &mut Vec<RegisterEffect>,
+    ) {
+        std::mem::swap(&mut self.out, effects);
         let step = StepContext { now, env };
         self.entropy = now.entropy;
         self.check_lease(now.monotonic);
@@ -83,68 +157,7 @@ impl StateMachine for Registers {
         self.run_local_work(step);
         self.advance_reconfiguration();
         self.flush();
-        std::mem::take(&mut self.out)
-    }
-
-    fn next_due(&self) -> Option<MonotonicUs> {
-        if self.reconfiguration.is_resuming() {
-            return Some(MonotonicUs(0));
-        }
-        self.timers.first().map(|(due, _)| *due)
-    }
-}
-
-impl Registers {
-    /// Creates a shard from its persisted state. State of another group or incarnation is ignored;
-    /// the caller must have wiped its registers. `latest_version` is the highest version that this
-    /// node is known to have issued.
-    pub fn new(
-        owner: ShardOwner,
-        state: Option<ShardState>,
-        latest_version: Option<Version>,
-        options: RegisterOptions,
-    ) -> Self {
-        let is_own = |state: &ShardState| {
-            state.group == owner.group && state.incarnation == owner.incarnation
-        };
-        let state = state.filter(is_own);
-        let counters = ReservedCounters::new(
-            owner.node.tag(),
-            state.as_ref(),
-            latest_version,
-            options.faults(),
-        );
-        let promises = Promises::new(state.as_ref(), options.faults());
-        Self {
-            unconfirmed: UnconfirmedProposals::up_to(counters.counter()),
-            counters,
-            promises,
-            reconfiguration: Reconfiguration::new(state.as_ref()),
-            boot_acks: BootAcks::default(),
-            lease: Lease::default(),
-            owner,
-            options,
-            state,
-            is_state_dirty: false,
-            is_state_refused: false,
-            pending_writes: PendingWrites::default(),
-            rescan: None,
-            queues: BTreeMap::new(),
-            pending_ops: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            last_written: LastWritten::default(),
-            refused_values: BTreeMap::new(),
-            unwritable: BTreeMap::new(),
-            combine_until: MonotonicUs(0),
-            thrifty_reads: Default::default(),
-            thrifty_prepares: Default::default(),
-            counts: ShardStats::default(),
-            entropy: 0,
-            local_responses: VecDeque::new(),
-            unknown: BTreeSet::new(),
-            runnable: BTreeSet::new(),
-            out: Vec::new(),
-        }
+        std::mem::swap(&mut self.out, effects);
     }
 
     /// Returns an upper bound of the versions issued by this shard.
@@ -177,7 +190,7 @@ impl Registers {
                 self.runnable.insert(id);
                 return;
             }
-            RegisterOp::Change(change) => RoundTask::Changes(vec![(op, change)]),
+            RegisterOp::Change(change) => RoundTask::Changes(smallvec![(op, change)]),
             RegisterOp::Merge(value) => RoundTask::Merge(op, value),
             RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),
             RegisterOp::Transaction(step) => RoundTask::Step(op, step),
@@ -332,15 +345,16 @@ impl Registers {
     }
 
     fn on_persisted(&mut self, step: StepContext<'_>, ticket: Ticket) {
-        while let Some(batch) = self.pending_writes.pop_persisted(ticket) {
+        while let Some(mut batch) = self.pending_writes.pop_persisted(ticket) {
             if let Some(limits) = batch.limits {
                 let (counter, version, ceiling) = limits;
                 self.counters.on_persisted((counter, version));
                 self.promises.on_persisted(ceiling);
             }
-            for after in batch.on_durable {
+            for after in batch.on_durable.drain(..) {
                 self.execute(after);
             }
+            self.pending_writes.recycle(batch);
             self.undo_refused(step);
         }
     }

@@ -6,14 +6,12 @@
 use super::{
     History, OpId, RegisterOutcome, Registers, Tombstone, Value,
     change_function::{Evaluation, TaskTime},
-};
-use crate::{
-    model::object::{ObjectId, Version},
-    transaction::{
+    intent::{
         Intent, LockRequest, LockRole, Operation, OperationRefusal, RefusalCause, StepOutcome,
         TransactionId, TransactionStep, evaluate_operations, replay,
     },
 };
+use crate::model::object::{ObjectId, Version};
 
 /// The version of the tombstone that stands for an object which was never deleted. Every write is
 /// newer.
@@ -88,6 +86,27 @@ impl Registers {
         evaluation.unwrap_or_else(|| Evaluation::step_without_change(op, StepOutcome::Missing))
     }
 
+    /// Only a register with a value makes this group the home, so a missing object gets a tombstone. That is older than any
+    /// write (transaction rule 12).
+    fn value_under_lock(&self, found: &Value, request: &LockRequest, lock: Version) -> Value {
+        let version = match self.options.faults().transactions.placeholder_is_newest {
+            true => lock,
+            false => request.last_delete.unwrap_or(NEVER_WRITTEN),
+        };
+        match found {
+            Value::Absent => Value::Tombstone(Tombstone { version }),
+            found => found.clone(),
+        }
+    }
+
+    /// Each lock of the primary begins a transaction with a new name (transaction rule 2).
+    fn transaction_name(&self, request: &LockRequest, lock: Version) -> Version {
+        match self.options.faults().transactions.named_by_client {
+            true => Version { time: request.priority.tiebreak.into(), node: 0 },
+            false => lock,
+        }
+    }
+
     fn evaluate_lock(
         &mut self,
         time: TaskTime,
@@ -95,8 +114,7 @@ impl Registers {
         request: &LockRequest,
         (found, history): (&Value, &History),
     ) -> Evaluation {
-        let faults = self.options.faults().transactions;
-        let key = request.key().filter(|_| !faults.forgets_keys);
+        let key = request.key().filter(|_| !self.options.faults().transactions.forgets_keys);
         if let Some(recorded) = key.and_then(|key| replay(key, history)) {
             let refused = |refusal| {
                 let cause = RefusalCause::Write(refusal);
@@ -127,15 +145,7 @@ impl Registers {
                 return Evaluation::step_without_change(op, StepOutcome::Refused(refusal));
             }
         };
-        // Only a register with a value makes this group the home.
-        let version = match faults.placeholder_is_newest {
-            true => lock,
-            false => request.last_delete.unwrap_or(NEVER_WRITTEN),
-        };
-        let value = match found {
-            Value::Absent => Value::Tombstone(Tombstone { version }),
-            found => found.clone(),
-        };
+        let value = self.value_under_lock(found, request, lock);
         let transaction = match &request.role {
             LockRole::Only(None) if next.is_none() => {
                 return Evaluation::step_without_change(op, StepOutcome::Executed(outputs));
@@ -149,9 +159,8 @@ impl Registers {
                 return Evaluation { idempotency_records, ownership, ..executed };
             }
             LockRole::Primary(_) => {
-                let of_client = Version { time: request.priority.tiebreak.into(), node: 0 };
-                let lock = if faults.named_by_client { of_client } else { lock };
-                TransactionId { primary: id.clone(), lock, group: self.owner.group.as_str().into() }
+                let lock = self.transaction_name(request, lock);
+                TransactionId { primary: id.clone(), lock, group: self.owner.group.clone() }
             }
             LockRole::Secondary(transaction) => transaction.clone(),
         };

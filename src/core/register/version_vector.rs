@@ -8,11 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Value;
-use crate::{
-    home::{Adopted, HomeEpoch},
-    model::{object::Version, time::UnixMs},
-};
+use super::{Adopted, Value};
+use crate::model::{HomeEpoch, object::Version, time::UnixMs};
 
 /// Maximum number of groups recorded. A late value from an evicted group may be reported as a false
 /// conflict.
@@ -225,17 +222,12 @@ mod tests {
     }
 
     fn value(time: u64) -> Value {
-        Value::Live(Object {
-            id: ObjectId::parse("a").unwrap(),
-            value: time.to_string().into(),
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: version(time),
-            content_type: None,
-            checksum: None,
-            position: None,
-        })
+        Value::Live(Object::plain(
+            ObjectId::parse("a").unwrap(),
+            time.to_string().into(),
+            version(time),
+            UnixSecs(1),
+        ))
     }
 
     impl Lineage {

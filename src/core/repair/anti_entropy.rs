@@ -363,7 +363,7 @@ impl Sweeper {
         let bytes = value_bytes.saturating_mul(2 * others).min(1 << 32);
         self.status.differing += 1;
         let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
-        let task = RepairTask { id, operation, reason, bytes, epoch: None, since, tries: 0 };
+        let task = RepairTask { bytes, ..RepairTask::new(id, operation, reason, since) };
         self.scheduler.enqueue(task);
     }
 

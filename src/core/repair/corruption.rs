@@ -58,7 +58,7 @@ impl Sweeper {
             CorruptionScan { due: now.monotonic.plus_us(backoff_us), in_flight: None, tries };
         for id in found.into_iter().take(self.scheduler.capacity()) {
             let (operation, reason, since) = (RegisterOp::Repair, Reason::Damaged, now.wall);
-            let task = RepairTask { id, operation, reason, bytes: 0, epoch: None, since, tries: 0 };
+            let task = RepairTask::new(id, operation, reason, since);
             self.scheduler.enqueue(task);
         }
     }

@@ -123,15 +123,7 @@ impl Sweeper {
             let is_ours = is_ours || is_old && scope.replicas(&id).contains(&scope.this);
             if is_ours && self.scheduler.capacity() > 0 {
                 let (operation, reason, since) = (RegisterOp::Expire, Reason::Expired, now.wall);
-                self.scheduler.enqueue(RepairTask {
-                    id,
-                    operation,
-                    reason,
-                    bytes: 0,
-                    epoch: None,
-                    since,
-                    tries: 0,
-                });
+                self.scheduler.enqueue(RepairTask::new(id, operation, reason, since));
             }
         }
         let delay_us = if has_more { 0 } else { self.options.expiry_interval_us };
@@ -250,15 +242,8 @@ impl Sweeper {
         for GcCandidate { id, version } in candidates.into_iter().take(capacity) {
             let (operation, reason) = (RegisterOp::PurgeTombstone(version), Reason::Tombstone);
             let since = now.wall;
-            self.scheduler.enqueue(RepairTask {
-                id,
-                operation,
-                reason,
-                bytes: 0,
-                epoch,
-                since,
-                tries: 0,
-            });
+            self.scheduler
+                .enqueue(RepairTask { epoch, ..RepairTask::new(id, operation, reason, since) });
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::{
         node_id::NodeId,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
+        token_bucket::TokenBucket,
     },
     register::{RegisterOp, RegisterOutcome},
 };
@@ -86,6 +87,13 @@ pub(super) struct RepairTask {
     pub tries: u32,
 }
 
+impl RepairTask {
+    /// Returns a round that transfers no value, and may run in any epoch.
+    pub fn new(id: ObjectId, operation: RegisterOp, reason: Reason, since: UnixMs) -> Self {
+        Self { id, operation, reason, bytes: 0, epoch: None, since, tries: 0 }
+    }
+}
+
 /// Rounds that are queued, backing off or in flight.
 #[derive(Debug)]
 pub(super) struct RepairScheduler {
@@ -94,21 +102,19 @@ pub(super) struct RepairScheduler {
     retries: BTreeMap<(MonotonicUs, Ticket), RepairTask>,
     in_flight: BTreeMap<Ticket, RepairTask>,
     counts: BTreeMap<Reason, usize>, // invariant: tasks per reason in the three fields above
-    /// Token bucket, in bytes; negative = overdrawn.
-    budget: i64,
-    last_refill: MonotonicUs,
+    /// Holds the bytes of one second.
+    budget: TokenBucket,
 }
 
 impl RepairScheduler {
     pub fn new(options: RepairOptions, now: MonotonicUs) -> Self {
         Self {
+            budget: TokenBucket::empty(options.bytes_per_s, options.bytes_per_s, now),
             options,
             queue: VecDeque::new(),
             retries: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             counts: BTreeMap::new(),
-            budget: 0,
-            last_refill: now,
         }
     }
 
@@ -201,38 +207,26 @@ impl RepairScheduler {
         None
     }
 
-    fn refill(&mut self, now: MonotonicUs) {
-        let rate = self.options.bytes_per_s.max(1);
-        let us = now.since(self.last_refill).min(1_000_000);
-        let added = (u128::from(rate) * u128::from(us) / 1_000_000) as i64;
-        if added > 0 {
-            self.budget = self.budget.saturating_add(added).min(rate as i64);
-            self.last_refill = now;
-        }
-    }
-
     pub fn next_due(&self) -> Option<MonotonicUs> {
         let retries = self.retries.keys().next().map(|(at, _)| *at);
-        let is_held = self.budget < 0 && !self.queue.is_empty();
-        let rate = self.options.bytes_per_s.max(1);
-        let us = u128::from(self.budget.unsigned_abs()) * 1_000_000 / u128::from(rate) + 1_000;
-        let refilled_at = is_held.then(|| self.last_refill.plus_us(us.min(1_000_000) as u64));
+        let is_held = !self.budget.has(0) && !self.queue.is_empty();
+        let refilled_at = is_held.then(|| self.budget.time_of(0));
         let refilled_at = refilled_at.filter(|_| self.in_flight.len() < self.options.rounds_max);
         retries.into_iter().chain(refilled_at).min()
     }
 
     /// Starts as many rounds as the limits allow.
     pub fn run(&mut self, now: Now, last: &mut Ticket, effects: &mut Vec<RepairEffect>) {
-        self.refill(now.monotonic);
+        self.budget.refill(now.monotonic);
         while let Some(entry) = self.retries.first_entry() {
             if entry.key().0 > now.monotonic {
                 break;
             }
             self.queue.push_back(entry.remove());
         }
-        while self.in_flight.len() < self.options.rounds_max && self.budget >= 0 {
+        while self.in_flight.len() < self.options.rounds_max && self.budget.has(0) {
             let Some(task) = self.queue.pop_front() else { break };
-            self.budget = self.budget.saturating_sub_unsigned(task.bytes + ROUND_BYTES);
+            self.budget.take(task.bytes + ROUND_BYTES);
             let (id, operation) = (task.id.clone(), task.operation.clone());
             let ticket = last.issue();
             effects.push(RepairEffect::Run { ticket, id, operation });

@@ -54,7 +54,7 @@ pub struct Expired {
     pub expires_at: UnixSecs,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, strum::IntoStaticStr)]
 pub enum RepairEvent {
     /// The scope and its live members; `None` = no group, or a joint configuration.
     ViewChanged(Option<(RepairScope, BTreeSet<NodeId>)>),

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::kernel::count_step;
 use crate::{
-    group::clock_skew::ClockStatus,
     model::{
         change::{Change, Condition, Content, WriteRefusal, Written},
+        hlc::ClockStatus,
         object::{Object, ObjectId, Version},
         time::{Expiry, MonotonicUs, UnixMs, UnixSecs},
         trace::TraceContext,
@@ -15,7 +16,7 @@ use crate::{
         OutboxEvent, OutboxLimits, OutboxRefusal, OutboxStats,
     },
     register::{OpId, Tombstone, Value},
-    sim::count_step,
+    sim::seeds::number,
     state_machine::{Now, StateMachine, Ticket},
 };
 use bytes::Bytes;
@@ -252,27 +253,14 @@ fn object(id: &str) -> ObjectId {
 }
 
 fn write(value: &str, condition: Condition) -> Change {
-    let content = Content {
-        value: Bytes::copy_from_slice(value.as_bytes()),
-        creation_time: None,
-        expires_at: None,
-        content_type: None,
-        spot: None,
-    };
+    let content = Content::of(Bytes::copy_from_slice(value.as_bytes()));
     Change::Write { content, condition }
 }
 
 fn live(id: &str, version: Version, expires_at: Option<Expiry>) -> Value {
     Value::Live(Object {
-        id: object(id),
-        value: Bytes::from_static(b"x"),
-        creation_time: UnixSecs(1),
         expires_at,
-        last_modified: UnixSecs(1),
-        version,
-        content_type: None,
-        checksum: None,
-        position: None,
+        ..Object::plain(object(id), Bytes::from_static(b"x"), version, UnixSecs(1))
     })
 }
 
@@ -668,11 +656,7 @@ fn future_version_is_replaced_after_clock_correction() {
 /// and the outbox eventually drains.
 #[test]
 fn acknowledged_writes_survive_random_faults() {
-    let seeds = match std::env::var("NOMAD_SEED") {
-        Ok(seed) => vec![seed.parse().unwrap()],
-        Err(_) => (0..2_000).collect::<Vec<u64>>(),
-    };
-    for seed in seeds {
+    for seed in number("NOMAD_SEED").map_or(0..2_000, |seed| seed..seed + 1) {
         Run::new(seed).run();
     }
 }

@@ -10,7 +10,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use super::{PlacedObject, PositionIndex, Positions, SpatialQuery};
 use crate::{
     model::{hlc, object::Version, position::Spot, time::UnixMs},
-    sim::seeds,
+    sim::seeds::seeds,
     world::{Area, Bounds, Circle, Geometry, Position, Shape},
 };
 

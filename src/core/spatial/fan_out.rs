@@ -213,10 +213,10 @@ mod tests {
     use super::*;
     use crate::{
         model::{
+            GROUPS_MAX,
             object::{ObjectId, Version},
             time::UnixMs,
         },
-        network::table::GROUPS_MAX,
         spatial::{PositionIndex, SpatialPage},
         world::{Area, Bounds, Cells, Circle, Position, Shape, Site},
     };

@@ -8,10 +8,11 @@ use std::{
     ops::Bound,
 };
 
-use rstar::{AABB, Envelope as _, RStarInsertionStrategy, RTree, RTreeParams};
+use rstar::{AABB, RStarInsertionStrategy, RTree, RTreeParams};
 
 use super::{
     Density, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery,
+    motion::Motion,
     tree_search::{Leaf, NearestLeaves, Touching},
     unplaced::{UnplacedMoves, is_recent},
 };
@@ -24,9 +25,6 @@ use crate::{
     },
     world::{Area, Bounds, Extent, Origin, Overlap, Position, World},
 };
-
-/// Half-width of an object's box, in multiples of its recent step length.
-const BOX_STEPS: f64 = 4.0;
 
 /// Maximum number of objects sampled for a density.
 const COUNTED_MAX: usize = 100_000;
@@ -94,42 +92,6 @@ struct SlotExtra {
     motion: Motion,
     /// A live position that is newer than the persisted one. The box contains both.
     live: Option<Box<(Spot, Version)>>,
-}
-
-/// An object's recent movement.
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Motion {
-    /// Its loose bounding box in the tree.
-    bounds: AABB<[f64; 2]>,
-    /// Length of its last move, in the unit of the coordinates.
-    step: f64,
-}
-
-impl Motion {
-    /// Returns the motion of an object that has not moved.
-    fn stationary(at: Position) -> Self {
-        Self { bounds: AABB::from_point([at.x, at.y]), step: 0.0 }
-    }
-
-    /// Returns the motion after a move. The box stays if it contains the new position.
-    fn after_step(self, from: Position, to: Position) -> Self {
-        let step = from.distance_squared(to).sqrt();
-        if self.bounds.contains_point(&[to.x, to.y]) {
-            Self { step, ..self }
-        } else {
-            self.around(to, step)
-        }
-    }
-
-    fn around(self, Position { x, y }: Position, step: f64) -> Self {
-        // Take the shorter of the last two steps, so that a single jump does not inflate the box.
-        let reach = self.step.min(step) * BOX_STEPS;
-        Self { bounds: AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]), step }
-    }
-
-    fn including(self, at: Position) -> Self {
-        Self { bounds: self.bounds.merged(&AABB::from_point([at.x, at.y])), ..self }
-    }
 }
 
 impl SlotExtra {
@@ -206,10 +168,14 @@ impl PositionIndex {
         let Some((slot, Some(held))) = held else { return self.add(item) };
         let before = held.motion();
         let live = held.extra.as_mut().and_then(|extra| extra.live.take());
+        let (was_live, root) = (live.is_some(), self.tree.root());
         let live = live.filter(|live| live.1 > item.moved);
         let motion = match &live {
-            Some(live) => before.around(live.0.at, before.step).including(item.at),
-            None => before.after_step(held.at, item.at),
+            Some(live) => before.around(live.0.at, root).including(item.at),
+            // The box has reached from the last persisted position to the live one.
+            None if was_live => before.around(item.at, root),
+            None if held.at == item.at => before,
+            None => before.fitted_to_step(held.at, item.at, root),
         };
         *held = Slot::new(item, motion, live);
         self.move_leaf(slot, before, motion);
@@ -226,7 +192,7 @@ impl PositionIndex {
             return;
         }
         let before = extra.motion;
-        extra.motion = before.after_step(from, spot.at).including(at);
+        extra.motion = before.after_step(from, spot.at, self.tree.root()).including(at);
         **extra.live.get_or_insert_with(|| Box::new((spot.clone(), version))) =
             (spot.clone(), version);
         let after = extra.motion;
@@ -363,9 +329,13 @@ impl PositionIndex {
         let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
         // One extra item shows whether another page follows.
         let enough = query.limit.saturating_add(1);
-        let mut full = enough;
+        let (mut full, mut examined) = (enough, 0);
+        let compare = |a: &(f64, PlacedObject), b: &(f64, PlacedObject)| {
+            a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id))
+        };
         let retain_nearest = |items: &mut Vec<(f64, PlacedObject)>| {
-            items.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id)));
+            // A stable sort profits from the part that is sorted already.
+            items.sort_by(compare);
             items.truncate(enough);
         };
         let hit = |held: &Slot| {
@@ -377,7 +347,10 @@ impl PositionIndex {
         loop {
             if candidates.is_empty() {
                 let next = iter::from_fn(|| leaves.next_within(distance_max)).map(|leaf| leaf.slot);
-                candidates.extend(next.take((full - items.len()).min(CANDIDATES_MAX)));
+                // A long search loads more at once.
+                let count = (full - items.len()).max(examined / 16);
+                candidates.extend(next.take(count.min(CANDIDATES_MAX)));
+                examined += candidates.len();
                 candidates.reverse();
                 self.prefetch(&candidates);
             }
@@ -391,11 +364,15 @@ impl PositionIndex {
                 items = all().filter_map(|slot| hit(self.at(slot)?)).collect();
                 break;
             }
-            items.extend(hit(held));
+            // Once there are enough items, these are sorted.
+            let farthest = items.get(query.limit);
+            let new = hit(held).filter(|new| farthest.is_none_or(|it| compare(new, it).is_lt()));
+            items.extend(new);
             if items.len() >= full {
                 retain_nearest(&mut items);
                 distance_max = items.last().map_or(distance_max, |(square, _)| *square);
-                full = enough.saturating_mul(2);
+                // An object in a padded box may be far, so the limit is soon tightened again.
+                full = enough.saturating_add(enough.div_ceil(16));
             }
         }
         retain_nearest(&mut items);
@@ -459,6 +436,8 @@ impl PositionIndex {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+
+    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::world::Shape;
@@ -545,5 +524,92 @@ mod tests {
         index.remove(&id);
         index.put_live(&id, &Spot::of(at(3.0)), version(6));
         assert_eq!(seen(&index, now, Positions::Live), [0.0; 0]);
+    }
+
+    /// Objects at random positions in a square of 1,000 by 1,000.
+    struct Crowd {
+        index: PositionIndex,
+        objects: Vec<PlacedObject>,
+        rng: SmallRng,
+    }
+
+    impl Crowd {
+        fn new() -> Self {
+            let mut rng = SmallRng::seed_from_u64(1);
+            let object = |n: u32| PlacedObject {
+                id: n.to_string().parse().unwrap(),
+                at: anywhere(&mut rng),
+                z: None,
+                moved: Version::default(),
+                version: Version::default(),
+                expires_at: None,
+            };
+            let objects: Vec<_> = (0..4_096).map(object).collect();
+            Self { index: PositionIndex::load(objects.clone()), objects, rng }
+        }
+
+        /// Moves every object. Returns how many have got a new box.
+        fn step(
+            &mut self,
+            is_live: bool,
+            to: impl Fn(Position, &mut SmallRng) -> Position,
+        ) -> usize {
+            let mut boxes = 0;
+            for (slot, object) in (0..).zip(&mut self.objects) {
+                let before = self.index.at(slot).unwrap().motion().bounds;
+                object.at = to(object.at, &mut self.rng);
+                object.moved.time += 1;
+                if is_live {
+                    self.index.put_live(&object.id, &Spot::of(object.at), object.moved);
+                }
+                self.index.put(object.clone());
+                boxes += usize::from(self.index.at(slot).unwrap().motion().bounds != before);
+            }
+            boxes
+        }
+
+        /// Returns how many objects a hundred nearest queries examine.
+        fn visits(&mut self) -> usize {
+            VISITS.set(0);
+            for _ in 0..100 {
+                let from = anywhere(&mut self.rng);
+                let distance = |object: &&PlacedObject| from.distance_squared(object.at).to_bits();
+                let page = self.index.page(&SpatialQuery::near(from, 10), UnixMs(0));
+                assert_eq!(page.items.first(), self.objects.iter().min_by_key(distance));
+            }
+            VISITS.get()
+        }
+    }
+
+    fn anywhere(rng: &mut SmallRng) -> Position {
+        Position { x: rng.random_range(0.0..1_000.0), y: rng.random_range(0.0..1_000.0) }
+    }
+
+    fn east(length: f64) -> impl Fn(Position, &mut SmallRng) -> Position {
+        move |at, _| Position { x: at.x + length, ..at }
+    }
+
+    #[test]
+    fn distant_jumps_do_not_make_queries_examine_more_objects() {
+        for is_live in [false, true] {
+            let mut crowd = Crowd::new();
+            let at_rest = crowd.visits();
+            for jump in 1..=3 {
+                crowd.step(is_live, |_, rng| anywhere(rng));
+                let visits = crowd.visits();
+                assert!(visits <= at_rest * 11 / 10, "jump {jump}: {visits}, at rest {at_rest}");
+            }
+        }
+    }
+
+    #[test]
+    fn short_steps_rarely_update_the_tree_and_boxes_shrink_when_they_slow_down() {
+        let mut crowd = Crowd::new();
+        let at_rest = crowd.visits();
+        let boxes: Vec<_> = (0..12).map(|_| crowd.step(false, east(3.0))).collect();
+        assert!(boxes[2..].iter().sum::<usize>() <= 10 * 4_096 / 4, "{boxes:?}");
+        assert!(crowd.visits() > at_rest * 3 / 2);
+        (0..2).for_each(|_| _ = crowd.step(false, east(0.01)));
+        assert!(crowd.visits() <= at_rest * 11 / 10);
     }
 }

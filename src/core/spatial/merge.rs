@@ -197,14 +197,7 @@ mod tests {
             let count = rng.random_range(1..=5);
             let members: BTreeSet<_> =
                 (1..=count).map(|key| Founder::example(key).this.node).collect();
-            let configuration = Configuration {
-                epoch: 1,
-                members: members.clone(),
-                replication_factor: 3,
-                old: None,
-                federated: None,
-                table_floor: None,
-            };
+            let configuration = Configuration::stable(1, members.clone(), 3);
             let mut indexes: BTreeMap<_, _> =
                 members.iter().map(|node| (*node, PositionIndex::default())).collect();
             let mut truth = BTreeMap::new();

@@ -10,6 +10,7 @@ mod fan_out;
 mod index;
 mod merge;
 #[deny(missing_docs, reason = "part of the library API")]
+mod motion;
 mod query;
 mod tree_search;
 mod unplaced;

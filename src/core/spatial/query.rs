@@ -15,6 +15,8 @@ use crate::{
 /// Maximum number of objects in one member's page.
 pub const SPATIAL_PAGE_MAX: usize = 1_000;
 
+const SHORT_LIMIT_MAX: usize = 128;
+
 /// A query hit: an object's id, position and versions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacedObject {
@@ -135,6 +137,21 @@ impl SpatialQuery {
             None => (geometry == Geometry::Earth).then(Area::earth),
         };
         Ok(self)
+    }
+
+    /// Returns whether the query examines only a few objects, unless many are equally far away.
+    #[doc(hidden)]
+    pub fn is_short(&self) -> bool {
+        let is_around_origin = |area: &Area| match area.circle() {
+            Some(circle) => Some(circle.centre) == self.from,
+            None => *area == Area::earth(),
+        };
+        self.from.is_some()
+            && self.limit <= SHORT_LIMIT_MAX
+            && self.after.is_none()
+            && self.prefix.is_empty()
+            && self.heights == (None, None)
+            && self.area.as_ref().is_none_or(is_around_origin)
     }
 
     /// Returns the point from which distances are measured, in the area's geometry.

@@ -24,7 +24,7 @@ type JobId = u64;
 
 /// State machine that runs a node's transactions, and resolves the intents that its other
 /// operations meet. It has no durable state: any other node can take over.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransactionCoordinator {
     options: TransactionOptions,
     tickets: Ticket,
@@ -130,21 +130,7 @@ impl StateMachine for TransactionCoordinator {
 impl TransactionCoordinator {
     /// Creates a coordinator that continues counting from `stats`.
     pub fn new(options: TransactionOptions, stats: TransactionStats) -> Self {
-        Self {
-            options,
-            tickets: Ticket::default(),
-            last_job: 0,
-            jobs: BTreeMap::new(),
-            requests: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            queue: LocalQueue::default(),
-            applying: BTreeSet::new(),
-            swept: BTreeSet::new(),
-            sweeping: BTreeSet::new(),
-            inputs: VecDeque::new(),
-            stats: TransactionStats { in_flight: 0, ..stats },
-            out: Vec::new(),
-        }
+        Self { options, stats: TransactionStats { in_flight: 0, ..stats }, ..Self::default() }
     }
 
     pub fn stats(&self) -> TransactionStats {

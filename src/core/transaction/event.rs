@@ -1,6 +1,8 @@
 //! Events, effects, options and counters of the transaction coordinator.
 
-use super::{Committed, LockedObject, Operation, Priority, RefusalCause, TransactionError};
+use super::{
+    Committed, LockedObject, Operation, Priority, RefusalCause, TransactionError, TransactionFaults,
+};
 use crate::{
     home::{
         GroupName,
@@ -15,7 +17,7 @@ use crate::{
     state_machine::Ticket,
 };
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, strum::IntoStaticStr)]
 pub enum TransactionEvent {
     /// Starts a transaction whose operations are valid. Ends with [`TransactionEffect::Complete`].
     Begin {
@@ -57,11 +59,7 @@ pub enum TransactionEvent {
 
 impl Traceable for TransactionEvent {
     fn kind(&self) -> &'static str {
-        match self {
-            Self::Executed { .. } => "Executed",
-            Self::Saved { .. } => "Saved",
-            _ => "Other",
-        }
+        self.into()
     }
 }
 
@@ -187,71 +185,17 @@ impl Default for TransactionOptions {
             backoff_max_us: 50_000,
             background_timeout_us: 5_000_000,
             #[cfg(test)]
-            faults: TransactionFaults::NONE,
+            faults: TransactionFaults::default(),
         }
     }
 }
 
 impl TransactionOptions {
     /// Returns the fault flags, which are all off outside tests.
-    pub(super) const fn faults(&self) -> TransactionFaults {
+    pub(super) fn faults(&self) -> TransactionFaults {
         #[cfg(test)]
         return self.faults;
         #[cfg(not(test))]
-        return TransactionFaults::NONE;
+        return TransactionFaults::default();
     }
-}
-
-/// Fault flags: planted bugs that the simulation must catch. The registers and the coordinator each
-/// take a copy.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TransactionFaults {
-    /// Transaction rule 1: single writes and merges change a locked object.
-    pub writer_ignores_intent: bool,
-    /// Transaction rule 1: a locked object expires.
-    pub locked_object_expires: bool,
-    /// Transaction rule 2: a transaction has the same name in each lock of its primary.
-    pub named_by_client: bool,
-    /// Transaction rule 4: a commit succeeds without the intent.
-    pub commit_without_intent: bool,
-    /// Transaction rule 5: any intent of the transaction is applied.
-    pub apply_any_lock: bool,
-    /// Transaction rule 6: the primary is applied along with the secondaries.
-    pub release_primary_early: bool,
-    /// Transaction rule 7: a secondary is rolled back after a timeout, without its primary.
-    pub roll_back_on_timeout: bool,
-    /// Transaction rule 8: a safe read returns the old value.
-    pub reader_ignores_intent: bool,
-    /// Transaction rule 8: a safe read returns the old value if the primary has no intent.
-    pub reader_trusts_missing_primary: bool,
-    /// Transaction rule 9: a commit without a response counts as not done.
-    pub unknown_reported_as_aborted: bool,
-    /// Transaction rule 11: the idempotency records are not consulted.
-    pub forgets_keys: bool,
-    /// Transaction rule 11: a refusal is reported without aborting the primary first.
-    pub refuses_without_abort: bool,
-    /// Transaction rule 12: the tombstone of a locked absent object has a new version.
-    pub placeholder_is_newest: bool,
-    /// Transaction rule 12: a locked object is transferred without its intent.
-    pub transfer_ignores_intent: bool,
-}
-
-impl TransactionFaults {
-    /// All flags off.
-    pub const NONE: Self = Self {
-        writer_ignores_intent: false,
-        locked_object_expires: false,
-        named_by_client: false,
-        commit_without_intent: false,
-        apply_any_lock: false,
-        release_primary_early: false,
-        roll_back_on_timeout: false,
-        reader_ignores_intent: false,
-        reader_trusts_missing_primary: false,
-        unknown_reported_as_aborted: false,
-        forgets_keys: false,
-        refuses_without_abort: false,
-        placeholder_is_newest: false,
-        transfer_ignores_intent: false,
-    };
 }

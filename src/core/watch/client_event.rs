@@ -2,68 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use thiserror::Error;
 
 use super::ResumeToken;
-use crate::{
-    access::Denied,
-    model::{
-        object::{Object, ObjectId, Version, optional_bytes},
-        position::Spot,
-        time::Expiry,
-    },
-};
-
-/// The largest value that an event includes. A client reads larger ones itself.
-pub const WATCH_VALUE_BYTES_MAX: usize = 16 << 10;
-
-/// The state of an object, as a watch reports it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct WatchedObject {
-    /// The object's id.
-    pub id: ObjectId,
-    /// The version of the value.
-    pub version: Version,
-    /// The object's position, if it has one.
-    pub spot: Option<Spot>,
-    /// The version of the last move; the default if the object never had a position.
-    pub position_version: Version,
-    /// The value, if the watch asks for values and it has at most 16 KiB. A move may omit it.
-    #[serde(with = "optional_bytes")]
-    pub value: Option<Bytes>,
-    /// The size of the value.
-    pub size_bytes: u64,
-    /// The media type of the value, if the client supplied one.
-    pub content_type: Option<Arc<str>>,
-    /// The time at which the object expires.
-    pub expires_at: Option<Expiry>,
-}
-
-impl WatchedObject {
-    pub(crate) fn of(object: Object, with_value: bool) -> Self {
-        let Object { id, value, version, content_type, expires_at, position, .. } = object;
-        let (spot, position_version) = position.map(|it| (it.spot, it.version)).unwrap_or_default();
-        let size_bytes = value.len() as u64;
-        let value = (with_value && value.len() <= WATCH_VALUE_BYTES_MAX).then_some(value);
-        Self { id, version, spot, position_version, value, size_bytes, content_type, expires_at }
-    }
-
-    pub(crate) fn without_value(object: &Arc<Self>) -> Arc<Self> {
-        match object.value {
-            None => Arc::clone(object),
-            Some(_) => Arc::new(Self { value: None, ..Self::clone(object) }),
-        }
-    }
-
-    /// Returns whether the value is absent although an event could include it.
-    pub(super) fn lacks_value(&self) -> bool {
-        self.value.is_none() && self.size_bytes <= WATCH_VALUE_BYTES_MAX as u64
-    }
-}
+use crate::{access::Denied, feed::WatchedObject, model::object::ObjectId};
 
 /// The reason why an object left an area. Its name in the APIs is in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]

@@ -142,7 +142,7 @@ impl Watcher {
         if own.is_some_and(|own| own.watches.len() + own.failures.len() >= max) {
             return Err(WatchError::ConnectionFull { max });
         }
-        if self.watches.len() >= self.options.watches_max {
+        if self.watches.len() + self.other_watches >= self.options.watches_max {
             return Err(WatchError::NodeFull { max: self.options.watches_max });
         }
         self.check_size(&spec)?;

@@ -158,6 +158,22 @@ pub struct WatcherStats {
     pub resyncs: u64,
 }
 
+impl std::iter::Sum for WatcherStats {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |a, b| Self {
+            watches: a.watches + b.watches,
+            connections: a.connections + b.connections,
+            objects: a.objects + b.objects,
+            degraded: a.degraded + b.degraded,
+            sources: a.sources + b.sources,
+            events: a.events + b.events,
+            gaps: a.gaps + b.gaps,
+            stalls: a.stalls + b.stalls,
+            resyncs: a.resyncs + b.resyncs,
+        })
+    }
+}
+
 /// The effects of a step, and the tickets for their completions.
 #[derive(Debug, Default)]
 pub(super) struct Output {

@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::FxHashMap;
 
 pub use self::{
-    client_event::{ExitCause, WATCH_VALUE_BYTES_MAX, WatchError, WatchEvent, WatchedObject},
+    client_event::{ExitCause, WatchError, WatchEvent},
     event::{
         ConnectionId, FoundObject, ScopePage, Topology, WatchCommand, WatchFaults, WatcherEffect,
         WatcherEnv, WatcherEvent, WatcherOptions, WatcherStats,
@@ -55,6 +55,7 @@ use self::{
     sources::{ResyncCause, Sources},
     tracking::RunningRead,
 };
+pub use crate::feed::{WATCH_VALUE_BYTES_MAX, WatchedObject};
 use crate::{
     feed::{FeedResponse, ScopeId},
     model::time::MonotonicUs,
@@ -86,6 +87,8 @@ pub struct Watcher {
     watches: FxHashMap<WatchId, Box<Watch>>,
     /// The number of objects that the watches have, summed over all of them.
     memberships: usize,
+    /// The number of watches that the node's other watchers have.
+    other_watches: usize,
     last_watch: WatchId,
     /// The work for the next tick.
     changed_scopes: Vec<ScopeId>,
@@ -164,6 +167,7 @@ impl Watcher {
             connections: FxHashMap::default(),
             watches: FxHashMap::default(),
             memberships: 0,
+            other_watches: 0,
             last_watch: 0,
             changed_scopes: Vec::new(),
             due_connections: BTreeSet::new(),
@@ -185,6 +189,10 @@ impl Watcher {
     /// Returns whether the watcher follows anything, and so needs the current topology.
     pub fn is_active(&self) -> bool {
         !self.watches.is_empty() || !self.scopes.states.is_empty()
+    }
+
+    pub fn set_other_watches(&mut self, count: usize) {
+        self.other_watches = count;
     }
 
     pub fn stats(&self) -> WatcherStats {

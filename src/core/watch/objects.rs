@@ -102,7 +102,7 @@ impl FollowedObject {
             && new.value.is_none()
             && old.value.is_some()
         {
-            Arc::make_mut(&mut new).value.clone_from(&old.value);
+            WatchedObject::make_mut(&mut new).value.clone_from(&old.value);
         }
         self.live.take_if(|live| live.version <= new.position_version);
         (self.chosen, self.gone) = (Some(new), None);
@@ -116,7 +116,7 @@ impl FollowedObject {
     pub fn publish(&mut self) {
         self.shown = self.chosen.clone();
         if let (Some(shown), Some(live)) = (&mut self.shown, &self.live) {
-            let shown = Arc::make_mut(shown);
+            let shown = WatchedObject::make_mut(shown);
             (shown.spot, shown.position_version) = (Some(live.spot.clone()), live.version);
         }
         self.at = self.shown.as_ref().and_then(|shown| shown.spot.as_ref()).map(|spot| spot.at);

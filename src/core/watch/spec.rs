@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ResumeToken, WatchError};
 use crate::{
-    access::{Access, Verb},
+    access::{Access, Denied, Verb},
     model::object::ObjectId,
     world::{Area, Geometry},
 };
@@ -98,6 +98,37 @@ pub struct WatchSpec {
     /// The client's grants, unless it may see everything.
     #[doc(hidden)]
     pub access: Option<Arc<Access>>,
+}
+
+impl Access {
+    /// Checks a new watch. Its objects are filtered separately.
+    pub fn check_watch(&self, spec: &WatchSpec) -> Result<(), Denied> {
+        match &spec.selector {
+            Selector::Ids(ids) => return ids.iter().try_for_each(|id| self.check(Verb::Read, id)),
+            Selector::All => return self.check_prefix(Verb::Read, &spec.prefix),
+            Selector::Area(_) | Selector::Around { .. } | Selector::Geofence(_) => {}
+        }
+        self.check_prefix(Verb::Read, &spec.prefix)?;
+        match (self.bound(), &spec.selector) {
+            (None, Selector::Around { id, .. } | Selector::Geofence(id)) => {
+                self.check(Verb::Read, id)
+            }
+            (None, _) => Ok(()),
+            // During the dwell time, an object that has left is still reported.
+            (Some(bound), Selector::Around { id, radius })
+                if *id == bound.centre
+                    && radius * (1.0 + spec.margin) <= bound.radius * (1.0 + f64::EPSILON)
+                    && spec.dwell.is_zero() =>
+            {
+                Ok(())
+            }
+            (Some(bound), _) => Err(self.outside(
+                bound,
+                "; watch around that object, without dwell, and within that radius including the \
+                 margin",
+            )),
+        }
+    }
 }
 
 impl WatchSpec {

@@ -10,9 +10,7 @@ use bytes::Bytes;
 use super::*;
 use crate::{
     access::{Access, Grant},
-    feed::{
-        Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, PriorState, RegisterChange, ScopeRange,
-    },
+    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, ScopeRange},
     home::remote_groups::Contact,
     model::{
         change::{Change, Condition, Content, WriteDecision},
@@ -21,7 +19,7 @@ use crate::{
         position::Spot,
         time::{Expiry, UnixMs},
     },
-    register::{Tombstone, Value},
+    register::{PriorState, RegisterChange, Tombstone, Value},
     world::{Area, Circle, Extent, Geometry, Position, Shape, World},
 };
 
@@ -231,7 +229,7 @@ impl Harness {
 
     fn write(&mut self, id: &str, x: f64, size_bytes: usize, expires_at: Option<Expiry>) {
         let (value, spot) = (Bytes::from(vec![0; size_bytes]), Some(Spot::of(at(x))));
-        let content = Content { value, creation_time: None, expires_at, content_type: None, spot };
+        let content = Content { expires_at, spot, ..Content::of(value) };
         self.change(id, Change::Write { content, condition: Condition::Any });
     }
 
@@ -239,13 +237,7 @@ impl Harness {
     fn put_geofence(&mut self, id: &str, from: f64, to: f64) {
         let ring = format!("[[{from},0],[{to},0],[{to},100],[{from},100]]");
         let value = format!(r#"{{"type":"Polygon","coordinates":[{ring}]}}"#).into();
-        let content = Content {
-            value,
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot: None,
-        };
+        let content = Content::of(value);
         self.change(id, Change::Write { content, condition: Condition::Any });
     }
 

@@ -42,12 +42,6 @@ impl Waiter {
     }
 }
 
-impl WatchedObject {
-    pub(super) fn versions(&self) -> (Version, Version) {
-        (self.version, self.position_version)
-    }
-}
-
 /// Returns the time from `now` until an expiry.
 fn us_until(expiry: Expiry, now: UnixMs) -> u64 {
     let at_ms = expiry.secs.saturating_mul(1_000).saturating_add(expiry.ms.into());

@@ -329,7 +329,7 @@ impl ClientView {
             false => WatchedObject::without_value(shown),
         };
         if !self.spec.may_locate(&object.id) {
-            let hidden = Arc::make_mut(&mut object);
+            let hidden = WatchedObject::make_mut(&mut object);
             (hidden.spot, hidden.position_version) = Default::default();
         }
         let bytes = OBJECT_BYTES + object.value.as_ref().map_or(0, |value| value.len());

@@ -11,6 +11,7 @@ mod polygons;
 mod shape;
 mod simple_polygon;
 
+pub use crate::model::position::Position;
 pub use area::{AREA_BYTES_MAX, Area, AreaError};
 pub use cells::{Cell, Cells, Site};
 pub use extent::{Extent, Overlap, RecentExtent};
@@ -25,15 +26,6 @@ use thiserror::Error;
 
 /// Maximum width and height of a world, and maximum magnitude of its origin.
 pub const SIDE_MAX: f64 = 1e9;
-
-/// A point in the world.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-pub struct Position {
-    /// On Earth, the longitude in degrees.
-    pub x: f64,
-    /// On Earth, the latitude in degrees.
-    pub y: f64,
-}
 
 impl Position {
     /// Returns the squared distance between two positions on a plane. See also [`Geometry::distance`].

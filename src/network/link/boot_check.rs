@@ -194,7 +194,7 @@ impl LinkBoots {
     /// Rule 19: the reports precede a group's first message and its response, whatever the group
     /// table of this node says.
     pub(super) fn report_if_within_group(&self, frames: &[Frame]) {
-        let mut services = frames.iter().filter_map(|frame| Service::from_number(frame.service));
+        let mut services = frames.iter().filter_map(|frame| Service::from_repr(frame.service));
         if !self.is_reporting.load(SeqCst) && services.any(|it| !it.is_between_groups()) {
             self.start_reporting();
         }
@@ -243,86 +243,35 @@ pub(super) fn refusal(known: BootRecord, why: BootRejection) -> Frames {
 }
 
 fn to_wire(announced: BootIntroduction) -> Start {
-    let BootIntroduction {
-        incarnation,
-        boot,
-        count,
-        history,
-        durable_seq: DurableSeq { store: store_seq, log: log_seq },
-    } = announced;
-    let ended = |EndedBoot { boot, durable_seq: DurableSeq { store: store_seq, log: log_seq } }| {
-        Ended { start: boot, kept: store_seq, logged: log_seq }
-    };
-    let history = history.into_iter().map(ended).collect();
-    Start {
-        claim: incarnation,
-        start: boot,
-        count,
-        past: history,
-        kept: store_seq,
-        logged: log_seq,
-    }
+    let BootIntroduction { incarnation, boot, count, history, durable_seq } = announced;
+    let ended =
+        |EndedBoot { boot, durable_seq: at }| Ended { start: boot, kept: at.store, logged: at.log };
+    let (past, kept, logged) =
+        (history.into_iter().map(ended).collect(), durable_seq.store, durable_seq.log);
+    Start { claim: incarnation, start: boot, count, past, kept, logged }
 }
 
 fn from_wire(announced: Start) -> BootIntroduction {
-    let Start {
-        claim: incarnation,
-        start: boot,
-        count,
-        past: history,
-        kept: store_seq,
-        logged: log_seq,
-    } = announced;
-    let ended = |Ended { start: boot, kept: store_seq, logged: log_seq }| EndedBoot {
-        boot,
-        durable_seq: DurableSeq { store: store_seq, log: log_seq },
-    };
-    let history = history.into_iter().map(ended).collect();
-    BootIntroduction {
-        incarnation,
-        boot,
-        count,
-        history,
-        durable_seq: DurableSeq { store: store_seq, log: log_seq },
-    }
+    let Start { claim: incarnation, start: boot, count, past, kept, logged } = announced;
+    let ended = |it: Ended| EndedBoot { boot: it.start, durable_seq: seq(it.kept, it.logged) };
+    let history = past.into_iter().map(ended).collect();
+    BootIntroduction { incarnation, boot, count, history, durable_seq: seq(kept, logged) }
+}
+
+fn seq(store: u64, log: u64) -> DurableSeq {
+    DurableSeq { store, log }
 }
 
 fn known_to_wire(known: BootRecord) -> Known {
-    let BootRecord {
-        node,
-        incarnation,
-        boot,
-        count,
-        durable_seq: DurableSeq { store: store_seq, log: log_seq },
-    } = known;
-    Known {
-        node: node.key().to_vec(),
-        claim: incarnation,
-        start: boot,
-        count,
-        kept: store_seq,
-        logged: log_seq,
-    }
+    let BootRecord { node, incarnation: claim, boot: start, count, durable_seq: at } = known;
+    Known { node: node.key().to_vec(), claim, start, count, kept: at.store, logged: at.log }
 }
 
 /// `None` if the node key is malformed.
 fn known_from_wire(known: &Known) -> Option<BootRecord> {
-    let &Known {
-        ref node,
-        claim: incarnation,
-        start: boot,
-        count,
-        kept: store_seq,
-        logged: log_seq,
-    } = known;
+    let &Known { ref node, claim: incarnation, start: boot, count, kept, logged } = known;
     let node = NodeId::from_key(node.as_slice().try_into().ok()?);
-    Some(BootRecord {
-        node,
-        incarnation,
-        boot,
-        count,
-        durable_seq: DurableSeq { store: store_seq, log: log_seq },
-    })
+    Some(BootRecord { node, incarnation, boot, count, durable_seq: seq(kept, logged) })
 }
 
 fn rejection_to_wire(why: BootRejection) -> refusal::Why {

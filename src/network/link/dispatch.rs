@@ -101,7 +101,7 @@ impl Dispatcher {
     }
 
     fn handler(&self, frame: &Frame) -> Result<Arc<dyn PeerHandler>, String> {
-        let service = Service::from_number(frame.service)
+        let service = Service::from_repr(frame.service)
             .ok_or_else(|| format!("this node knows no service {}", frame.service))?;
         let handler = self.handlers.load().get(&service).cloned();
         handler.ok_or_else(|| format!("this node does not serve {service:?} now"))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{error, info};
 
-use nomad_core::{group::clock_skew::ClockStatus, model::time::MonotonicUs};
+use nomad_core::model::{hlc::ClockStatus, time::MonotonicUs};
 use nomad_ports::Clock;
 
 /// Minimum interval between warnings. A clock right at the threshold would otherwise flood the log.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nomad_core::{
     group::{advert::GroupAdvert, advert_cache::SUPER_PEERS_MAX, announcement::Announcement},
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, time::MonotonicUs, token_bucket::TokenBucket},
 };
 
 /// Token bucket for new adverts per source: a burst of one full response, and the refill per
@@ -21,8 +21,7 @@ const LOG_INTERVAL_US: u64 = 60_000_000;
 pub struct AdvertVerifier {
     /// The latest valid announcement of each super-peer.
     verified: BTreeMap<NodeId, Announcement>, // invariant: at most SUPER_PEERS_MAX
-    /// Remaining tokens and last refill time per source.
-    credits: BTreeMap<NodeId, (u64, MonotonicUs)>, // invariant: at most SOURCES_MAX
+    credits: BTreeMap<NodeId, TokenBucket>, // invariant: at most SOURCES_MAX
     refused: u64,
     logged_at: Option<MonotonicUs>,
 }
@@ -72,21 +71,14 @@ impl AdvertVerifier {
 
     fn spend(&mut self, now: MonotonicUs, source: NodeId) -> bool {
         if self.credits.len() >= SOURCES_MAX && !self.credits.contains_key(&source) {
-            // A source that has been idle this long has a full bucket, like a new one.
-            let full_us = CREDIT_MAX / CREDIT_PER_S * 1_000_000;
-            self.credits.retain(|_, (_, since)| now.since(*since) < full_us);
+            // A full bucket is the same as a new one.
+            self.credits.retain(|_, bucket| bucket.time_of(CREDIT_MAX) > now);
             if self.credits.len() >= SOURCES_MAX {
                 return false;
             }
         }
-        let (credit, since) = self.credits.entry(source).or_insert((CREDIT_MAX, now));
-        let grown = now.since(*since) * CREDIT_PER_S / 1_000_000;
-        if grown > 0 {
-            (*credit, *since) = ((*credit + grown).min(CREDIT_MAX), now);
-        }
-        let left = credit.checked_sub(1);
-        *credit = left.unwrap_or(0);
-        left.is_some()
+        let full = || TokenBucket::full(CREDIT_PER_S, CREDIT_MAX, now);
+        self.credits.entry(source).or_insert_with(full).try_take_one(now)
     }
 
     fn refuse(
@@ -112,29 +104,14 @@ mod tests {
     use libp2p::identity::ed25519::Keypair;
 
     use super::*;
-    use nomad_core::{
-        group::{advert_signature::SignedAdvert, founded_name},
-        model::time::UnixSecs,
-        world::Position,
-    };
+    use nomad_core::group::{advert_signature::SignedAdvert, founded_name};
 
     fn advert() -> Announcement {
         let key = Keypair::generate();
         let super_peer = NodeId::from_key(key.public().to_bytes());
         let advert = GroupAdvert {
-            group: founded_name(&super_peer),
-            super_peer,
-            peer: "a:1".into(),
-            site: Position { x: 0.0, y: 0.0 },
-            members: 1,
             capacity: 2,
-            permanent: false,
-            since: UnixSecs(1),
-            is_published: false,
-            epoch: 1,
-            seq: 1,
-            world: nomad_core::world::World::plane(10.0, 10.0),
-            extent: None,
+            ..GroupAdvert::example(founded_name(&super_peer), super_peer, "a:1".into())
         };
         Announcement::Advert(SignedAdvert::new(advert, 7, 60, None, |text| Some(key.sign(text))))
     }

@@ -90,7 +90,7 @@ fn sync_messages_match() {
 #[test]
 fn signed_texts_match() {
     check_statement::<PublishedObject>("signed-record");
-    check_statement::<nomad_core::network::update::TableDigest>("signed-table");
+    check_statement::<nomad_core::network_node::update::TableDigest>("signed-table");
     check_statement::<MembershipProof>("signed-introduction");
     check_signed("signed-certificate", vec![certificate_payload("group", &[7; 32])]);
     // The signer returns the text in lieu of a signature.

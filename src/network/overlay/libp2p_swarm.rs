@@ -158,7 +158,11 @@ impl Libp2pSwarm {
     }
 
     async fn listen(&mut self, at: SocketAddr) -> Result<(), String> {
-        let listener = self.swarm.listen_on(from_socket(at)).map_err(|error| error.to_string())?;
+        let listener = self.swarm.listen_on(from_socket(at)).map_err(|error| match error {
+            // Its own text is empty.
+            libp2p::TransportError::Other(cause) => format!("cannot listen on {at}: {cause}"),
+            error => error.to_string(),
+        })?;
         let listening = async {
             loop {
                 match self.swarm.select_next_some().await {

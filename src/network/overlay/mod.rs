@@ -56,8 +56,7 @@ use nomad_core::{
         credentials::GroupCredentials,
     },
     home::holder_message::HomeClaim,
-    model::node_id::NodeId,
-    network::table::GROUPS_MAX,
+    model::{GROUPS_MAX, node_id::NodeId},
     world::Position,
 };
 use nomad_ports::{
@@ -110,6 +109,9 @@ impl fmt::Debug for OverlayOptions {
     }
 }
 
+/// How often a start with a random port tries another one.
+const BIND_RETRIES_MAX: u32 = 3;
+
 /// The overlay failed to start.
 #[derive(Debug, Error)]
 pub enum OverlayError {
@@ -146,12 +148,19 @@ impl SwarmOverlay {
     /// If the listener cannot be bound; the message names the address and the configuration keys.
     pub async fn bind(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
         let address = SocketAddr::new(options.listen, options.port);
-        // libp2p would share a port with another node of the same user, and each would get half of the connections.
-        let free = TcpListener::bind(address)
-            .and_then(|socket| socket.local_addr())
-            .map_err(|source| OverlayError::Bind { address, source })?;
-        let swarms = Libp2pFactory { options: options.clone(), port: free.port() };
-        Self::open(options, Arc::new(swarms)).await
+        // Another socket can take a random port before libp2p binds it.
+        let mut retries = if options.port == 0 { BIND_RETRIES_MAX } else { 0 };
+        loop {
+            // libp2p would share a port with another node of the same user, and each would get half of the connections.
+            let free = TcpListener::bind(address)
+                .and_then(|socket| socket.local_addr())
+                .map_err(|source| OverlayError::Bind { address, source })?;
+            let swarms = Libp2pFactory { options: options.clone(), port: free.port() };
+            match Self::open(options.clone(), Arc::new(swarms)).await {
+                Err(_) if retries > 0 => retries -= 1,
+                opened => return opened,
+            }
+        }
     }
 
     /// Opens the first swarm; [`Overlay::state`] reports its addresses from then on. Nothing else

@@ -24,8 +24,7 @@ use nomad_core::{
         announcement::Announcement,
     },
     home::{HomeEpoch, holder_message::HomeClaim},
-    model::{node_id::NodeId, time::MonotonicUs},
-    network::table::GROUPS_MAX,
+    model::{GROUPS_MAX, node_id::NodeId, time::MonotonicUs},
     overlay::{OverlayRequest, SearchId},
     world::Position,
 };

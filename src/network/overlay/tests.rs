@@ -24,7 +24,7 @@ use nomad_core::{
         advert::ADVERTS_MAX, advert_signature::SignedAdvert, announcement::Announcement,
         founded_name,
     },
-    model::time::{MonotonicUs, UnixMs, UnixSecs},
+    model::time::{MonotonicUs, UnixMs},
 };
 use nomad_ports::{OsEntropy, SystemClock};
 use nomad_storage::DirFiles;
@@ -148,19 +148,9 @@ impl Running {
 
 fn founder_advert(founder: NodeId) -> GroupAdvert {
     GroupAdvert {
-        group: founded_name(&founder),
-        super_peer: founder,
-        peer: "127.0.0.1:5001".into(),
         site: Position { x: 1.0, y: 1.0 },
-        members: 1,
-        capacity: 5,
-        permanent: false,
-        since: UnixSecs(1),
-        is_published: false,
-        epoch: 1,
         seq: 0,
-        world: nomad_core::world::World::plane(10.0, 10.0),
-        extent: None,
+        ..GroupAdvert::example(founded_name(&founder), founder, "127.0.0.1:5001".into())
     }
 }
 

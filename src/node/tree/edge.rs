@@ -11,20 +11,10 @@ use nomad_api::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
     grpc,
     metrics::{
-        Metrics, NodeInfo, StoreStatsFn,
-        group::BootCollector,
-        homes::{HomesCollector, SettlingCollector},
-        network::NetworkCollector,
-        overlay::OverlayCollector,
-        security::SecurityCollector,
-        storage::StorageCollector,
-        watch::WatchCollector,
+        Metrics, NodeInfo, StoreStatsFn, overlay::OverlayCollector, storage::StorageCollector,
     },
     rest,
-    server::{
-        connection_limit::ConnectionCollector,
-        listener::{Listener, ListenerArgs, ListenerMsg},
-    },
+    server::listener::{Listener, ListenerArgs, ListenerMsg},
 };
 use nomad_network::{GrpcProbe, Links, SwarmOverlay};
 use nomad_ports::{Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
@@ -93,11 +83,11 @@ pub fn backend(
         limits: service_limits(config),
         latencies,
     });
-    let metrics = metrics.with_collector(Box::new(WatchCollector(Arc::clone(&service))));
+    let metrics = metrics.with(service.clone());
     let start_guard = |security| Guard::start(security, Arc::clone(&service), &config.security);
     let guard = node.security.clone().map(start_guard).transpose();
     let guard = guard.map_err(|error| SecurityError::invalid("security.tokens", error))?;
-    let metrics = metrics.with_collector(Box::new(SecurityCollector(guard.clone())));
+    let metrics = metrics.with(Arc::new(guard.clone()));
     Ok(Arc::new(Backend {
         service,
         guard,
@@ -122,25 +112,23 @@ fn with_collectors(
     network: &NetworkActors,
 ) -> Metrics {
     metrics
-        .with_collector(Box::new(StorageCollector {
+        .with(Arc::new(StorageCollector {
             system: node.system.clone(),
             stats: storage.stats.clone(),
             reads: storage.reads.clone(),
         }))
-        .with_collector(Box::new(OverlayCollector {
+        .with(Arc::new(OverlayCollector {
             clock: Arc::clone(&node.system.clock),
             publisher: Arc::clone(&network.publisher_status),
             holders: node.overlay.clone(),
             store: node.store.clone(),
         }))
-        .with_collector(Box::new(BootCollector(Arc::clone(&node.boots))))
-        .with_collector(Box::new(HomesCollector(Arc::clone(&network.homes_status))))
-        .with_collector(Box::new(NetworkCollector(Arc::clone(&network.map))))
-        .with_collector(Box::new(SettlingCollector(Arc::clone(&network.settler_status))))
-        .with_collector(Box::new(ConnectionCollector(Arc::clone(
-            &node.limits.clients.connection_slots,
-        ))))
-        .with_collector(Box::new(NodeInfo {
+        .with(node.boots.clone())
+        .with(network.homes_status.clone())
+        .with(network.map.clone())
+        .with(network.settler_status.clone())
+        .with(node.limits.clients.connection_slots.clone())
+        .with(Arc::new(NodeInfo {
             node_id: node.identity.node.to_string(),
             name: node.config.node.name.clone().unwrap_or_default(),
         }))

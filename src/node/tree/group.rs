@@ -10,9 +10,10 @@ use crate::{
     resources::Resources,
 };
 use nomad_actors::{
-    group_table::{GroupTableActor, GroupTableArgs},
-    membership::{MembershipActor, MembershipArgs, MembershipRpcHandler},
+    group_table::GroupTableActor,
+    membership::{MembershipActor, MembershipArgs},
     position_updater::{PositionUpdaterActor, PositionUpdaterArgs},
+    rpc::handler::RpcHandler,
     starts::{BootsActor, BootsArgs},
 };
 use nomad_core::position::PositionOptions;
@@ -23,14 +24,13 @@ use nomad_service::Storage;
 pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec<ChildSpec> {
     let Resources { system, config, .. } = node;
 
-    let args = GroupTableArgs { consensus: Arc::new(node.log.clone()) };
     let (group_table, group_table_spec) =
-        worker::<GroupTableActor>(system, "group_table", GROUP, args);
+        worker::<GroupTableActor>(system, "group_table", GROUP, Arc::new(node.log.clone()));
     node.links.serve(Service::Log, node.log.handler());
 
     let args = BootsArgs {
         boots: Arc::clone(&node.boots),
-        transport: node.peer_links.clone(),
+        transport: node.links.clone(),
         grace: config.group.quorum_loss_grace,
     };
     let (_, starts) = worker::<BootsActor>(system, "starts", GROUP, args);
@@ -62,7 +62,8 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         }),
         log: node.log.watch(),
         group_table,
-        transport: node.peer_links.clone(),
+        transport: node.links.clone(),
+        peer_links: Arc::clone(&node.peer_links),
         overlay: node.overlay.clone(),
         rescans: Arc::clone(&storage.rescans),
         former_groups: Arc::clone(&storage.former_groups),
@@ -72,7 +73,7 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         surroundings,
     };
     let membership = worker_at::<MembershipActor>(system, &node.membership, args);
-    let handler = MembershipRpcHandler::new(system.clone(), node.membership.clone());
+    let handler = RpcHandler::new(system.clone(), node.membership.clone());
     node.links.serve(Service::Membership, Arc::new(handler));
 
     vec![group_table_spec, node.peer_links_spec.clone(), starts, membership, position_updater]

@@ -51,8 +51,9 @@ impl Tree {
         let system = &node.system;
         let phase = watch::Sender::new(NodePhase::Serving);
 
-        let mut storage = storage::wire(node);
-        let network = network::wire(node, &storage);
+        let addresses = network::NetworkAddresses::new(node);
+        let mut storage = storage::wire(node, &addresses);
+        let network = network::wire(node, &storage, &addresses);
         let mut group_children = group::wire(node, &storage, &network);
         let storage_children = std::mem::take(&mut storage.children);
         let backend = edge::backend(node, storage, &network, phase.subscribe())?;

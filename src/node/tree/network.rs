@@ -8,17 +8,14 @@ use tokio::sync::watch;
 use super::NETWORK;
 use crate::resources::Resources;
 use nomad_actors::{
-    homes::{HomesActor, HomesArgs, HomesMsg, HomesRpcHandler, HomesStatusCell},
+    homes::{HomesActor, HomesArgs, HomesRpcHandler, HomesStatusCell},
     losses::{LossesActor, LossesArgs},
-    network_table::{
-        GroupNetworkHandler, MemberNetworkHandler, NetworkHandle, NetworkTableActor,
-        NetworkTableArgs, NetworkTableMsg,
-    },
-    overlay::{OverlayActor, OverlayArgs},
-    publisher::{PublisherActor, PublisherArgs, PublisherStatus},
-    revocations::{GroupRevocationsHandler, MemberRevocationsHandler, RevocationPeers},
+    network_table::{NetworkHandle, NetworkTableActor, NetworkTableArgs, NetworkTableMsg},
+    overlay::OverlayActor,
+    publisher::{PublisherActor, PublisherArgs, PublisherMsg, PublisherStatus},
+    revocations::RevocationPeers,
     rpc::{
-        group_client::{GroupClient, GroupRpcHandler, LocalGroup},
+        group_client::{GroupClient, GroupRpcHandler, GroupService, LocalGroup},
         handler::RpcHandler,
     },
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
@@ -46,17 +43,47 @@ pub struct NetworkActors {
     pub extent: Arc<watch::Sender<GroupExtent>>,
 }
 
-pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
+/// What the storage actors need of the children, before those exist.
+pub struct NetworkAddresses {
+    own: LocalGroup,
+    table: Address<NetworkTableMsg>,
+    pub publisher: Address<PublisherMsg>,
+    pub remote: Arc<RemoteGroups>,
+}
+
+impl NetworkAddresses {
+    pub fn new(node: &Resources) -> Self {
+        let Resources { system, overlay, .. } = node;
+        let own = LocalGroup { view: Arc::clone(&node.view), log: node.log.watch() };
+        let groups =
+            GroupClient::new(system.clone(), own.clone(), node.links.clone(), overlay.clone())
+                .with_network(node.tables.watch());
+        let table = Address::new(system, "network_table", NETWORK);
+        let remote = Arc::new(RemoteGroups {
+            homes: Address::new(system, "homes", NETWORK),
+            holders: overlay.clone(),
+            spatial: groups.with_service(Service::Spatial),
+            locations: groups.with_service(Service::Location),
+            feeds: groups.with_service(Service::RemoteFeed),
+            live_moves: groups.with_service(Service::RemoteLive),
+            groups,
+            network: NetworkHandle::new(Arc::clone(&node.tables), table.clone()),
+        });
+        Self { own, table, publisher: Address::new(system, "publisher", NETWORK), remote }
+    }
+
+    /// Serves the requests of other groups.
+    fn serve(&self, node: &Resources, service: Service, handler: impl GroupService) {
+        node.links.serve(service, Arc::new(GroupRpcHandler::new(self.own.clone(), handler)));
+    }
+}
+
+pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -> NetworkActors {
     let Resources { system, overlay, .. } = node;
-    let own = LocalGroup { view: Arc::clone(&node.view), log: node.log.watch() };
-    let groups = GroupClient::new(system.clone(), own.clone(), node.links.clone(), overlay.clone())
-        .with_network(node.tables.watch());
-    let network_table = Address::new(system, "network_table", NETWORK);
-    let network = NetworkHandle::new(Arc::clone(&node.tables), network_table.clone());
     let map = Arc::new(world_map(node));
     let (realtime, realtime_specs) =
         Realtime::new(NETWORK, storage, &map, realtime_options(&node.config));
-    let (revocations, revocations_spec) = wire_revocations(node, storage, (&own, &groups));
+    let (revocations, revocations_spec) = wire_revocations(node, storage, addresses);
     let mut actors = NetworkActors {
         children: Vec::new(),
         map,
@@ -68,39 +95,25 @@ pub fn wire(node: &Resources, storage: &Storage) -> NetworkActors {
         extent: Arc::default(),
     };
 
-    let args = OverlayArgs { run: overlay.clone() };
-    let (_, overlay_spec) = worker::<OverlayActor>(system, "overlay", NETWORK, args);
-    let (homes, homes_spec) = actors.homes(node, storage, (&own, &groups), &network);
-    let table_spec = wire_network_table(node, storage, (&own, &groups), &homes, network_table);
+    let (_, overlay_spec) = worker::<OverlayActor>(system, "overlay", NETWORK, overlay.clone());
+    let homes_spec = actors.homes(node, storage, addresses);
+    let table_spec = wire_network_table(node, storage, addresses);
     let (tables, location_store) = (Arc::clone(&node.tables), node.store.clone());
-    let args = LossesArgs { tables, location_store, homes: homes.clone() };
+    let args = LossesArgs { tables, location_store, homes: addresses.remote.homes.clone() };
     let (_, losses_spec) = worker::<LossesActor>(system, "losses", NETWORK, args);
-    let publisher_spec = actors.publisher(node, storage, &own);
+    let publisher_spec = actors.publisher(node, storage, addresses);
     let settler_spec = actors.settler(node, storage);
     actors.children =
         vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
     actors.children.extend(realtime_specs);
     actors.children.push(revocations_spec);
 
-    let (feed, live) = (storage.feed.clone(), actors.realtime.live_handler.clone());
-    node.links.serve(Service::RemoteFeed, Arc::new(GroupRpcHandler::new(own.clone(), feed)));
+    let live = actors.realtime.live_handler.clone();
     node.links.serve(Service::Live, storage.member_filter.wrap(Service::Live, live.clone()));
-    node.links.serve(Service::RemoteLive, Arc::new(GroupRpcHandler::new(own.clone(), live)));
-    let handler = SpatialRpcHandler::new(storage.reads.clone());
-    node.links.serve(Service::Spatial, Arc::new(GroupRpcHandler::new(own.clone(), handler)));
-    let handler = GroupReadRpcHandler::new(storage.reads.clone());
-    node.links.serve(Service::Location, Arc::new(GroupRpcHandler::new(own, handler)));
-    // Nothing else sets it.
-    let _ = storage.remote.set(RemoteGroups {
-        homes,
-        holders: overlay.clone(),
-        spatial: groups.with_service(Service::Spatial),
-        locations: groups.with_service(Service::Location),
-        feeds: groups.with_service(Service::RemoteFeed),
-        live_moves: groups.with_service(Service::RemoteLive),
-        groups,
-        network,
-    });
+    addresses.serve(node, Service::RemoteLive, live);
+    addresses.serve(node, Service::RemoteFeed, storage.feed.clone());
+    addresses.serve(node, Service::Spatial, SpatialRpcHandler(storage.reads.clone()));
+    addresses.serve(node, Service::Location, GroupReadRpcHandler(storage.reads.clone()));
     actors
 }
 
@@ -127,30 +140,35 @@ impl NetworkActors {
         &self,
         node: &Resources,
         storage: &Storage,
-        (own, groups): (&LocalGroup, &GroupClient),
-        network: &NetworkHandle,
-    ) -> (Address<HomesMsg>, ChildSpec) {
+        addresses: &NetworkAddresses,
+    ) -> ChildSpec {
+        let NetworkAddresses { own, remote, .. } = addresses;
         let args = HomesArgs {
             own: own.clone(),
             router: storage.router.clone(),
             store: node.store.clone(),
-            groups: groups.clone(),
+            groups: remote.groups.clone(),
             holders: node.overlay.clone(),
             publisher: storage.feed.publisher.clone(),
             overlay: node.overlay.clone(),
             cells: self.cells(),
-            network: network.clone(),
+            network: remote.network.clone(),
             save_fork_loser: storage.save_fork_loser.clone(),
             save_adoption: storage.save_adoption.clone(),
             status_cell: Arc::clone(&self.homes_status),
         };
-        let (homes, spec) = worker::<HomesActor>(&node.system, "homes", NETWORK, args);
-        let handler = HomesRpcHandler::new(node.system.clone(), homes.clone());
-        node.links.serve(Service::Home, Arc::new(GroupRpcHandler::new(own.clone(), handler)));
-        (homes, spec)
+        let (system, homes) = (node.system.clone(), remote.homes.clone());
+        addresses.serve(node, Service::Home, HomesRpcHandler { system, homes });
+        worker_at::<HomesActor>(&node.system, &remote.homes, args)
     }
 
-    fn publisher(&self, node: &Resources, storage: &Storage, own: &LocalGroup) -> ChildSpec {
+    fn publisher(
+        &self,
+        node: &Resources,
+        storage: &Storage,
+        addresses: &NetworkAddresses,
+    ) -> ChildSpec {
+        let NetworkAddresses { own, publisher, .. } = addresses;
         let config = &node.config.overlay;
         let args = PublisherArgs {
             store: node.store.clone(),
@@ -163,12 +181,10 @@ impl NetworkActors {
             bandwidth: config.bandwidth,
             status: Arc::clone(&self.publisher_status),
         };
-        let (publisher, spec) = worker::<PublisherActor>(&node.system, "publisher", NETWORK, args);
         // The publisher itself ignores nodes that are no members.
         let handler = RpcHandler::new(node.system.clone(), publisher.clone());
         node.links.serve(Service::Publisher, Arc::new(handler));
-        storage.feed.publisher.bind(publisher, Arc::clone(&node.view));
-        spec
+        worker_at::<PublisherActor>(&node.system, publisher, args)
     }
 
     fn settler(&self, node: &Resources, storage: &Storage) -> ChildSpec {
@@ -193,50 +209,45 @@ impl NetworkActors {
 fn wire_network_table(
     node: &Resources,
     storage: &Storage,
-    (own, groups): (&LocalGroup, &GroupClient),
-    homes: &Address<HomesMsg>,
-    address: Address<NetworkTableMsg>,
+    addresses: &NetworkAddresses,
 ) -> ChildSpec {
+    let NetworkAddresses { own, table, remote, .. } = addresses;
     let ledger = Arc::clone(&storage.stats.ledger);
     let args = NetworkTableArgs {
         own: own.clone(),
         tables: Arc::clone(&node.tables),
-        groups: groups.with_service(Service::Network),
-        remote_homes: groups.clone(),
-        transport: node.peer_links.clone(),
+        groups: remote.groups.with_service(Service::Network),
+        remote_homes: remote.groups.clone(),
+        transport: node.links.clone(),
         overlay: node.overlay.clone(),
         store: node.store.clone(),
         router: storage.router.clone(),
-        homes: homes.clone(),
+        homes: remote.homes.clone(),
         membership: node.membership.clone(),
         object_count: Arc::new(move || ledger.read().count.objects),
     };
-    let spec = worker_at::<NetworkTableActor>(&node.system, &address, args);
-    let members = MemberNetworkHandler::new(node.system.clone(), address.clone());
-    let members = storage.member_filter.wrap(Service::NetworkMember, members);
-    node.links.serve(Service::NetworkMember, members);
-    let handler = GroupRpcHandler::new(own.clone(), GroupNetworkHandler::new(address));
-    node.links.serve(Service::Network, Arc::new(handler));
-    spec
+    let (service, members) = storage.member_filter.serve(table);
+    node.links.serve(service, members);
+    addresses.serve(node, Service::Network, table.clone());
+    worker_at::<NetworkTableActor>(&node.system, table, args)
 }
 
 fn wire_revocations(
     node: &Resources,
     storage: &Storage,
-    (own, groups): (&LocalGroup, &GroupClient),
+    addresses: &NetworkAddresses,
 ) -> (RevocationsHandle, ChildSpec) {
+    let groups = &addresses.remote.groups;
     let peers = RevocationPeers {
         system: node.system.clone(),
         store: crate::revocations_file::store(&node.files, node.revocations.clone()),
         view: Arc::clone(&node.view),
-        transport: node.peer_links.clone(),
+        transport: node.links.clone(),
         remote: Some((groups.with_service(Service::RemoteRevocations), Arc::clone(&node.tables))),
     };
     let (handle, spec) = RevocationsHandle::new(NETWORK, peers, node.security.is_some());
-    let members = MemberRevocationsHandler::new(node.system.clone(), handle.actor.clone());
-    node.links
-        .serve(Service::Revocations, storage.member_filter.wrap(Service::Revocations, members));
-    let handler = GroupRpcHandler::new(own.clone(), GroupRevocationsHandler(handle.actor.clone()));
-    node.links.serve(Service::RemoteRevocations, Arc::new(handler));
+    let (service, members) = storage.member_filter.serve(&handle.actor);
+    node.links.serve(service, members);
+    addresses.serve(node, Service::RemoteRevocations, handle.actor.clone());
     (handle, spec)
 }

@@ -4,22 +4,20 @@
 
 use std::sync::Arc;
 
-use super::STORAGE;
+use super::{STORAGE, network::NetworkAddresses};
 use crate::resources::Resources;
-use nomad_actors::membership::MembershipMsg;
+use nomad_actors::publisher::PublisherHandle;
 use nomad_api::backend::feed_options;
 use nomad_core::outbox::OutboxLimits;
-use nomad_runtime::RequestContext;
 use nomad_service::{Storage, StorageArgs};
 
-pub fn wire(node: &Resources) -> Storage {
+pub fn wire(node: &Resources, network: &NetworkAddresses) -> Storage {
     let (limits, schedule) = (&node.config.limits, &node.config.schedule);
-    let (membership, from) = (node.membership.clone(), Arc::<str>::from("replica_writer"));
     let storage = Storage::new(&StorageArgs {
         system: node.system.clone(),
         supervisor: STORAGE,
         store: node.store.clone(),
-        transport: node.peer_links.clone(),
+        transport: node.links.clone(),
         view: Arc::clone(&node.view),
         limits: OutboxLimits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
         ledger_cleanup: schedule.ledger_cleanup,
@@ -27,9 +25,9 @@ pub fn wire(node: &Resources) -> Storage {
         cleanup: schedule.db_cleanup,
         feed: feed_options(&node.config),
         boots: Arc::clone(&node.boots),
-        on_left_behind: Arc::new(move || {
-            membership.tell(&from, RequestContext::default(), MembershipMsg::LeftBehind);
-        }),
+        membership: node.membership.clone(),
+        publisher: PublisherHandle::new(network.publisher.clone(), Arc::clone(&node.view)),
+        remote: Some(Arc::clone(&network.remote)),
     });
     for (service, handler) in &storage.handlers {
         node.links.serve(*service, Arc::clone(handler));

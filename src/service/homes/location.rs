@@ -130,7 +130,7 @@ impl HomePath {
         id: &ObjectId,
         to: &GroupName,
     ) -> Result<(), HomeError> {
-        let (Some(own), Some(remote)) = (self.federated_group(id), self.remote.get()) else {
+        let (Some(own), Some(remote)) = (self.federated_group(id), self.remote()) else {
             return Err(HomeError::NoSuchGroup { group: Arc::clone(to) });
         };
         if own == *to {
@@ -160,7 +160,7 @@ impl HomePath {
         };
         let own: GroupName =
             self.view.load().group().map_or("", |table| table.name.as_str()).into();
-        let remote = self.remote.get().filter(|_| self.federated_group(id).is_some());
+        let remote = self.remote().filter(|_| self.federated_group(id).is_some());
         if let Some(remote) = remote {
             location.holders = holders(remote, id, now).await;
         }

@@ -131,15 +131,8 @@ mod tests {
         cache.update_position(&id, position(&id, 1));
         assert_eq!((cache.recent(&id), cache.position(&id)), (None, None));
         let object = Object {
-            id: id.clone(),
-            value: "large".into(),
-            creation_time: UnixSecs(1),
-            expires_at: None,
-            last_modified: UnixSecs(1),
-            version: version(5),
-            content_type: None,
-            checksum: None,
             position: Some(Box::new(position(&id, 5))),
+            ..Object::plain(id.clone(), "large".into(), version(5), UnixSecs(1))
         };
         cache.insert(&object.with_checksum(), Arc::clone(&home));
         assert!(cache.is_remote(&id, &"y".into()) && !cache.is_remote(&id, &home));

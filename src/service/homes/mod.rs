@@ -11,7 +11,7 @@ mod location;
 mod location_cache;
 mod overlay_read;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 
@@ -74,8 +74,8 @@ pub struct RemoteGroups {
 pub struct HomePath {
     router: ShardRouter,
     view: GroupView,
-    /// Set once, when the network actors are wired.
-    remote: Arc<OnceLock<RemoteGroups>>,
+    /// `None` without the network actors, as in the tests of the edges.
+    remote: Option<Arc<RemoteGroups>>,
     pub(super) location_cache: LocationCache,
     /// The actor that deals with intents.
     pub(super) transactions: Address<TransactionsMsg>,
@@ -85,20 +85,19 @@ pub struct HomePath {
 pub type HomeOutcome = (RegisterOutcome, Option<Provenance>);
 
 impl HomePath {
-    /// Creates the path. `remote` may be set later.
     pub fn new(
         router: ShardRouter,
         view: GroupView,
-        remote: Arc<OnceLock<RemoteGroups>>,
+        remote: Option<Arc<RemoteGroups>>,
         transactions: Address<TransactionsMsg>,
     ) -> Self {
         let location_cache = LocationCache::new(router.clock());
         Self { router, view, remote, location_cache, transactions }
     }
 
-    /// Returns the handles to other groups, once the network actors are wired.
+    /// Returns the handles to other groups.
     pub(crate) fn remote(&self) -> Option<&RemoteGroups> {
-        self.remote.get()
+        self.remote.as_deref()
     }
 
     /// Returns the callback with which the settler transfers an object to another group.
@@ -215,7 +214,7 @@ impl HomePath {
         operation: ObjectOp,
         ownership: Option<Box<Ownership>>,
     ) -> Result<HomeOutcome, ServiceError> {
-        let Some(remote) = self.remote.get() else { return Err(HomeError::NotReady.into()) };
+        let Some(remote) = self.remote() else { return Err(HomeError::NotReady.into()) };
         let object_remains = match &operation {
             ObjectOp::Change(change) => !change.is_delete(),
             ObjectOp::Merge(value) => value.object().is_some(),
@@ -331,7 +330,7 @@ impl HomePath {
     /// cached home or, for an object that was not found, the owner of its directory slot or a group that is
     /// importing.
     pub(super) fn unreachable_home(&self, id: &ObjectId, seen: &Value) -> Option<GroupName> {
-        let status = self.remote.get()?.network.status();
+        let status = self.remote()?.network.status();
         if status.unreachable.is_empty() || id.is_hidden() {
             return None;
         }
@@ -366,7 +365,7 @@ impl HomePath {
 
     /// Returns whether a group was declared lost.
     pub(super) fn is_lost(&self, group: &str) -> bool {
-        let Some(remote) = self.remote.get() else { return false };
+        let Some(remote) = self.remote() else { return false };
         remote.network.status().table.as_ref().is_some_and(|table| table.lost_at(group).is_some())
     }
 }

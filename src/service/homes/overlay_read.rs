@@ -40,7 +40,7 @@ impl HomePath {
         cx: RequestContext,
         id: &ObjectId,
     ) -> Option<RemoteRead> {
-        let remote = self.remote.get()?;
+        let remote = self.remote()?;
         let home = self.location_cache.home(id).filter(|_| self.is_known_remote(id))?;
         if remote.network.status().unreachable.contains_key(&home) {
             return None;
@@ -71,7 +71,7 @@ impl HomePath {
     /// Reads an object's newest published copy. `None` if the holders have no value for it, which
     /// does not show that it is absent.
     pub(crate) async fn read_published(&self, id: &ObjectId, now: UnixMs) -> Option<Fallback> {
-        let remote = self.remote.get()?;
+        let remote = self.remote()?;
         let PublishedCopy { record, is_single_source } =
             read_newest(&*remote.holders, id, now).await?;
         let PublishedObject { claim, version, copy, .. } = record;

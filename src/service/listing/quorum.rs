@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{ReadPath, ServiceError};
 use nomad_core::{
+    home::directory::entry_prefix,
     model::object::ObjectId,
-    network::{NetworkId, directory::entry_prefix},
+    network::NetworkId,
     read::{
         listing::{LISTED_MAX, ListingQuery},
         network_listing::QuorumPage,

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{
     StreamExt as _,
     stream::{self, FuturesUnordered},
@@ -138,21 +139,12 @@ impl ReadPath {
         merge.add_page(view.this.node, own);
         merge.add_locked(locked);
         let request = ListingRequest::Page { group: table.name.clone(), wanted: query };
-        let others = table.entries.keys().filter(|node| **node != view.this.node);
-        let mut asks: FuturesUnordered<_> =
-            others.map(|node| self.ask_member(cx, view, *node, &request)).collect();
-        while let Some((node, response)) = asks.next().await {
-            let is_taken = match response {
-                Some(ListingResponse::Page(page, locked)) => {
-                    merge.add_locked(locked);
-                    merge.add_page(node, page)
-                }
-                _ => false,
-            };
-            if !is_taken {
-                tracing::debug!(%node, "a member returned no valid listing page");
-            }
-        }
+        let take = |node, response| {
+            let ListingResponse::Page(page, locked) = response else { return false };
+            merge.add_locked(locked);
+            merge.add_page(node, page)
+        };
+        self.ask_members(cx, (view, table), &request, take).await;
         Ok(merge)
     }
 
@@ -177,6 +169,37 @@ impl ReadPath {
         }
     }
 
+    /// Sends a request to all other members, and passes each response to `take`, which returns whether it is valid.
+    pub(crate) async fn ask_members(
+        &self,
+        cx: RequestContext,
+        (view, table): (&View, &GroupTable),
+        request: &ListingRequest,
+        take: impl FnMut(NodeId, ListingResponse) -> bool,
+    ) {
+        let others = table.entries.keys().copied().filter(|node| *node != view.this.node);
+        self.ask_each(cx, (view, others.collect()), codec::encode(codec::ENCODING, request), take)
+            .await;
+    }
+
+    /// Like [`ask_members`](Self::ask_members), for some members and an encoded request.
+    pub(crate) async fn ask_each(
+        &self,
+        cx: RequestContext,
+        (view, nodes): (&View, Vec<NodeId>),
+        body: Result<Bytes, String>,
+        mut take: impl FnMut(NodeId, ListingResponse) -> bool,
+    ) {
+        let Ok(body) = body else { return };
+        let mut asks: FuturesUnordered<_> =
+            nodes.into_iter().map(|node| self.send_request(cx, view, node, body.clone())).collect();
+        while let Some((node, response)) = asks.next().await {
+            if !response.is_some_and(|response| take(node, response)) {
+                tracing::debug!(%node, "a member returned no valid response");
+            }
+        }
+    }
+
     /// Sends a request to a member, with a timeout within the client's deadline.
     pub(crate) async fn ask_member(
         &self,
@@ -185,13 +208,23 @@ impl ReadPath {
         node: NodeId,
         request: &ListingRequest,
     ) -> (NodeId, Option<ListingResponse>) {
+        let Ok(body) = codec::encode(codec::ENCODING, request) else { return (node, None) };
+        self.send_request(cx, view, node, body).await
+    }
+
+    async fn send_request(
+        &self,
+        cx: RequestContext,
+        view: &View,
+        node: NodeId,
+        body: Bytes,
+    ) -> (NodeId, Option<ListingResponse>) {
         let limit = match view.observation(&node).liveness {
             Liveness::Alive => QUORUM_TIMEOUT,
             Liveness::Suspect | Liveness::Dead => UNREACHABLE_TIMEOUT,
         };
         let now = self.system.clock.monotonic();
         let left = cx.deadline.map_or(limit, |at| Duration::from_micros(at.since(now)).min(limit));
-        let Ok(body) = codec::encode(codec::ENCODING, request) else { return (node, None) };
         let asked = self.transport.ask(node, Service::Listing, cx.trace, body, left).await;
         let response = asked.map_err(|error| error.to_string());
         (node, response.and_then(|bytes| codec::decode(codec::ENCODING, &bytes)).ok())

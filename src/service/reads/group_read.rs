@@ -16,7 +16,10 @@ use nomad_actors::{
     shared::local_read::{self, Fetched},
 };
 use nomad_core::{
-    group::view::{Liveness, View},
+    group::{
+        RetrievalMode,
+        view::{Liveness, View},
+    },
     home::{group_message::ObjectOp, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
@@ -89,32 +92,36 @@ impl ReadPath {
         id: &ObjectId,
     ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
         let view = self.view.load_full();
-        match self.read_hedged(cx, id, &view, AbsenceQuorum::All).await {
+        match self.read_hedged(cx, id, &view, (RetrievalMode::Fast, AbsenceQuorum::All)).await {
             Ok(Fetched::Live(object)) => Ok((Some(object), None)),
             _ => self.read_safe(from, cx, id).await,
         }
     }
 
     /// Queries the other replicas, nearest first. Moves on to the next when one lacks the object,
-    /// fails, or exceeds the hedge delay.
+    /// fails, or exceeds the hedge delay. In mode `parallel` it asks all at once.
     pub(super) async fn read_hedged(
         &self,
         cx: RequestContext,
         id: &ObjectId,
         view: &View,
-        enough: AbsenceQuorum,
+        (mode, enough): (RetrievalMode, AbsenceQuorum),
     ) -> Result<Fetched, ServiceError> {
         let (others, is_replica) = self.other_replicas(id, view);
         let deadline = self.read_deadline();
         let asked = others.len();
         let replicas = asked + usize::from(is_replica);
         let enough = match enough {
+            _ if mode == RetrievalMode::Parallel => replicas,
             AbsenceQuorum::All => replicas,
             AbsenceQuorum::Majority => replicas / 2 + 1,
             AbsenceQuorum::One => 1,
         };
         let mut waiting = others.into_iter();
-        let mut asks = FuturesUnordered::new();
+        let at_once = if mode == RetrievalMode::Parallel { asked } else { 0 };
+        let first =
+            waiting.by_ref().take(at_once).map(|node| self.fetch(cx.trace, node, id, deadline));
+        let mut asks: FuturesUnordered<_> = first.collect();
         let mut responded = usize::from(is_replica);
         let bound = self.session.bound(id);
         let mut newest = Fetched::Nothing;
@@ -147,35 +154,6 @@ impl ReadPath {
                 }
             }
         }
-    }
-
-    /// Queries all other replicas at once. The first sufficiently new response wins.
-    pub(super) async fn read_parallel(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        view: &View,
-    ) -> Result<Fetched, ServiceError> {
-        let (others, is_replica) = self.other_replicas(id, view);
-        let deadline = self.read_deadline();
-        let asked = others.len();
-        let mut asks: FuturesUnordered<_> =
-            others.into_iter().map(|node| self.fetch(cx.trace, node, id, deadline)).collect();
-        let mut responded = usize::from(is_replica);
-        let bound = self.session.bound(id);
-        let mut newest = Fetched::Nothing;
-        while let Some(response) = asks.next().await {
-            match response {
-                Ok(Fetched::Nothing) => responded += 1,
-                Ok(found) if bound.is_none_or(|bound| bound.is_met_by(&found)) => return Ok(found),
-                Ok(older) => {
-                    responded += 1;
-                    newest = newest.newer(older);
-                }
-                Err(_) => {}
-            }
-        }
-        if responded > 0 { Ok(newest) } else { Err(ReplicationError::NoReplica { asked }.into()) }
     }
 
     /// Returns each replica of an object with its liveness and version.

@@ -166,11 +166,8 @@ impl ReadPath {
             }
             Fetched::Nothing if !is_local => {
                 let view = self.view.load_full();
-                let found = if mode == RetrievalMode::Parallel {
-                    Box::pin(self.read_parallel(cx, id, &view)).await?
-                } else {
-                    Box::pin(self.read_hedged(cx, id, &view, AbsenceQuorum::All)).await?
-                };
+                let found =
+                    Box::pin(self.read_hedged(cx, id, &view, (mode, AbsenceQuorum::All))).await?;
                 if let Some(version) = found.version().filter(|_| self.is_replica(id, &view)) {
                     self.session.record_read(id, version);
                 }
@@ -274,7 +271,7 @@ impl ReadPath {
             return Ok(Value::Absent);
         }
         let enough = if lags { AbsenceQuorum::All } else { AbsenceQuorum::Majority };
-        let read = Box::pin(self.read_hedged(cx, id, &view, enough));
+        let read = Box::pin(self.read_hedged(cx, id, &view, (RetrievalMode::Fast, enough)));
         if !is_replica || lags {
             return Ok(read.await?.into_value());
         }

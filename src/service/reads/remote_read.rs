@@ -134,11 +134,7 @@ impl ReadPath {
         if view.is_single_member() {
             return None;
         }
-        let found = if mode == RetrievalMode::Parallel {
-            self.read_parallel(cx, id, &view).await
-        } else {
-            self.read_hedged(cx, id, &view, enough).await
-        };
+        let found = self.read_hedged(cx, id, &view, (mode, enough)).await;
         let found = found
             .ok()
             .filter(|found| found.version().is_some() && self.session.admits(id, found))?;

@@ -165,17 +165,12 @@ mod tests {
     fn copy_older_than_the_last_remote_read_is_not_admitted() {
         let (session, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
         let live = |ms: u64| {
-            Fetched::Live(Object {
-                id: id.clone(),
-                value: "v".into(),
-                creation_time: UnixSecs(1),
-                expires_at: None,
-                last_modified: UnixSecs(1),
-                version: Version { time: ms << 16, node: 1 },
-                content_type: None,
-                checksum: None,
-                position: None,
-            })
+            Fetched::Live(Object::plain(
+                id.clone(),
+                "v".into(),
+                Version { time: ms << 16, node: 1 },
+                UnixSecs(1),
+            ))
         };
         for ms in [20, 10] {
             session.record_remote_read(&id, &live(ms), UnixMs(25));

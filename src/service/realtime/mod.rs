@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
+
 pub use self::watches::{WatchBatches, WatchControl};
 use self::{live_moves::MovePath, sources::GroupSources};
 use crate::{NodeService, Storage, WorldMap};
@@ -28,36 +30,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The handles to the `watcher` and `live_positions` actors.
 #[derive(Clone)]
 pub struct Realtime {
-    watcher: Address<WatcherMsg>,
+    /// At least one.
+    watchers: Arc<[Address<WatcherMsg>]>,
     live: Address<LivePositionsMsg>,
     live_objects_max: usize,
-    watcher_stats: Arc<StatusCell<WatcherStats>>,
+    watcher_stats: Arc<[Arc<StatusCell<WatcherStats>>]>,
     live_stats: Arc<StatusCell<LiveStats>>,
     last_connection: Arc<AtomicU64>,
     /// The RPC handler for other nodes' live moves.
     pub live_handler: LiveRpcHandler,
-}
-
-/// The gauges and counters of watches and live moves.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct WatchStats {
-    pub watches: u64,
-    /// The open streams.
-    pub connections: u64,
-    /// The objects that the watches cover.
-    pub objects: u64,
-    /// The watches that are degraded.
-    pub degraded: u64,
-    /// The feeds that the node subscribes to.
-    pub sources: u64,
-    /// The objects that this node is moving.
-    pub live_objects: u64,
-    pub events: u64,
-    pub gaps: u64,
-    pub stalls: u64,
-    pub resyncs: u64,
-    pub live_moves: u64,
-    pub live_persists: u64,
 }
 
 impl Realtime {
@@ -66,12 +47,11 @@ impl Realtime {
         supervisor: &str,
         storage: &Storage,
         map: &Arc<WorldMap>,
-        (watcher_options, live_options): (WatcherOptions, LiveOptions),
-    ) -> (Self, [ChildSpec; 2]) {
+        (watcher_options, watcher_count, live_options): (WatcherOptions, usize, LiveOptions),
+    ) -> (Self, Vec<ChildSpec>) {
         let Storage { reads, writes, feed, .. } = storage;
         let (system, store, view) = (&reads.system, &reads.store, &reads.view);
-        let (watcher_stats, live_stats) =
-            (Arc::<StatusCell<_>>::default(), Arc::<StatusCell<_>>::default());
+        let live_stats = Arc::<StatusCell<_>>::default();
         let args = LivePositionsArgs {
             options: live_options,
             store: Arc::clone(store),
@@ -83,13 +63,22 @@ impl Realtime {
         };
         let (live, live_spec) =
             worker::<LivePositionsActor>(system, "live_positions", supervisor, args);
-        let args = WatcherArgs {
-            options: watcher_options,
-            view: Arc::clone(view),
-            sources: Arc::new(GroupSources::new(storage, Arc::clone(map))),
-            status_cell: Arc::clone(&watcher_stats),
+        let watcher_stats: Arc<[Arc<StatusCell<_>>]> =
+            (0..watcher_count.max(1)).map(|_| Arc::default()).collect();
+        let watcher = |(number, own)| {
+            let args = WatcherArgs {
+                options: watcher_options,
+                view: Arc::clone(view),
+                sources: Arc::new(GroupSources::new(storage, Arc::clone(map))),
+                status_cell: Arc::clone(own),
+                others: watcher_stats.iter().filter(|it| !Arc::ptr_eq(it, own)).cloned().collect(),
+            };
+            let name = if number == 0 { "watcher".to_owned() } else { format!("watcher-{number}") };
+            worker::<WatcherActor>(system, &name, supervisor, args)
         };
-        let (watcher, watcher_spec) = worker::<WatcherActor>(system, "watcher", supervisor, args);
+        let (watchers, mut specs): (Vec<_>, Vec<_>) =
+            watcher_stats.iter().enumerate().map(watcher).unzip();
+        specs.insert(0, live_spec);
         let live_handler = LiveRpcHandler {
             actor: live.clone(),
             store: Arc::clone(store),
@@ -98,7 +87,7 @@ impl Realtime {
         };
         let (live_objects_max, last_connection) = (live_options.objects_max, Arc::default());
         let handles = Self {
-            watcher,
+            watchers: watchers.into(),
             live,
             live_objects_max,
             watcher_stats,
@@ -106,45 +95,24 @@ impl Realtime {
             last_connection,
             live_handler,
         };
-        (handles, [live_spec, watcher_spec])
+        (handles, specs)
     }
 }
 
 impl NodeService {
-    pub fn watch_stats(&self) -> WatchStats {
-        let WatcherStats {
-            watches,
-            connections,
-            objects,
-            degraded,
-            sources,
-            events,
-            gaps,
-            stalls,
-            resyncs,
-        } = self.realtime.watcher_stats.read();
-        let live = self.realtime.live_stats.read();
-        WatchStats {
-            watches,
-            connections,
-            objects,
-            degraded,
-            sources,
-            live_objects: live.objects,
-            events,
-            gaps,
-            stalls,
-            resyncs,
-            live_moves: live.moves,
-            live_persists: live.persists,
-        }
+    pub fn watch_stats(&self) -> (WatcherStats, LiveStats) {
+        (
+            self.realtime.watcher_stats.iter().map(|it| it.read()).sum(),
+            self.realtime.live_stats.read(),
+        )
     }
 
     /// Sends a bookmark on every watch and ends all streams, because the node is stopping.
     pub async fn stop_watches(&self) {
         let make = |reply| WatcherMsg::Stop { reply };
+        let (from, cx) = ("node".into(), self.stop_context());
         // An actor that is down has no streams.
-        let _ = self.realtime.watcher.ask(&"node".into(), self.stop_context(), make).await;
+        join_all(self.realtime.watchers.iter().map(|watcher| watcher.ask(&from, cx, make))).await;
     }
 
     /// Persists the live moves, because the node is stopping.

@@ -45,12 +45,10 @@ impl NodeService {
     /// Opens a stream without watches.
     pub fn open_watches(&self, frontend: Frontend) -> (WatchControl, WatchBatches) {
         let connection = self.realtime.last_connection.fetch_add(1, Relaxed);
-        let control = WatchControl {
-            watcher: self.realtime.watcher.clone(),
-            from: frontend.name(),
-            connection,
-            access: None,
-        };
+        let watchers = &self.realtime.watchers;
+        #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
+        let watcher = watchers[connection as usize % watchers.len()].clone();
+        let control = WatchControl { watcher, from: frontend.name(), connection, access: None };
         let ((sender, batches), (reason, closed)) =
             (mpsc::channel(BATCHES_MAX), watch::channel(None));
         control.tell(WatcherMsg::Open {

@@ -1,19 +1,27 @@
 //! Spatial queries within the group: served locally if this node replicates every object and is up
-//! to date, and otherwise by merging the pages of all members.
+//! to date, and otherwise by merging the pages of the members. A fast query first asks only enough of them to cover every object.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, future::join_all, stream};
+use futures::{StreamExt as _, stream};
 
 use crate::{ServiceError, reads::ReadPath};
-use nomad_actors::{replica_reader::ReplicaReaderMsg, shared::local_read};
+use nomad_actors::{
+    replica_reader::{CURRENT_QUERY_ENCODING, ReplicaReaderMsg},
+    replica_writer::QUORUM_TIMEOUT,
+    rpc::codec,
+    shared::local_read,
+};
 use nomad_core::{
     group::RetrievalMode,
     model::{
         object::{ObjectId, Tier},
         time::MonotonicUs,
     },
-    read::listing::{LISTED_MAX, ListingRequest, ListingResponse, MemberSpatialPage, covers},
+    read::listing::{
+        CurrentQuery, LISTED_MAX, ListingRequest, ListingResponse, MemberSpatialPage, cover_with,
+        covers,
+    },
     register::error::ReplicationError,
     spatial::{
         Density, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge,
@@ -27,6 +35,8 @@ const READS_MAX: usize = 32;
 /// The extra rounds of requests allowed for one page, because reported objects may turn out to have
 /// moved.
 const PARTS_MAX: usize = 8;
+/// How long a fast query waits for the members that cover every object before it asks all.
+const COVER_TIMEOUT: Duration = Duration::from_millis(250);
 /// The delay between attempts while the local spatial index is not yet loaded.
 const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -139,29 +149,48 @@ impl ReadPath {
         }
         let mut merge = SpatialMerge::new(query.clone(), now).of_positions(positions);
         merge.add_page(this, own);
-        let request =
-            ListingRequest::Spatial { group: table.name.clone(), query: query.clone(), positions };
-        let others = table.entries.keys().filter(|node| **node != this);
-        let mut asks: stream::FuturesUnordered<_> =
-            others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
-        while let Some((node, response)) = asks.next().await {
-            let is_taken = match response {
-                Some(ListingResponse::Spatial(MemberSpatialPage {
-                    page: Some(page),
-                    locked: ids,
-                    departure_age_ms: age_ms,
-                })) => {
-                    departure_age_ms = departure_age_ms.min(age_ms);
-                    locked.extend(ids.into_iter().take(LISTED_MAX));
-                    merge.add_page(node, page)
-                }
-                _ => false,
+        let mut take = |node, response| {
+            let ListingResponse::Spatial(member @ MemberSpatialPage { page: Some(_), .. }) =
+                response
+            else {
+                return false;
             };
-            if !is_taken {
-                tracing::debug!(%node, "a member returned no valid spatial page");
+            departure_age_ms = departure_age_ms.min(member.departure_age_ms);
+            locked.extend(member.locked.into_iter().take(LISTED_MAX));
+            member.page.is_some_and(|page| merge.add_page(node, page))
+        };
+        let mut others: Vec<_> = table.entries.keys().copied().filter(|it| *it != this).collect();
+        // Both rounds together take no longer than one request may.
+        let started = self.system.clock.monotonic();
+        let within = |limit: Duration| {
+            let end = started.plus_us(limit.as_micros() as u64);
+            RequestContext { deadline: Some(cx.deadline.map_or(end, |at| at.min(end))), ..cx }
+        };
+        if !needs_quorum && !configuration.is_joint() && table.wire_version().is_newest() {
+            let cover: Vec<_> = cover_with(this, configuration).collect();
+            let request = CurrentQuery { group: table.name.clone(), query: query.clone() };
+            let (body, mut pending) =
+                (codec::encode(CURRENT_QUERY_ENCODING, &request), cover.len());
+            let take_current = |node, response| {
+                let is_current = take(node, response);
+                pending -= usize::from(is_current);
+                others.retain(|other| !is_current || *other != node);
+                is_current
+            };
+            self.ask_each(within(COVER_TIMEOUT), (&view, cover), body, take_current).await;
+            if pending == 0 {
+                others.clear();
             }
         }
-        drop(asks);
+        if !others.is_empty() {
+            let request = ListingRequest::Spatial {
+                group: table.name.clone(),
+                query: query.clone(),
+                positions,
+            };
+            let body = codec::encode(codec::ENCODING, &request);
+            self.ask_each(within(QUORUM_TIMEOUT), (&view, others), body, take).await;
+        }
         let is_complete = if needs_quorum {
             covers_all_writes(configuration, merge.responded())
         } else {
@@ -210,15 +239,14 @@ impl ReadPath {
             return Ok(all);
         }
         let request = ListingRequest::Density { group: table.name.clone() };
-        let others = table.entries.keys().filter(|node| **node != this);
-        let asked = others.map(|node| self.ask_member(cx, &view, *node, &request));
         let mut responded = 1;
-        for (_, response) in join_all(asked).await {
-            if let Some(ListingResponse::Density(density)) = response {
-                responded += 1;
-                all.add(&density);
-            }
-        }
+        let take = |_, response| {
+            let ListingResponse::Density(density) = response else { return false };
+            responded += 1;
+            all.add(&density);
+            true
+        };
+        self.ask_members(cx, (&view, table), &request, take).await;
         // Each object was counted once per responding replica.
         let members = configuration.members.len().max(1);
         let replicas = members.min(configuration.replication_factor as usize).max(1);

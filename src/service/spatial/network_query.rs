@@ -3,14 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture, stream};
+use futures::{Stream, StreamExt as _, stream};
 
 use crate::{DurabilityScope, ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
-use nomad_actors::rpc::group_client::{GroupCallError, GroupService};
+use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
-    model::trace::TraceContext,
     network::status::NetworkError,
     register::error,
     spatial::{
@@ -50,16 +49,7 @@ pub type Densities = BTreeMap<GroupName, Density>;
 type GroupOutcome = (GroupName, Result<GroupSpatialResponse, GroupState>);
 
 /// RPC handler for other groups' spatial queries.
-pub struct SpatialRpcHandler {
-    reads: ReadPath,
-    from: Arc<str>,
-}
-
-impl SpatialRpcHandler {
-    pub fn new(reads: ReadPath) -> Self {
-        Self { reads, from: "link".into() }
-    }
-}
+pub struct SpatialRpcHandler(pub ReadPath);
 
 impl GroupService for SpatialRpcHandler {
     type Request = GroupSpatialRequest;
@@ -67,32 +57,26 @@ impl GroupService for SpatialRpcHandler {
 
     const IS_READ_ONLY: bool = true;
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        trace: TraceContext,
+        cx: RequestContext,
         request: GroupSpatialRequest,
-    ) -> BoxFuture<'static, Result<GroupSpatialResponse, String>> {
-        let (reads, from) = (self.reads.clone(), Arc::clone(&self.from));
-        async move {
-            let deadline = Some(reads.deadline_after_us(RESPONSE_TIMEOUT.as_micros() as u64));
-            let cx = RequestContext { trace, deadline };
-            let (query, is_safe) = match request {
-                GroupSpatialRequest::Find { query, is_safe } => (query, is_safe),
-                GroupSpatialRequest::Count => {
-                    let counted = reads.density(&from, cx).await;
-                    return counted
-                        .map(GroupSpatialResponse::Counted)
-                        .map_err(|error| error.to_string());
-                }
-            };
-            let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
-            let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
-            let found = reads.query_spatial(&from, cx, query, mode).await;
-            let (page, _) = found.map_err(|error| error.to_string())?.into_partial();
-            Ok(GroupSpatialResponse::Found(page))
-        }
-        .boxed()
+    ) -> Result<GroupSpatialResponse, String> {
+        let deadline = Some(self.0.deadline_after_us(RESPONSE_TIMEOUT.as_micros() as u64));
+        let cx = RequestContext { deadline, ..cx };
+        let response = match request {
+            GroupSpatialRequest::Count => {
+                self.0.density(&LINK, cx).await.map(GroupSpatialResponse::Counted)
+            }
+            GroupSpatialRequest::Find { query, is_safe } => {
+                let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
+                let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
+                let found = self.0.query_spatial(&LINK, cx, query, mode).await;
+                found.map(|found| GroupSpatialResponse::Found(found.into_partial().0))
+            }
+        };
+        response.map_err(|error| error.to_string())
     }
 }
 

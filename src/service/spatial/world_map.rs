@@ -255,10 +255,7 @@ mod tests {
     use nomad_core::{
         group::{advert::GroupAdvert, table::TableCommand, view::Founder},
         home::HomeEpoch,
-        model::{
-            node_id::NodeId,
-            time::{UnixMs, UnixSecs},
-        },
+        model::{node_id::NodeId, time::UnixMs},
         network::table::{EntryState, GroupInfo},
         world::{Bounds, Position, World},
     };
@@ -319,19 +316,12 @@ mod tests {
 
     fn advert() -> GroupAdvert {
         GroupAdvert {
-            group: "group-a".into(),
-            super_peer: NodeId::from_key([9; 32]),
-            peer: "b:1".into(),
             site: Position { x: 10.0, y: 0.0 },
-            members: 1,
-            capacity: 5,
             permanent: true,
-            since: UnixSecs(1),
             is_published: true,
-            epoch: 1,
-            seq: 1,
             world: WORLD,
             extent: Some(Extent::default()),
+            ..GroupAdvert::example("group-a".into(), NodeId::from_key([9; 32]), "b:1".into())
         }
     }
 

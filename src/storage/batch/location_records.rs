@@ -87,7 +87,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         &mut self,
         checkpoint: &PublishCheckpoint,
     ) -> Result<(), StoreError> {
-        self.staged.ops.insert(KEY_CHECKPOINT.to_vec(), Some(encode_checked(checkpoint)?));
+        self.replace(KEY_CHECKPOINT, None, Some(&encode_checked(checkpoint)?));
         Ok(())
     }
 
@@ -122,7 +122,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let held = self.usage_after(id, before, after.as_ref());
         self.staged.metadata.held = held;
         self.staged.needs_fsync = true;
-        self.replace(location_key(id), before, after);
-        self.staged.ops.insert(KEY_HELD.to_vec(), Some(encode_sum(held)));
+        self.replace(location_key(id), before, after.as_deref());
+        self.replace(KEY_HELD, None, Some(&encode_sum(held)));
     }
 }

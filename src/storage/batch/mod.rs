@@ -10,18 +10,18 @@ mod registers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use fjall::Slice;
 use tracing::warn;
 
 use super::{
+    cache::{CacheUpdate, RegisterCache},
     format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_METADATA, encode_object, expiry_key, object_key},
     locks::LockChanges,
     reader::StoreMetadata,
     records::register_key,
     spatial_index::PositionChanges,
-    table::RecordTable,
+    table::{RecordChanges, RecordTable},
 };
 use nomad_core::{
     home::holder_message::HolderResponse,
@@ -35,8 +35,8 @@ use nomad_core::{
 use nomad_ports::{
     holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob},
     object_store::{
-        Completion, JobDone, OutboxJob, Receipt, StoreError, StoreJob, SweepResult, WriteJob,
-        WriteResult,
+        Completion, FailedCommits, JobDone, OutboxJob, Receipt, RegisterJob, StoreError, StoreJob,
+        SweepResult, WriteJob, WriteResult,
     },
 };
 
@@ -51,6 +51,7 @@ pub enum PendingResponse {
     Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
     Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
     Persisted(JobDone, Result<(), StoreError>),
+    Registers(Box<dyn FnOnce(Result<FailedCommits, StoreError>) + Send>, FailedCommits),
     Holder(HolderDone, Result<HolderResponse, StoreError>),
 }
 
@@ -59,7 +60,9 @@ pub enum PendingResponse {
 pub struct StagedBatch {
     /// The final value of each key. All items of a batch share one sequence number, so a key must
     /// appear only once.
-    pub ops: BTreeMap<Vec<u8>, Option<Bytes>>,
+    pub ops: RecordChanges,
+    /// The objects of the group tier that change, in order.
+    pub cache_updates: Vec<(ObjectId, CacheUpdate)>,
     /// Whether to persist the clock even if nothing else changed.
     pub persists_clock: bool,
     /// Whether to fsync before responding, regardless of the store's durability, because other
@@ -85,6 +88,12 @@ impl StagedBatch {
         self.ops.is_empty() && !self.persists_clock
     }
 
+    /// Sends the responses; `failure` replaces the results if the batch did not become durable.
+    pub fn respond(self, failure: Option<&StoreError>, commit_us: u64) {
+        let batch_len = self.responses.len();
+        self.responses.into_iter().for_each(|it| it.send(failure, commit_us, batch_len));
+    }
+
     /// Whether the batch completes an expiry sweep.
     pub fn is_sweep_finished(&self) -> bool {
         let is_end = |response: &PendingResponse| matches!(response, PendingResponse::Sweep(_, Ok(swept)) if !swept.more);
@@ -96,6 +105,10 @@ impl StagedBatch {
 pub struct BatchBuilder<'a, T> {
     /// The committed records.
     pub table: &'a T,
+    /// Some of their registers.
+    pub cache: Option<&'a RegisterCache>,
+    /// Space for encoding a record.
+    pub buffer: &'a mut Vec<u8>,
     /// Generates the store's versions.
     pub clock: &'a mut HybridClock,
     pub now: UnixMs,
@@ -122,9 +135,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                     PendingResponse::Write { done, result, queued_us: start.since(at) }
                 }
                 StoreJob::Sweep { limit, done } => PendingResponse::Sweep(done, self.sweep(limit)),
-                StoreJob::Registers(job) => {
-                    let (done, writes) = registers::ShardWrites::of(job);
-                    PendingResponse::Persisted(done, self.registers(writes))
+                StoreJob::Registers(RegisterJob { commits, may_inline, done }) => {
+                    self.staged.cache_updates.reserve(commits.len());
+                    let errors = commits.into_iter().map(|it| self.registers(it, may_inline).err());
+                    let failed = errors.enumerate().filter_map(|(index, it)| Some((index, it?)));
+                    PendingResponse::Registers(done, failed.collect())
                 }
                 StoreJob::Outbox(OutboxJob { change, done }) => {
                     PendingResponse::Persisted(done, self.outbox(change))
@@ -151,7 +166,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     /// Reads a key, including the changes staged so far.
     fn record(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match self.staged.ops.get(key) {
-            Some(op) => Ok(op.clone()),
+            Some(op) => Ok(op.clone().map(Bytes::from_owner)),
             None => self.table.get(key),
         }
     }
@@ -161,15 +176,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         record.map(|record| format::decode_object(id, record)).transpose()
     }
 
-    fn put(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
+    fn put(&mut self, key: Vec<u8>, record: impl AsRef<[u8]>) {
         let before = self.record_len(&key);
-        self.replace(key, before, Some(record.into()));
-    }
-
-    /// Inserts a record known to be absent. Skips the lookup, which would cost as much as the
-    /// write.
-    fn add(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
-        self.replace(key, None, Some(record.into()));
+        self.replace(key, before, Some(record.as_ref()));
     }
 
     fn remove(&mut self, key: Vec<u8>) {
@@ -185,13 +194,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 
     /// Stages a key's new value and updates the live byte count. `before` is the length of its
     /// current record.
-    fn replace(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
+    fn replace(&mut self, key: impl Into<Slice>, before: Option<usize>, after: Option<&[u8]>) {
+        let key = key.into();
         if key.first() != Some(&TAG_METADATA) {
             let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
-            let live = self.staged.metadata.live_bytes + bytes(after.as_ref().map(Bytes::len));
+            let live = self.staged.metadata.live_bytes + bytes(after.map(<[u8]>::len));
             self.staged.metadata.live_bytes = live.saturating_sub(bytes(before));
         }
-        self.staged.ops.insert(key, after);
+        self.staged.ops.insert(key, after.map(Slice::new));
     }
 
     /// Fails if the disk is too full for new data.
@@ -208,7 +218,10 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if has_registers && self.record(&register_key(id))?.is_some() {
             return Err(StoreError::Replicated { id: id.to_string() });
         }
-        let stored = self.object(tier, id)?;
+        let key = object_key(tier, id.as_str());
+        let record = self.record(&key)?;
+        let before = record.as_ref().map(Bytes::len);
+        let stored = record.map(|record| format::decode_object(id, record)).transpose()?;
         let current = stored.as_ref().filter(|object| !object.is_expired(self.now));
         if let Err(refusal) = change.check(current) {
             return Ok(Err(refusal));
@@ -219,25 +232,33 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.remove(expiry_key(at.whole(), tier, id.as_str()));
         }
         self.staged.writes += 1;
+        self.evict(tier, id);
         Ok(Ok(match decision {
             WriteDecision::Store { object, created } => {
-                self.put_object(tier, &object);
+                self.replace(key, before, Some(&encode_object(&object)));
+                self.index_object(tier, &object);
                 let moved = object.position.as_ref().map(|position| position.version);
                 let version = moved.filter(|_| is_move).unwrap_or(object.version);
                 Written::Stored { version, created }
             }
             WriteDecision::Remove => {
-                self.remove(object_key(tier, id.as_str()));
+                self.replace(key, before, None);
                 Written::Removed
             }
         }))
     }
 
-    fn put_object(&mut self, tier: Tier, object: &Object) {
+    fn evict(&mut self, tier: Tier, id: &ObjectId) {
+        if tier == Tier::Group {
+            self.staged.cache_updates.push((id.clone(), CacheUpdate::Evict));
+        }
+    }
+
+    /// Stages the index entry and the marker of an object without a register.
+    fn index_object(&mut self, tier: Tier, object: &Object) {
         if let Some(at) = object.expires_at {
             self.put(expiry_key(at.whole(), tier, object.id.as_str()), Bytes::new());
         }
-        self.put(object_key(tier, object.id.as_str()), encode_object(object));
         if tier == Tier::Group && !self.staged.metadata.is_loose {
             self.staged.metadata.is_loose = true;
             self.put(KEY_LOOSE.to_vec(), Bytes::new());
@@ -265,7 +286,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             next.clone_from(&index);
             next.push(0);
             // Another job of this batch has removed it.
-            if self.staged.ops.get(&index).is_some_and(Option::is_none) {
+            if self.staged.ops.get(&index[..]).is_some_and(Option::is_none) {
                 continue;
             }
             self.sweep_one(&index)?;
@@ -289,6 +310,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         };
         if stored.is_some_and(|object| object.expires_at.map(Expiry::whole) == Some(at)) {
             self.remove(object_key(tier, id.as_str()));
+            self.evict(tier, &id);
             self.staged.swept += 1;
         }
         Ok(())
@@ -302,8 +324,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 }
 
 impl PendingResponse {
-    /// Sends the response; `failure` replaces the result if the batch did not become durable.
-    pub fn send(self, failure: Option<&StoreError>, commit_us: u64, batch_len: usize) {
+    fn send(self, failure: Option<&StoreError>, commit_us: u64, batch_len: usize) {
         match self {
             Self::Write { done, result, queued_us } => {
                 let result = after(result, failure);
@@ -311,6 +332,7 @@ impl PendingResponse {
             }
             Self::Sweep(done, swept) => done(after(swept, failure)),
             Self::Persisted(done, persisted) => done(after(persisted, failure)),
+            Self::Registers(done, failed) => done(after(Ok(failed), failure)),
             Self::Holder(done, response) => done(after(response, failure)),
         }
     }

@@ -97,7 +97,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             metadata.outbox_bytes += bytes(after.clone());
         }
         metadata.has_salvaged &= metadata.outbox_entries > 0;
-        self.replace(outbox_key(id), len, after);
+        self.replace(outbox_key(id), len, after.as_deref());
     }
 }
 

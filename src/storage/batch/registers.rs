@@ -3,38 +3,30 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use fjall::Slice;
+use smallvec::SmallVec;
 
 use super::BatchBuilder;
 use crate::{
-    format::{encode_object, encode_version, expiry_key, object_key, tier_tag},
+    cache::CacheUpdate,
+    format::{self, encode_object, encode_version, expiry_key, object_key, tier_tag},
     locks::LockKind,
-    records::{self, RecordedValue, RegisterRecord, expiring_key, register_key, register_keys},
+    reader::StoredRegister,
+    records::{
+        self, INLINE_BYTES_MAX, RecordedValue, RegisterRecord, expiring_key, register_key,
+        register_keys,
+    },
     table::RecordTable,
 };
 use nomad_core::{
     home::OwnershipPhase,
-    model::{
-        object::{Object, ObjectId, Tier},
-        time::{Expiry, UnixSecs},
-    },
+    model::object::{Object, ObjectId, Tier},
     register::{History, Register, Value, shard_of},
 };
-use nomad_ports::object_store::{JobDone, RegisterJob, StoreError};
+use nomad_ports::object_store::{ShardWrites, StoreError};
 
-/// A register job without its completion callback.
-pub struct ShardWrites {
-    shard: u8,
-    wipe: bool,
-    state: Option<nomad_core::register::ShardState>,
-    writes: Vec<(ObjectId, Option<Register>)>,
-}
-
-impl ShardWrites {
-    pub fn of(job: RegisterJob) -> (JobDone, Self) {
-        let RegisterJob { shard, wipe, state, writes, done } = job;
-        (done, Self { shard, wipe, state, writes })
-    }
-}
+/// Maximum size of the buffer for records that is retained.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The stored records of a register, which a write must replace or remove.
 #[derive(Default)]
@@ -43,12 +35,24 @@ struct Footprint {
     record: Option<RegisterRecord>,
     /// `None` if there is no record.
     record_len: Option<usize>,
+    /// Whether the object may have a record of its own.
     has_object: bool,
+    /// The length of that record, if it is known to be intact.
+    object_len: Option<usize>,
     /// Key of its expiry index entry.
     index: Option<Vec<u8>>,
 }
 
 impl Footprint {
+    fn new(id: &ObjectId, record: RegisterRecord, record_len: usize, has_object: bool) -> Self {
+        let index = match record.value {
+            RecordedValue::Live { expires_at, .. } => expires_at.map(|at| expiring_key(at, id)),
+            _ => None,
+        };
+        let (record, record_len) = (Some(record), Some(record_len));
+        Self { record, record_len, has_object, object_len: None, index }
+    }
+
     /// Whether the object may have had a position.
     fn had_position(&self) -> bool {
         match &self.record {
@@ -68,13 +72,19 @@ struct PlannedWrite {
 }
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    pub(super) fn registers(&mut self, shard_writes: ShardWrites) -> Result<(), StoreError> {
-        let ShardWrites { shard, wipe, state, writes } = shard_writes;
+    pub(super) fn registers(
+        &mut self,
+        commit: ShardWrites,
+        may_inline: bool,
+    ) -> Result<(), StoreError> {
+        let ShardWrites { shard, wipe, state, mut writes } = commit;
         let state = state.map(|state| records::encode_shard(&state)).transpose()?;
         let wiped = if wipe { self.shard_footprints(shard)? } else { BTreeMap::new() };
         // The last write of an object wins.
-        let writes: BTreeMap<ObjectId, Option<Register>> = writes.into_iter().collect();
-        let mut planned = Vec::with_capacity(writes.len());
+        if writes.len() > 1 {
+            writes = writes.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect();
+        }
+        let mut planned = SmallVec::<[_; 1]>::with_capacity(writes.len());
         for (id, register) in writes {
             debug_assert_eq!(shard_of(&id), shard, "{id} belongs to another shard");
             planned.push(self.plan(id, register, wipe)?);
@@ -88,7 +98,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         for PlannedWrite { id, register, before, is_new } in planned {
             match register {
-                Some(register) => self.put_register(&id, &register, before, is_new)?,
+                Some(register) => self.put_register(id, register, before, is_new, may_inline)?,
                 None => self.remove_register(&id, before),
             }
         }
@@ -148,29 +158,36 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 
     fn footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
-        match self.record(&register_key(id))? {
+        let key = register_key(id);
+        let cache = self.cache.filter(|_| !self.staged.ops.contains_key(&key));
+        let record = match cache.and_then(|cache| cache.peek(id)) {
+            Some(Some(StoredRegister { register, record_len: Some(len), object_len })) => {
+                let (record, object_len) =
+                    (RegisterRecord::of(&register), object_len.map(|len| len as usize));
+                let footprint = Footprint::new(id, record, len as usize, object_len.is_some());
+                return Ok(Footprint { object_len, ..footprint });
+            }
+            Some(_) => None,
+            None => self.record(&key)?,
+        };
+        match record {
             Some(record) => self.record_footprint(id, &record),
             None if self.staged.metadata.is_loose => self.loose_footprint(id),
             None => Ok(Footprint::default()),
         }
     }
 
-    fn record_footprint(&self, id: &ObjectId, record: &[u8]) -> Result<Footprint, StoreError> {
-        let expiring = |at: Option<UnixSecs>| at.map(|at| expiring_key(at, id));
-        let record_len = Some(record.len());
-        let Ok(record) = RegisterRecord::decode(id, record) else {
+    fn record_footprint(&self, id: &ObjectId, bytes: &Bytes) -> Result<Footprint, StoreError> {
+        let Ok(record) = RegisterRecord::decode(id, bytes) else {
             // The register is corrupt: find the index entry through the object, so that nothing is
             // left behind.
             let object = self.intact_object(id)?;
-            let index = expiring(object.and_then(|object| object.expires_at).map(Expiry::whole));
-            return Ok(Footprint { record: None, record_len, has_object: true, index });
+            let index = object.and_then(|it| it.expires_at).map(|at| expiring_key(at.whole(), id));
+            let record_len = Some(bytes.len());
+            return Ok(Footprint { record_len, has_object: true, index, ..Footprint::default() });
         };
-        let index = match &record.value {
-            RecordedValue::Live { expires_at, .. } => expiring(*expires_at),
-            _ => None,
-        };
-        let has_object = record.is_live();
-        Ok(Footprint { record: Some(record), record_len, has_object, index })
+        let has_object = record.is_live() && records::inline_object(bytes).is_none();
+        Ok(Footprint::new(id, record, bytes.len(), has_object))
     }
 
     fn loose_footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
@@ -183,16 +200,25 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             record: object.as_ref().map(RegisterRecord::loose),
             record_len: None,
             has_object: true,
+            object_len: None,
             index: at.map(|at| expiry_key(at.whole(), Tier::Group, id.as_str())),
         })
     }
 
     /// Reads an object of the group tier; a corrupt one counts as absent.
     fn intact_object(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
-        match self.object(Tier::Group, id) {
+        let object = match self.inline_object(id)? {
+            Some(record) => format::decode_object(id, record).map(Some),
+            None => self.object(Tier::Group, id),
+        };
+        match object {
             Err(StoreError::Damaged { .. }) => Ok(None),
             object => object,
         }
+    }
+
+    fn inline_object(&self, id: &ObjectId) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.record(&register_key(id))?.as_ref().and_then(records::inline_object))
     }
 
     /// Collects the footprints of all objects of a shard.
@@ -230,9 +256,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         mut visit: impl FnMut(&[u8], &Bytes) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let staged = &self.staged.ops;
-        for (key, op) in staged.range(start.clone()..end.clone()) {
+        for (key, op) in staged.range::<Slice, _>(Slice::new(&start)..Slice::new(&end)) {
             if let Some(record) = op {
-                visit(key, record)?;
+                visit(key, &Bytes::from_owner(record.clone()))?;
             }
         }
         for entry in self.table.range(start, end) {
@@ -246,32 +272,100 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 
     fn put_register(
         &mut self,
-        id: &ObjectId,
-        register: &Register,
+        id: ObjectId,
+        register: Register,
         before: Footprint,
         is_new: bool,
+        may_inline: bool,
     ) -> Result<(), StoreError> {
-        let mut record = RegisterRecord::of(register);
+        let mut record = RegisterRecord::of(&register);
+        let mut corrupt_object = None;
         if let Some(stored) =
             before.record.as_ref().filter(|stored| stored.accepted == record.accepted)
             && register.value.is_damaged()
         {
             // A promise leaves a corrupt value's record unchanged.
             record.value = stored.value.clone();
+            corrupt_object = self.inline_object(&id).ok().flatten();
         }
+        self.index_register(&id, &record, &before, is_new);
+        let (inline, separate) = match register.value.object() {
+            Some(object) if may_inline && object.value.len() <= INLINE_BYTES_MAX => {
+                (Some(object), None)
+            }
+            object => (None, object),
+        };
+        let object_len = match separate {
+            Some(object) if is_new || !before.has_object => {
+                let encoded = encode_object(object);
+                self.replace_object(&id, &before, Some(&encoded));
+                Some(encoded.len())
+            }
+            Some(_) => before.object_len,
+            None if before.has_object && (inline.is_some() || !record.is_live()) => {
+                self.replace_object(&id, &before, None);
+                None
+            }
+            None => None,
+        };
+        let mut encoded = std::mem::take(self.buffer);
+        encoded.clear();
+        match (inline, corrupt_object) {
+            (Some(object), _) => {
+                record.encode_inline(&mut encoded, |out| format::put_object(out, object, None))?;
+            }
+            (None, Some(bytes)) => record.encode_inline(&mut encoded, |out| out.extend(bytes))?,
+            (None, None) => record.encode(&mut encoded)?,
+        }
+        if inline.is_some() && !std::mem::replace(&mut self.staged.metadata.has_inline, true) {
+            self.replace(format::KEY_FORMAT, None, Some(&[format::FORMAT_INLINE]));
+        }
+        self.replace(register_key(&id), before.record_len, Some(&encoded));
+        // The cache must not hide the corruption of an object that was neither read nor written.
+        let update = if separate.is_some() && object_len.is_none() {
+            CacheUpdate::Evict
+        } else {
+            let [record_len, object_len] =
+                [Some(encoded.len()), object_len].map(|it| Some(it? as u32));
+            CacheUpdate::Set(StoredRegister { register, record_len, object_len })
+        };
+        self.staged.cache_updates.push((id, update));
+        if encoded.capacity() <= BUFFER_BYTES_MAX {
+            *self.buffer = encoded;
+        }
+        self.staged.metadata.has_registers = true;
+        self.staged.register_writes += 1;
+        Ok(())
+    }
+
+    /// Replaces or removes the object's own record.
+    fn replace_object(&mut self, id: &ObjectId, before: &Footprint, after: Option<&[u8]>) {
+        let key = object_key(Tier::Group, id.as_str());
+        let len = before.object_len.or_else(|| before.has_object.then(|| self.record_len(&key))?);
+        self.replace(key, len, after);
+    }
+
+    /// Updates the indexes of positions, locks and expiry, the clock and the count of writes.
+    fn index_register(
+        &mut self,
+        id: &ObjectId,
+        record: &RegisterRecord,
+        before: &Footprint,
+        is_new: bool,
+    ) {
         if record.position().is_some() || before.had_position() {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
-        let phase = register.history.ownership().map(|ownership| &ownership.phase);
+        let phase = record.history.ownership().map(|ownership| &ownership.phase);
         if before.had_position() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
             self.staged.departed_at = self.now;
         }
-        self.index_locks(id, &before, Some(&register.history));
+        self.index_locks(id, before, Some(&record.history));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
-        self.observe(latest(&record));
+        self.observe(latest(record));
         // Rewriting the same version does not count as a write of the object.
         let was = before.record.as_ref().and_then(latest);
-        self.staged.writes += u64::from(latest(&record).is_some_and(|latest| Some(latest) != was));
+        self.staged.writes += u64::from(latest(record).is_some_and(|latest| Some(latest) != was));
         let index = match &record.value {
             RecordedValue::Live { version, expires_at: Some(at), .. } => {
                 Some((expiring_key(*at, id), *version))
@@ -279,32 +373,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             _ => None,
         };
         let is_same = before.index.as_deref() == index.as_ref().map(|(key, _)| &key[..]);
-        if let Some(old) = before.index.filter(|_| !is_same) {
+        if let Some(old) = before.index.clone().filter(|_| !is_same) {
             self.remove(old);
         }
         if let Some((key, version)) = index
             && (is_new || !is_same)
         {
-            self.put(key, encode_version(version).to_vec());
+            self.put(key, encode_version(version));
         }
-        match &register.value {
-            Value::Live(object) if is_new => {
-                let key = object_key(Tier::Group, id.as_str());
-                match before.has_object {
-                    true => self.put(key, encode_object(object)),
-                    false => self.add(key, encode_object(object)),
-                }
-            }
-            Value::Live(_) => {}
-            _ if before.has_object && !record.is_live() => {
-                self.remove(object_key(Tier::Group, id.as_str()));
-            }
-            _ => {}
-        }
-        self.replace(register_key(id), before.record_len, Some(record.encode()?.into()));
-        self.staged.metadata.has_registers = true;
-        self.staged.register_writes += 1;
-        Ok(())
     }
 
     /// Updates the index of the locks. `history` is `None` for a register that is removed.
@@ -320,7 +396,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 continue;
             }
             match number {
-                Some(number) => self.put(kind.key(id), encode_version(number).to_vec()),
+                Some(number) => self.put(kind.key(id), encode_version(number)),
                 None => self.remove(kind.key(id)),
             }
             self.staged.lock_changes.insert((kind, id.clone()), number);
@@ -336,8 +412,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.replace(register_key(id), before.record_len, None);
         }
         if before.has_object {
-            self.remove(object_key(Tier::Group, id.as_str()));
+            self.replace_object(id, &before, None);
         }
+        self.evict(Tier::Group, id);
         if let Some(index) = before.index {
             self.remove(index);
         }

@@ -2,10 +2,12 @@
 
 use std::sync::mpsc;
 
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+
 use super::*;
 use crate::{
-    reader,
-    records::{TAG_EXPIRING, TAG_REGISTER},
+    listing, memory_disk, reader,
+    records::{INLINE_BYTES_MAX, TAG_EXPIRING, TAG_REGISTER},
     table::Map,
 };
 use nomad_core::{
@@ -15,13 +17,15 @@ use nomad_core::{
     },
     register::{Ballot, Register, ShardState, Tombstone, Value, shard_of},
 };
-use nomad_ports::object_store::{OutboxChange, RegisterJob};
+use nomad_ports::object_store::{ListingQuery, OutboxChange, RegisterJob, ShardWrites};
 
 /// An in-memory table with the writer's state.
 struct Fixture {
     records: Map,
     clock: HybridClock,
     metadata: StoreMetadata,
+    cache: RegisterCache,
+    no_space_reason: Option<&'static str>,
 }
 
 impl Fixture {
@@ -30,6 +34,8 @@ impl Fixture {
             records: Map::new(),
             clock: HybridClock::new(1, None),
             metadata: StoreMetadata::default(),
+            cache: RegisterCache::new(1 << 20),
+            no_space_reason: None,
         }
     }
 
@@ -37,33 +43,33 @@ impl Fixture {
     fn run(&mut self, jobs: Vec<StoreJob>) -> Vec<Vec<u8>> {
         let stage = BatchBuilder {
             table: &self.records,
+            cache: Some(&self.cache),
+            buffer: &mut Vec::new(),
             clock: &mut self.clock,
             now: UnixMs(1_000_000),
             sweep_from: &mut Vec::new(),
-            no_space_reason: None,
+            no_space_reason: self.no_space_reason,
             held_max: 1 << 20,
             staged: StagedBatch { metadata: self.metadata, ..StagedBatch::default() },
         };
         let batch = jobs.into_iter().map(|job| QueuedJob { job, at: MonotonicUs(0) }).collect();
-        let staged = stage.run(batch, MonotonicUs(0));
+        let mut staged = stage.run(batch, MonotonicUs(0));
         self.metadata = staged.metadata;
-        let keys = staged.ops.keys().cloned().collect();
-        for (key, op) in staged.ops {
-            match op {
-                Some(record) => self.records.insert(key, record),
-                None => self.records.remove(&key),
-            };
-        }
-        for response in staged.responses {
-            response.send(None, 0, 1);
-        }
+        let keys = staged.ops.keys().filter(|key| key[0] != TAG_METADATA);
+        let keys = keys.map(|key| key.to_vec()).collect();
+        self.cache.begin(staged.cache_updates.drain(..)).written();
+        let changes = memory_disk::copied(std::mem::take(&mut staged.ops));
+        memory_disk::commit(&mut self.records, changes, None);
+        staged.respond(None, 0);
         let counted = StoreMetadata::load(&self.records).unwrap();
         assert_eq!(self.metadata.live_bytes, counted.live_bytes, "live bytes");
         keys
     }
 
     fn register(&self, id: &ObjectId) -> Option<Register> {
-        reader::register(&self.records, id, self.metadata.is_loose).unwrap()
+        let read = || reader::stored_register(&self.records, id, self.metadata.is_loose);
+        assert_eq!(self.cache.get(id, read), read(), "the cache differs from the table");
+        read().unwrap().map(|stored| stored.register)
     }
 }
 
@@ -77,15 +83,13 @@ fn ballot(counter: u64) -> Ballot {
 
 fn live(id: &ObjectId, counter: u64) -> Register {
     let object = Object {
-        id: id.clone(),
-        value: Bytes::from_static(b"value"),
-        creation_time: UnixSecs(1),
         expires_at: Some(UnixSecs(5_000).into()),
-        last_modified: UnixSecs(1),
-        version: Version { time: counter, node: 1 },
-        content_type: None,
-        checksum: None,
-        position: None,
+        ..Object::plain(
+            id.clone(),
+            Bytes::from_static(b"value"),
+            Version { time: counter, node: 1 },
+            UnixSecs(1),
+        )
     };
     Register {
         promised: ballot(counter),
@@ -100,19 +104,18 @@ fn tombstone(counter: u64) -> Register {
     Register { promised: ballot(counter), accepted: ballot(counter), value, ..Register::default() }
 }
 
+fn job(commit: ShardWrites, may_inline: bool) -> StoreJob {
+    let job = RegisterJob::single(commit, Box::new(Result::unwrap));
+    StoreJob::Registers(RegisterJob { may_inline, ..job })
+}
+
+/// Writes a register and its object as two records.
 fn persist(id: &ObjectId, register: Option<Register>) -> StoreJob {
-    StoreJob::Registers(RegisterJob {
-        shard: shard_of(id),
-        wipe: false,
-        state: None,
-        writes: vec![(id.clone(), register)],
-        done: Box::new(|result| result.unwrap()),
-    })
+    job(ShardWrites::of(id.clone(), register), false)
 }
 
 fn wipe(shard: u8) -> StoreJob {
-    let done = Box::new(|result: Result<(), _>| result.unwrap());
-    StoreJob::Registers(RegisterJob { shard, wipe: true, state: None, writes: Vec::new(), done })
+    job(ShardWrites { shard, wipe: true, ..ShardWrites::default() }, false)
 }
 
 struct Done(mpsc::Sender<WriteResult>);
@@ -129,11 +132,8 @@ impl Completion for Done {
 
 fn put(id: &ObjectId) -> (StoreJob, mpsc::Receiver<WriteResult>) {
     let content = Content {
-        value: Bytes::from_static(b"loose"),
-        creation_time: None,
         expires_at: Some(UnixSecs(5_000).into()),
-        content_type: None,
-        spot: None,
+        ..Content::of(Bytes::from_static(b"loose"))
     };
     let change = Change::Write { content, condition: Condition::Any };
     let (sender, response) = mpsc::channel();
@@ -148,9 +148,9 @@ fn object_is_rewritten_only_when_changed() {
     let (mut fixture, a) = (Fixture::new(), id("a"));
     assert_eq!(fixture.run(vec![persist(&a, Some(live(&a, 1)))]).len(), 3);
     let promise = Register { promised: ballot(5), ..live(&a, 1) };
-    assert_eq!(fixture.run(vec![persist(&a, Some(promise.clone()))]), [register_key(&a)]);
+    assert_eq!(fixture.run(vec![persist(&a, Some(promise.clone()))]), [register_key(&a).to_vec()]);
     let again = Register { promised: ballot(6), accepted: ballot(6), ..promise };
-    assert_eq!(fixture.run(vec![persist(&a, Some(again.clone()))]), [register_key(&a)]);
+    assert_eq!(fixture.run(vec![persist(&a, Some(again.clone()))]), [register_key(&a).to_vec()]);
     assert_eq!(fixture.register(&a), Some(again.clone()));
     // A different value is written even if a bug elsewhere gave it the same version.
     let Value::Live(mut object) = again.value else { panic!() };
@@ -237,10 +237,8 @@ fn wipe_removes_shard_state() {
         floor: Default::default(),
         ceiling: Default::default(),
     };
-    let done = Box::new(|result: Result<(), _>| result.unwrap());
-    let persist =
-        RegisterJob { shard, wipe: false, state: Some(state.clone()), writes: Vec::new(), done };
-    fixture.run(vec![StoreJob::Registers(persist)]);
+    let commit = ShardWrites { shard, state: Some(state.clone()), ..ShardWrites::default() };
+    fixture.run(vec![job(commit, false)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), Some(state));
     fixture.run(vec![wipe(shard)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), None);
@@ -269,4 +267,88 @@ fn outbox_metadata_tracks_changes_within_batch() {
     let counted = StoreMetadata::load(&fixture.records).unwrap();
     assert_eq!(counted, fixture.metadata);
     assert!(fixture.clock.last() >= version(2));
+}
+
+fn sized(id: &ObjectId, counter: u64, len: usize) -> Register {
+    let mut register = live(id, counter);
+    let Value::Live(object) = &mut register.value else { panic!() };
+    (object.value, object.expires_at) = (vec![counter as u8; len].into(), None);
+    register
+}
+
+#[test]
+fn small_object_is_one_record_and_raises_the_format() {
+    let (mut fixture, a) = (Fixture::new(), id("a"));
+    let mut write = |counter, len, may_inline| {
+        let commit = ShardWrites::of(a.clone(), Some(sized(&a, counter, len)));
+        let written = fixture.run(vec![job(commit, may_inline)]).len();
+        let stored = fixture.records.keys().filter(|key| key[0] != TAG_METADATA).count();
+        (written, stored, reader::has_inline(&fixture.records).unwrap())
+    };
+    assert_eq!(write(1, INLINE_BYTES_MAX, false), (2, 2, false));
+    assert_eq!(write(2, INLINE_BYTES_MAX + 1, true), (2, 2, false));
+    assert_eq!(write(3, INLINE_BYTES_MAX, true), (2, 1, true));
+    assert_eq!(write(4, 0, true), (1, 1, true));
+}
+
+#[test]
+fn full_disk_refuses_only_the_commits_that_need_space() {
+    let (mut fixture, a, b) = (Fixture::new(), id("a"), id("b"));
+    let commits = [(&a, live(&a, 1)), (&b, tombstone(1)), (&a, live(&a, 2))];
+    let commits = commits.map(|(id, register)| ShardWrites::of(id.clone(), Some(register))).into();
+    let (sender, failed) = mpsc::channel();
+    let done = Box::new(move |result| sender.send(result).unwrap());
+    fixture.no_space_reason = Some("full");
+    fixture.run(vec![StoreJob::Registers(RegisterJob { commits, may_inline: true, done })]);
+    let refused = |index| (index, StoreError::ReadOnly { reason: "full".into() });
+    assert_eq!(failed.recv().unwrap(), Ok(vec![refused(0), refused(2)]));
+    assert_eq!((fixture.register(&a), fixture.register(&b)), (None, Some(tombstone(1))));
+}
+
+/// Random writes change objects between both layouts. Reads, the cache, listings and the count of bytes follow a map.
+#[test]
+fn both_layouts_read_alike() {
+    for seed in 0..40 {
+        let (mut rng, mut fixture) = (SmallRng::seed_from_u64(seed), Fixture::new());
+        let ids: Vec<_> = (0..12).map(|index| id(&format!("{}{index}", index % 2))).collect();
+        let mut model = std::collections::BTreeMap::<_, Option<Register>>::new();
+        let mut counter = 0;
+        for _ in 0..40 {
+            let mut jobs = Vec::new();
+            for _ in 0..rng.random_range(1..5) {
+                let id = &ids[rng.random_range(0..ids.len())];
+                counter += 1;
+                let register = match (rng.random_range(0..6), model.get(id).cloned().flatten()) {
+                    (0, _) => None,
+                    (1, _) => Some(tombstone(counter)),
+                    (2, Some(held)) => Some(Register { promised: ballot(counter), ..held }),
+                    (3, _) => Some(live(id, counter)),
+                    _ => Some(sized(id, counter, INLINE_BYTES_MAX + rng.random_range(0..2))),
+                };
+                model.insert(id.clone(), register.clone());
+                jobs.push(job(ShardWrites::of(id.clone(), register), rng.random_bool(0.7)));
+            }
+            fixture.run(jobs);
+            for (id, register) in model.iter().filter(|_| rng.random_bool(0.5)) {
+                assert_eq!(fixture.register(id), *register, "seed {seed}");
+                let object = reader::object(&fixture.records, Tier::Group, id).unwrap();
+                assert_eq!(object.as_ref(), register.as_ref().and_then(|it| it.value.object()));
+            }
+            let prefix = ["", "0", "1"][rng.random_range(0..3)].to_owned();
+            let objects = model.values().flatten().filter_map(|it| it.value.object());
+            let expected = objects.filter(|it| it.id.as_str().starts_with(&prefix));
+            let expected: Vec<_> = expected.map(Object::meta).collect();
+            let mut query = ListingQuery { prefix, after: None, limit: rng.random_range(1..4) };
+            for (index, items) in (1..).zip(expected.chunks(query.limit)) {
+                let page = listing::list(&fixture.records, Tier::Group, &query, UnixMs(0)).unwrap();
+                let has_more = index * query.limit < expected.len();
+                assert_eq!(
+                    (&page.items[..], page.next.is_some()),
+                    (items, has_more),
+                    "seed {seed}"
+                );
+                query.after = page.next.map(|id| id.to_string());
+            }
+        }
+    }
 }

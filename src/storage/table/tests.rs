@@ -19,7 +19,12 @@ fn key(index: u16) -> Vec<u8> {
 fn commit(engine: &Engine, round: u8) {
     let record = Bytes::from(vec![round]);
     let records = (0..RECORDS).map(|index| (key(index), Some(record.clone())));
-    engine.write_unnumbered(records.collect(), false).unwrap();
+    engine
+        .write_unnumbered(
+            records.map(|(key, it)| (key.into(), it.map(|it| it[..].into()))).collect(),
+            false,
+        )
+        .unwrap();
 }
 
 /// A flush or compaction that ends advances the engine's visible sequence number, even past a batch

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{Machine, World, base_config, network::Conditions, until};
 use nomad_core::{
-    model::change::Condition, network::update::table_id, register::placement::replicas,
+    model::change::Condition, network_node::update::table_id, register::placement::replicas,
 };
 use nomad_service::{ErrorKind, ReadOptions, WriteOptions};
 

@@ -174,11 +174,12 @@ fn seed_gives_the_same_run_twice() {
 }
 
 /// Checks that one of twelve seeds finds a bug, with a message that contains one of `symptoms`. Any change
-/// of the nodes changes all runs, so `first_seed` only saves time.
+/// of the nodes changes all runs, so `first_seed` only saves time. `NOMAD_SEED` replaces it.
 fn check_is_caught(bug: PlantedBug, first_seed: u64, symptoms: &[&str]) {
     if !planted::IS_AVAILABLE {
         return println!("SKIPPED: a release build has no planted bugs");
     }
+    let first_seed = number("NOMAD_SEED").unwrap_or(first_seed);
     planted::plant(Some(bug));
     let failure = (first_seed..first_seed + 12)
         .find_map(|seed| run_seed(seed).err().map(|error| (seed, error)));
@@ -204,5 +205,5 @@ fn restarted_node_that_forgets_groups_is_caught() {
 
 #[test]
 fn dead_peer_that_is_never_evicted_is_caught() {
-    check_is_caught(PlantedBug::DeadPeersStay, 4, &["has not evicted"]);
+    check_is_caught(PlantedBug::DeadPeersStay, 23, &["has not evicted"]);
 }

@@ -163,6 +163,15 @@ fn any_value(kind: ValueType) -> BoxedStrategy<String> {
     }
 }
 
+#[test]
+fn unicode_line_separators_in_a_value_round_trip() {
+    for text in ["a\u{2029}b", "a\u{2028}", "\u{2028}\u{2029}a", "a\u{2028} b", "a \u{2029}'b"] {
+        let mut config = Config::default();
+        config.node.data_dir = Some(format!("/{text}/").into());
+        assert_eq!(load_all(&config.to_yaml(), &[], &[]).unwrap().config, config, "{text:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

@@ -9,12 +9,11 @@ use nomad_core::{
         advert::{GroupAdvert, Seeker, Whereabouts},
         advert_cache::ReceivedAdvert,
         credentials::{GroupCredentials, certificate_payload},
+        group_name,
         table::{MemberEntry, TableCommand},
         view::{Founder, View},
     },
     home::holder_message::HomeClaim,
-    membership::group_name,
-    model::trace::TraceContext,
     world::Position,
 };
 use nomad_doubles::{MemoryLinks, MemoryNetwork};
@@ -22,7 +21,7 @@ use nomad_ports::overlay::{OverlaySources, OverlayState};
 
 use super::*;
 use crate::shared::group_view::ViewCell;
-use nomad_runtime::testing::test_system;
+use nomad_runtime::{RequestContext, testing::test_system};
 
 /// Echoes a request with the responding node's number, and counts the requests.
 struct Echo(u8, Arc<AtomicU32>);
@@ -31,22 +30,18 @@ impl GroupService for Echo {
     type Request = String;
     type Response = (u8, String);
 
-    fn serve(
+    async fn serve(
         &self,
         from: GroupName,
-        _: TraceContext,
+        _: RequestContext,
         request: String,
-    ) -> BoxFuture<'static, Result<(u8, String), String>> {
+    ) -> Result<(u8, String), String> {
         assert_eq!(*from, *group(1));
         self.1.fetch_add(1, Relaxed);
-        let by = self.0;
-        async move {
-            match request.as_str() {
-                "never" => std::future::pending().await,
-                _ => Ok((by, request)),
-            }
+        match request.as_str() {
+            "never" => std::future::pending().await,
+            _ => Ok((self.0, request)),
         }
-        .boxed()
     }
 }
 
@@ -262,14 +257,14 @@ impl<const IS_READ_ONLY: bool> GroupService for Migrating<IS_READ_ONLY> {
 
     const IS_READ_ONLY: bool = IS_READ_ONLY;
 
-    fn serve(
+    async fn serve(
         &self,
         _: GroupName,
-        _: TraceContext,
+        _: RequestContext,
         request: String,
-    ) -> BoxFuture<'static, Result<(u8, String), String>> {
+    ) -> Result<(u8, String), String> {
         self.0.publish(View::clone(&local_group(2, 4, 2, credentials(4)).view.load()));
-        futures::future::ready(Ok((2, request))).boxed()
+        Ok((2, request))
     }
 }
 

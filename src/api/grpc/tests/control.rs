@@ -1,7 +1,10 @@
 //! Tests of the control RPCs, on a standalone node and with a scripted membership.
 
 use prost::Message;
-use tonic::{Code, Status};
+use tonic::{
+    Code::{self, FailedPrecondition, InvalidArgument, Unavailable},
+    Status,
+};
 use tonic_types::StatusExt as _;
 
 use super::{GROUP, call, edges};
@@ -14,7 +17,7 @@ use nomad_core::{
         advert::GroupAdvert,
         control::{ControlError, ControlRequest},
     },
-    model::{node_id::NodeId, time::UnixSecs},
+    model::node_id::NodeId,
     world::Position,
 };
 use nomad_proto::{
@@ -35,19 +38,29 @@ const PEER: &str = "/grpc.peerservice.PeerService";
 const NON_MEMBER: &str = "12D3KooWHHzSeKaY8xuZVzkLbKFfvNgPPeKhFBGrMbNzbm5akpqu";
 const SUPER: &str = "/grpc.superpeerservice.SuperPeerService";
 
-/// Calls an RPC whose response is a single flag. All but one have that wire format.
-async fn call_for_bool(
-    edge: &GrpcEdge,
-    path: &str,
-    message: &impl Message,
-) -> Result<bool, Status> {
-    call::<AddToGroupLedgerResponse>(edge, path, message).await.map(|response| response.result)
+struct Rpc<'a> {
+    edge: &'a GrpcEdge,
+    path: String,
 }
 
-fn assert_status(response: Result<bool, Status>, code: Code, text: &str) {
-    let status = response.unwrap_err();
-    assert_eq!(status.code(), code, "{status}");
-    assert!(status.message().contains(text), "{status}");
+impl<'a> Rpc<'a> {
+    fn at(edge: &'a GrpcEdge, service: &str, method: &str) -> Self {
+        Self { edge, path: format!("{service}/{method}") }
+    }
+
+    async fn call<T: Message + Default>(&self, message: &impl Message) -> Result<T, Status> {
+        call(self.edge, &self.path, message).await
+    }
+
+    /// Calls an RPC whose response is a single flag. All but one have that wire format.
+    async fn flag(&self, message: &impl Message) -> Result<bool, Status> {
+        self.call(message).await.map(|AddToGroupLedgerResponse { result }| result)
+    }
+
+    async fn refuses(&self, message: &impl Message, code: Code, text: &str) {
+        let status = self.flag(message).await.unwrap_err();
+        assert!(status.code() == code && status.message().contains(text), "{text}: {status}");
+    }
 }
 
 async fn put(edge: &GrpcEdge, id: &str) {
@@ -67,54 +80,26 @@ async fn standalone_node_ledger_lists_its_own_objects() {
         peer_id: peer.into(),
         ttl,
     };
-    let on_storage = (&storage, format!("{GROUP}/addToGroupLedger"));
-    let on_peer = (&peer, format!("{SUPER}/addObjectReference"));
-    for (edge, path) in [on_storage, on_peer] {
-        assert!(!call_for_bool(edge, &path, &add("held", NODE, 0)).await.unwrap());
-        assert!(!call_for_bool(edge, &path, &add("held", "127.0.0.1:6731", 0)).await.unwrap());
-        let absent = call_for_bool(edge, &path, &add("absent", NODE, 0)).await;
-        assert_status(absent, Code::FailedPrecondition, "\"absent\"");
-        let non_member = call_for_bool(edge, &path, &add("held", NON_MEMBER, 0)).await;
-        assert_status(non_member, Code::FailedPrecondition, NODE);
-        let nobody = call_for_bool(edge, &path, &add("held", "nobody", 0)).await;
-        assert_status(nobody, Code::InvalidArgument, "\"nobody\"");
-        assert_status(
-            call_for_bool(edge, &path, &add("", NODE, 0)).await,
-            Code::InvalidArgument,
-            "empty",
-        );
-        assert_status(
-            call_for_bool(edge, &path, &add("held", "", 0)).await,
-            Code::InvalidArgument,
-            "peerId",
-        );
-        assert_status(
-            call_for_bool(edge, &path, &add("held", NODE, -7)).await,
-            Code::InvalidArgument,
-            "-7",
-        );
+    for rpc in
+        [Rpc::at(&storage, GROUP, "addToGroupLedger"), Rpc::at(&peer, SUPER, "addObjectReference")]
+    {
+        assert!(!rpc.flag(&add("held", NODE, 0)).await.unwrap());
+        assert!(!rpc.flag(&add("held", "127.0.0.1:6731", 0)).await.unwrap());
+        rpc.refuses(&add("absent", NODE, 0), FailedPrecondition, "\"absent\"").await;
+        rpc.refuses(&add("held", NON_MEMBER, 0), FailedPrecondition, NODE).await;
+        rpc.refuses(&add("held", "nobody", 0), InvalidArgument, "\"nobody\"").await;
+        rpc.refuses(&add("", NODE, 0), InvalidArgument, "empty").await;
+        rpc.refuses(&add("held", "", 0), InvalidArgument, "peerId").await;
+        rpc.refuses(&add("held", NODE, -7), InvalidArgument, "-7").await;
     }
     let remove = |peer: &str| RemovePeerGroupLedgerRequest { peer_id: peer.into() };
     for (edge, service) in [(&storage, GROUP), (&peer, SUPER)] {
-        let path = format!("{service}/removePeerGroupLedger");
-        let gone: RemovePeerGroupLedgerResponse =
-            call(edge, &path, &remove(NON_MEMBER)).await.unwrap();
+        let rpc = Rpc::at(edge, service, "removePeerGroupLedger");
+        let gone: RemovePeerGroupLedgerResponse = rpc.call(&remove(NON_MEMBER)).await.unwrap();
         assert!(!gone.result);
-        assert_status(
-            call_for_bool(edge, &path, &remove("x")).await,
-            Code::InvalidArgument,
-            "\"x\"",
-        );
-        assert_status(
-            call_for_bool(edge, &path, &remove(NODE)).await,
-            Code::FailedPrecondition,
-            "alive",
-        );
-        assert_status(
-            call_for_bool(edge, &path, &remove("")).await,
-            Code::InvalidArgument,
-            "peerId",
-        );
+        rpc.refuses(&remove("x"), InvalidArgument, "\"x\"").await;
+        rpc.refuses(&remove(NODE), FailedPrecondition, "alive").await;
+        rpc.refuses(&remove(""), InvalidArgument, "peerId").await;
     }
     node.stop().await;
 }
@@ -129,96 +114,56 @@ async fn control_arguments_are_validated_before_dispatch() {
         group_storage_server_host: "b:2".into(),
         position,
     };
-    let path = format!("{SUPER}/handleJoin");
-    assert!(call_for_bool(&edge, &path, &join("a:1", at(1.0, 0.0))).await.unwrap());
-    assert_status(
-        call_for_bool(&edge, &path, &join("a", at(1.0, 0.0))).await,
-        Code::InvalidArgument,
-        "\"a\"",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &join("a:1", None)).await,
-        Code::InvalidArgument,
-        "position",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &join("a:1", at(99.0, 0.0))).await,
-        Code::InvalidArgument,
-        "99",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &join("a:1", at(f64::NAN, 0.0))).await,
-        Code::InvalidArgument,
-        "NaN",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &join("a:1", at(1.0, f64::INFINITY))).await,
-        Code::InvalidArgument,
-        "inf",
-    );
+    let rpc = Rpc::at(&edge, SUPER, "handleJoin");
+    assert!(rpc.flag(&join("a:1", at(1.0, 0.0))).await.unwrap());
+    rpc.refuses(&join("a", at(1.0, 0.0)), InvalidArgument, "\"a\"").await;
+    rpc.refuses(&join("a:1", None), InvalidArgument, "position").await;
+    rpc.refuses(&join("a:1", at(99.0, 0.0)), InvalidArgument, "99").await;
+    rpc.refuses(&join("a:1", at(f64::NAN, 0.0)), InvalidArgument, "NaN").await;
+    rpc.refuses(&join("a:1", at(1.0, f64::INFINITY)), InvalidArgument, "inf").await;
 
-    let path = format!("{PEER}/addPeer");
+    let rpc = Rpc::at(&edge, PEER, "addPeer");
     let add = |host: &str| AddPeerRequest { host: host.into() };
-    assert!(call_for_bool(&edge, &path, &add("a:1")).await.unwrap());
+    assert!(rpc.flag(&add("a:1")).await.unwrap());
     // This node is a member already.
-    assert!(call_for_bool(&edge, &path, &add("127.0.0.1:6731")).await.unwrap());
-    assert_status(call_for_bool(&edge, &path, &add("a:x")).await, Code::InvalidArgument, "\"a:x\"");
-    let path = format!("{PEER}/handleSuperPeerLeave");
-    assert!(call_for_bool(&edge, &path, &()).await.unwrap());
+    assert!(rpc.flag(&add("127.0.0.1:6731")).await.unwrap());
+    rpc.refuses(&add("a:x"), InvalidArgument, "\"a:x\"").await;
+    let rpc = Rpc::at(&edge, PEER, "handleSuperPeerLeave");
+    assert!(rpc.flag(&()).await.unwrap());
 
-    let path = format!("{PEER}/removePeer");
+    let rpc = Rpc::at(&edge, PEER, "removePeer");
     let remove = |host: &str| RemovePeerRequest { host: host.into() };
-    assert!(!call_for_bool(&edge, &path, &remove("a:1")).await.unwrap());
-    assert!(call_for_bool(&edge, &path, &remove("127.0.0.1:6731")).await.unwrap());
-    assert!(call_for_bool(&edge, &path, &remove(NODE)).await.unwrap());
+    assert!(!rpc.flag(&remove("a:1")).await.unwrap());
+    assert!(rpc.flag(&remove("127.0.0.1:6731")).await.unwrap());
+    assert!(rpc.flag(&remove(NODE)).await.unwrap());
     for host in ["", "nonsense"] {
-        assert_status(
-            call_for_bool(&edge, &path, &remove(host)).await,
-            Code::InvalidArgument,
-            &format!("{host:?}"),
-        );
+        rpc.refuses(&remove(host), InvalidArgument, &format!("{host:?}")).await;
     }
 
-    let path = format!("{SUPER}/handleLeave");
+    let rpc = Rpc::at(&edge, SUPER, "handleLeave");
     let leave = |host: &str| LeaveRequest {
         peer_server_hostname: host.into(),
         group_storage_server_hostname: "b:2".into(),
     };
-    assert!(!call_for_bool(&edge, &path, &leave("a:1")).await.unwrap());
-    assert_status(
-        call_for_bool(&edge, &path, &leave("nonsense")).await,
-        Code::InvalidArgument,
-        "nonsense",
-    );
-    assert!(call_for_bool(&edge, &path, &leave("127.0.0.1:6731")).await.unwrap());
+    assert!(!rpc.flag(&leave("a:1")).await.unwrap());
+    rpc.refuses(&leave("nonsense"), InvalidArgument, "nonsense").await;
+    assert!(rpc.flag(&leave("127.0.0.1:6731")).await.unwrap());
 
-    let path = format!("{SUPER}/migrate");
+    let rpc = Rpc::at(&edge, SUPER, "migrate");
     let migrate = |peer: &str, to: &str| MigrationRequest {
         peer_id: peer.into(),
         new_super_peer_id: to.into(),
     };
-    assert!(!call_for_bool(&edge, &path, &migrate(NON_MEMBER, "b:2")).await.unwrap());
-    assert!(
-        call_for_bool(&edge, &path, &migrate(NODE, NODE)).await.unwrap(),
-        "it is there already"
-    );
-    let unknown = call_for_bool(&edge, &path, &migrate(NODE, "b:2")).await;
-    assert_status(unknown, Code::FailedPrecondition, "\"b:2\"");
+    assert!(!rpc.flag(&migrate(NON_MEMBER, "b:2")).await.unwrap());
+    assert!(rpc.flag(&migrate(NODE, NODE)).await.unwrap(), "it is there already");
+    rpc.refuses(&migrate(NODE, "b:2"), FailedPrecondition, "\"b:2\"").await;
     for bad in ["", "nonsense", "127.0.0.1", "127.0.0.1:", "a:0", "a b:80", "12D3KooW"] {
         let named = format!("{bad:?}");
-        assert_status(
-            call_for_bool(&edge, &path, &migrate(bad, NODE)).await,
-            Code::InvalidArgument,
-            &named,
-        );
-        assert_status(
-            call_for_bool(&edge, &path, &migrate(NODE, bad)).await,
-            Code::InvalidArgument,
-            &named,
-        );
+        rpc.refuses(&migrate(bad, NODE), InvalidArgument, &named).await;
+        rpc.refuses(&migrate(NODE, bad), InvalidArgument, &named).await;
     }
     let long = "x".repeat(100_000);
-    let status = call_for_bool(&edge, &path, &migrate(&long, NODE)).await.unwrap_err();
+    let status = rpc.flag(&migrate(&long, NODE)).await.unwrap_err();
     assert!(status.message().len() < 400, "{}", status.message().len());
     node.stop().await;
 }
@@ -229,28 +174,20 @@ async fn repair_returns_true_only_for_stored_objects() {
     let (storage, edge) = edges(&node);
     put(&storage, "a").await;
     put(&storage, "b").await;
-    let path = format!("{SUPER}/repair");
+    let rpc = Rpc::at(&edge, SUPER, "repair");
     for (id, ctx) in [("a", true), ("x", false)] {
         let message = superpeerservice::RepairObjectRequest { object_id: id.into() };
-        assert_eq!(call_for_bool(&edge, &path, &message).await.unwrap(), ctx, "{id}");
+        assert_eq!(rpc.flag(&message).await.unwrap(), ctx, "{id}");
     }
-    let path = format!("{PEER}/repairObjects");
+    let rpc = Rpc::at(&edge, PEER, "repairObjects");
     let repair = |ids: &[&str]| RepairObjectRequest {
         object_ids: ids.iter().map(|id| (*id).to_owned()).collect(),
     };
     for (ids, ctx) in [(&["a", "b"][..], true), (&["a", "x"], false), (&[], true)] {
-        assert_eq!(call_for_bool(&edge, &path, &repair(ids)).await.unwrap(), ctx, "{ids:?}");
+        assert_eq!(rpc.flag(&repair(ids)).await.unwrap(), ctx, "{ids:?}");
     }
-    assert_status(
-        call_for_bool(&edge, &path, &repair(&["x", ""])).await,
-        Code::InvalidArgument,
-        "empty",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &repair(&["a"; 1001])).await,
-        Code::InvalidArgument,
-        "1001",
-    );
+    rpc.refuses(&repair(&["x", ""]), InvalidArgument, "empty").await;
+    rpc.refuses(&repair(&["a"; 1001]), InvalidArgument, "1001").await;
     node.stop().await;
 }
 
@@ -258,21 +195,17 @@ async fn repair_returns_true_only_for_stored_objects() {
 async fn ping_and_notify_validate_address_and_succeed() {
     let node = TestNode::start().await;
     let (_, edge) = edges(&node);
-    let path = format!("{SUPER}/pingPeer");
+    let rpc = Rpc::at(&edge, SUPER, "pingPeer");
     let ping = |hostname: &str| PingRequest { hostname: hostname.into() };
-    assert!(call_for_bool(&edge, &path, &ping("127.0.0.1:2")).await.unwrap());
-    assert!(!call_for_bool(&edge, &path, &ping("127.0.0.1:1")).await.unwrap());
+    assert!(rpc.flag(&ping("127.0.0.1:2")).await.unwrap());
+    assert!(!rpc.flag(&ping("127.0.0.1:1")).await.unwrap());
     for bad in ["", "localhost:1", "127.0.0.1", "127.0.0.1:0", "::1:5"] {
-        assert_status(
-            call_for_bool(&edge, &path, &ping(bad)).await,
-            Code::InvalidArgument,
-            &format!("{bad:?}"),
-        );
+        rpc.refuses(&ping(bad), InvalidArgument, &format!("{bad:?}")).await;
     }
-    let path = format!("{SUPER}/notifyPeers");
+    let rpc = Rpc::at(&edge, SUPER, "notifyPeers");
     let notify = |host: &str| NotifyPeersRequest { host: host.into() };
-    assert!(call_for_bool(&edge, &path, &notify("a:1")).await.unwrap());
-    assert_status(call_for_bool(&edge, &path, &notify("a")).await, Code::InvalidArgument, "\"a\"");
+    assert!(rpc.flag(&notify("a:1")).await.unwrap());
+    rpc.refuses(&notify("a"), InvalidArgument, "\"a\"").await;
     node.stop().await;
 }
 
@@ -280,12 +213,12 @@ async fn ping_and_notify_validate_address_and_succeed() {
 async fn position_update_moves_only_this_node() {
     let node = TestNode::start().await;
     let (_, edge) = edges(&node);
-    let path = format!("{SUPER}/updatePositionReference");
+    let rpc = Rpc::at(&edge, SUPER, "updatePositionReference");
     let update = |peer: &str, x| PositionUpdateRequest {
         position: Some(VirtualPosition { x, y: 3.0, z: 0.0 }),
         peer_id: peer.into(),
     };
-    let response: PositionUpdateResponse = call(&edge, &path, &update(NODE, 2.0)).await.unwrap();
+    let response: PositionUpdateResponse = rpc.call(&update(NODE, 2.0)).await.unwrap();
     assert!(response.acknowledge);
     assert_eq!(
         (response.new_super_peer.as_str(), response.new_group_name.as_str()),
@@ -293,24 +226,12 @@ async fn position_update_moves_only_this_node() {
     );
     let position = node.backend.service.view.load().this.position;
     assert_eq!((position.x, position.y), (2.0, 3.0));
-    assert_status(
-        call_for_bool(&edge, &path, &update(NON_MEMBER, 4.0)).await,
-        Code::FailedPrecondition,
-        NODE,
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &update("nobody", 4.0)).await,
-        Code::InvalidArgument,
-        "\"nobody\"",
-    );
-    assert_status(
-        call_for_bool(&edge, &path, &update(NODE, -4.0)).await,
-        Code::InvalidArgument,
-        "-4",
-    );
+    rpc.refuses(&update(NON_MEMBER, 4.0), FailedPrecondition, NODE).await;
+    rpc.refuses(&update("nobody", 4.0), InvalidArgument, "\"nobody\"").await;
+    rpc.refuses(&update(NODE, -4.0), InvalidArgument, "-4").await;
     let nowhere = PositionUpdateRequest { position: None, peer_id: NODE.into() };
-    let status = call::<PositionUpdateResponse>(&edge, &path, &nowhere).await.unwrap_err();
-    assert_eq!(status.code(), Code::InvalidArgument);
+    let status = rpc.call::<PositionUpdateResponse>(&nowhere).await.unwrap_err();
+    assert_eq!(status.code(), InvalidArgument);
     assert_eq!(status.get_details_bad_request().unwrap().field_violations[0].field, "position");
     assert_eq!(node.backend.service.view.load().this.position, position);
     node.stop().await;
@@ -318,19 +239,15 @@ async fn position_update_moves_only_this_node() {
 
 fn advert(group: &str, key: u8, x: f64) -> GroupAdvert {
     GroupAdvert {
-        group: group.into(),
-        super_peer: NodeId::from_key([key; 32]),
-        peer: format!("10.0.0.{key}:6731"),
         site: Position { x, y: 5.0 },
         members: 2,
-        capacity: 5,
         permanent: true,
-        since: UnixSecs(1),
-        is_published: false,
         epoch: 7,
-        seq: 1,
-        world: nomad_core::world::World::plane(10.0, 10.0),
-        extent: None,
+        ..GroupAdvert::example(
+            group.into(),
+            NodeId::from_key([key; 32]),
+            format!("10.0.0.{key}:6731"),
+        )
     }
 }
 
@@ -373,18 +290,18 @@ async fn control_calls_forward_to_membership_and_return_result() {
         ),
     ];
     for (path, message, expected) in cases {
-        let raw = RawMessage(message);
+        let (raw, rpc) = (RawMessage(message), Rpc { edge: &edge, path: path.clone() });
         for response in [true, false] {
             node.membership.responses.lock().unwrap().push_back(Ok(response));
-            assert_eq!(call_for_bool(&edge, &path, &raw).await.unwrap(), response, "{path}");
+            assert_eq!(rpc.flag(&raw).await.unwrap(), response, "{path}");
         }
         assert_eq!(node.membership.requests.lock().unwrap().pop(), Some(expected), "{path}");
         let refused = ControlError::NotSuperPeer { group: "g".into(), super_peer: "c:3".into() };
         node.membership.responses.lock().unwrap().push_back(Err(refused));
-        assert_status(call_for_bool(&edge, &path, &raw).await, Code::FailedPrecondition, "c:3");
+        rpc.refuses(&raw, FailedPrecondition, "c:3").await;
         let refused = ControlError::Election { group: "g".into() };
         node.membership.responses.lock().unwrap().push_back(Err(refused));
-        assert_status(call_for_bool(&edge, &path, &raw).await, Code::Unavailable, "election");
+        rpc.refuses(&raw, Unavailable, "election").await;
     }
     node.stop().await;
 }
@@ -394,13 +311,13 @@ async fn join_returns_ledgers_or_redirects_to_super_peer() {
     let node = TestNode::scripted().await;
     let (storage, edge) = edges(&node);
     put(&storage, "held").await;
-    let path = format!("{SUPER}/handleJoin");
+    let rpc = Rpc::at(&edge, SUPER, "handleJoin");
     let message = JoinRequest {
         peer_server_host: "a:1".into(),
         group_storage_server_host: "b:2".into(),
         position: Some(VirtualPosition { x: 1.0, y: 2.0, z: 0.0 }),
     };
-    let join = async || call::<JoinResponseWithLedger>(&edge, &path, &message).await;
+    let join = async || rpc.call::<JoinResponseWithLedger>(&message).await;
     let joined = join().await.unwrap();
     assert!(joined.accepted && joined.reason.is_empty() && joined.super_peer.is_empty());
     assert_eq!(joined.replication_factor, 3);
@@ -427,7 +344,7 @@ async fn join_returns_ledgers_or_redirects_to_super_peer() {
     }
     let declined = ControlError::Declined { address: "a:1".into(), reason: "busy".into() };
     let lost = ControlError::NoGroup { reason: "looking for a group".into() };
-    for (error, code) in [(declined, Code::FailedPrecondition), (lost, Code::Unavailable)] {
+    for (error, code) in [(declined, FailedPrecondition), (lost, Unavailable)] {
         node.membership.responses.lock().unwrap().push_back(Err(error));
         assert_eq!(join().await.unwrap_err().code(), code);
     }
@@ -439,13 +356,13 @@ async fn position_update_returns_nearest_known_group() {
     let node = TestNode::scripted().await;
     let (_, edge) = edges(&node);
     *node.known_groups.lock().unwrap() = vec![advert("group-far", 9, 9.0)];
-    let path = format!("{SUPER}/updatePositionReference");
+    let rpc = Rpc::at(&edge, SUPER, "updatePositionReference");
     let update = |x| PositionUpdateRequest {
         position: Some(VirtualPosition { x, y: 5.0, z: 0.0 }),
         peer_id: "a:1".into(),
     };
     for (x, group) in [(5.0, "group-TestNode"), (8.0, "group-far")] {
-        let response: PositionUpdateResponse = call(&edge, &path, &update(x)).await.unwrap();
+        let response: PositionUpdateResponse = rpc.call(&update(x)).await.unwrap();
         assert_eq!((response.acknowledge, response.new_group_name.as_str()), (true, group));
     }
     let received = node.membership.requests.lock().unwrap().pop();

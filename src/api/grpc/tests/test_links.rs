@@ -11,10 +11,7 @@ use tonic::{Code, transport::Endpoint};
 
 use crate::{
     grpc::peer_edge,
-    server::{
-        admission::Admission,
-        listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
-    },
+    server::listener::{Listener, ListenerArgs, ListenerMsg},
     test_backend::TestNode,
 };
 use nomad_config::Config;
@@ -69,19 +66,11 @@ struct ListenerFixture {
 impl ListenerFixture {
     async fn start(config: Config) -> Self {
         let test = TestNode::start_with(config).await;
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = socket.local_addr().unwrap();
-        let limits = ListenerLimits {
-            admission: test.backend.admission.clone(),
-            exempt: Arc::new(Admission::new(8, 1 << 20)),
-            connection_slots: test.backend.connection_slots.clone(),
-            limits: test.backend.config.limits.clone(),
-            tls: None,
-        };
         let (links, node, _) = links();
         let system = &test.backend.service.system;
         let edge = peer_edge(test.backend.clone(), Some(links.clone()));
-        let args = ListenerArgs::default().with(Arc::new(socket), limits, edge);
+        let mut args = ListenerArgs::default();
+        let address = test.bind(&mut args, edge);
         let (listener, spec) = worker::<Listener>(system, "grpc", "edge", args);
         let root = RootSupervisor::start(system, "edge", vec![spec]).await.unwrap();
         Self { test, root, listener, links, node, address }

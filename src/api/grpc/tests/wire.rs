@@ -18,8 +18,8 @@ use super::edges;
 use crate::{
     backend::NodePhase,
     server::{
-        admission::{Admission, Permit},
-        listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
+        admission::Permit,
+        listener::{Listener, ListenerArgs, ListenerMsg},
     },
     test_backend::TestNode,
 };
@@ -45,17 +45,9 @@ struct ListenerFixture {
 impl ListenerFixture {
     async fn start(config: Config) -> Self {
         let node = TestNode::start_with(config).await;
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = socket.local_addr().unwrap();
-        let limits = ListenerLimits {
-            admission: node.backend.admission.clone(),
-            exempt: Arc::new(Admission::new(8, 1 << 20)),
-            connection_slots: node.backend.connection_slots.clone(),
-            limits: node.backend.config.limits.clone(),
-            tls: None,
-        };
         let system = &node.backend.service.system;
-        let args = ListenerArgs::default().with(Arc::new(socket), limits, edges(&node).0);
+        let mut args = ListenerArgs::default();
+        let address = node.bind(&mut args, edges(&node).0);
         let (listener, spec) = worker::<Listener>(system, "grpc", "edge", args);
         let root = RootSupervisor::start(system, "edge", vec![spec]).await.unwrap();
         let channel = Endpoint::from_shared(format!("http://{address}")).unwrap();

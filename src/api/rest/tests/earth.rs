@@ -73,9 +73,7 @@ async fn distances_are_metres_and_areas_cross_the_antimeridian() {
         ("lon=1&y=1&lat=1&radius=1", "lat", "same coordinate"),
         ("lat=1&radius=1", "lon", "missing"),
     ] {
-        let (status, actual, detail) =
-            client.get(&format!("/nomad/v1/nearby?{query}")).await.problem();
-        assert!(status == 400 && actual == field && detail.contains(named), "{query}: {detail}");
+        client.get(&format!("/nomad/v1/nearby?{query}")).await.assert_problem(400, field, named);
     }
     let world =
         json!({ "kind": "earth", "minX": -180.0, "minY": -90.0, "width": 360.0, "height": 180.0 });
@@ -121,9 +119,7 @@ async fn within_takes_geojson_bare_or_as_a_member() {
         (r#"{"geojson":{},"geofence":"a"}"#, "body", "exactly one"),
         (r#"{"circle":{"x":1,"lon":1,"y":1,"radius":1}}"#, "body", "duplicate"),
     ] {
-        let (status, actual, detail) =
-            client.send("POST /nomad/v1/within", &[], body).await.problem();
-        assert!(status == 400 && actual == field && detail.contains(named), "{body}: {detail}");
+        client.send("POST /nomad/v1/within", &[], body).await.assert_problem(400, field, named);
     }
     client.node.stop().await;
 }

@@ -9,10 +9,9 @@ use nomad_core::{
     group::{
         advert::GroupAdvert,
         control::{ControlError, ControlRequest},
-        view::{Liveness, LivenessObservation, RoleState},
+        view::{JoinStatus, JoinWait, Liveness, LivenessObservation, RoleState},
     },
-    membership::{JoinStatus, JoinWait},
-    model::{node_id::NodeId, time::UnixSecs},
+    model::node_id::NodeId,
     world::Position,
 };
 
@@ -128,19 +127,12 @@ async fn fast_write_needs_no_peer_and_reads_back_locally() {
 async fn groups_lists_own_and_advertised_groups() {
     let client = Client::start().await;
     let advert = |group: &str| GroupAdvert {
-        group: group.into(),
-        super_peer: NodeId::from_key([9; 32]),
-        peer: "b:1".into(),
         site: Position { x: 1.0, y: 2.0 },
         members: 4,
         capacity: 6,
         permanent: true,
-        since: UnixSecs(1),
-        is_published: false,
         epoch: 11,
-        seq: 1,
-        world: nomad_core::world::World::plane(10.0, 10.0),
-        extent: None,
+        ..GroupAdvert::example(group.into(), NodeId::from_key([9; 32]), "b:1".into())
     };
     // The local view of the node's own group overrides its older advertisement.
     *client.node.known_groups.lock().unwrap() = vec![advert("group-b"), advert("group-TestNode")];

@@ -55,9 +55,11 @@ async fn mode_live_elsewhere_is_refused_and_says_where_it_applies() {
         (MOVE_MANY, &[LIVE, ("nomad-expires", "0")], r#"[{"id":"a","x":2,"y":3}]"#),
     ];
     for (call, headers, body) in table {
-        let (status, field, detail) = client.send(call, headers, body).await.problem();
-        assert_eq!((status, &*field), (400, "mode"), "{call}");
-        assert!(detail.contains("POST /nomad/v1/positions"), "{call}: {detail}");
+        client.send(call, headers, body).await.assert_problem(
+            400,
+            "mode",
+            "POST /nomad/v1/positions",
+        );
     }
     let twice = client.send(MOVE, &[LIVE, ("nomad-mode", "safe")], r#"{"x":2,"y":3}"#).await;
     assert_eq!(twice.problem().0, 400);

@@ -68,6 +68,16 @@ impl TestResponse {
         let text = |name: &str| problem[name].as_str().unwrap_or_default().to_owned();
         (self.status, text("field"), text("detail"))
     }
+
+    /// Asserts that this is such a problem, whose detail contains `text`.
+    #[track_caller]
+    fn assert_problem(&self, status: u16, field: &str, text: &str) {
+        let problem = self.problem();
+        assert!(
+            (problem.0, &*problem.1) == (status, field) && problem.2.contains(text),
+            "{text}: {problem:?}"
+        );
+    }
 }
 
 struct Client {
@@ -202,13 +212,14 @@ async fn foreign_origin_or_host_is_forbidden() {
     let object = r#"{"id":"a"}"#;
     for call in ["POST /nomad/storage/put", "PUT /nomad/v1/objects/a", "DELETE /nomad/v1/objects/a"]
     {
-        let (status, field, detail) = client.send(call, &[host, foreign], object).await.problem();
-        assert_eq!((status, &*field), (403, "Origin"), "{call}");
-        assert!(detail.contains("http://evil.example"), "{detail}");
+        client.send(call, &[host, foreign], object).await.assert_problem(
+            403,
+            "Origin",
+            "http://evil.example",
+        );
     }
     let renamed = client.send("GET /metrics", &[("host", "evil.example:8080")], "").await;
-    let (status, field, detail) = renamed.problem();
-    assert!(status == 403 && field == "Host" && detail.contains("evil.example:8080"), "{detail}");
+    renamed.assert_problem(403, "Host", "evil.example:8080");
     let own = [host, ("origin", "http://127.0.0.1:8080")];
     assert_eq!(client.send("POST /nomad/storage/put", &own, object).await.status, 200);
     client.node.stop().await;

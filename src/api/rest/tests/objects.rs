@@ -55,10 +55,7 @@ async fn ids_in_paths_are_decoded_once_and_checked() {
         for call in
             ["GET /nomad/storage/get/", "DELETE /nomad/storage/delete/", "PUT /nomad/v1/objects/"]
         {
-            let (status, field, detail) =
-                client.send(&format!("{call}{raw}"), &[], "").await.problem();
-            assert_eq!((status, &*field), (400, "id"), "{call}{raw}");
-            assert!(detail.contains(named), "{call}{raw}: {detail}");
+            client.send(&format!("{call}{raw}"), &[], "").await.assert_problem(400, "id", named);
         }
     }
     client.node.stop().await;
@@ -181,9 +178,7 @@ async fn reused_request_id_is_rejected_with_first_use_time() {
     ] {
         let response = client.send(call, headers, body).await;
         assert_eq!(response.json()["code"], "REQUEST_ID_REUSED", "{call}");
-        let (status, field, detail) = response.problem();
-        assert_eq!((status, &*field), (422, "nomad-request-id"), "{call}");
-        assert!(detail.contains("2025-06-15T15:06:40Z"), "{call}: {detail}");
+        response.assert_problem(422, "nomad-request-id", "2025-06-15T15:06:40Z");
     }
     assert_eq!(client.send("GET /nomad/v1/objects/a", &[name], "").await.body, "one");
     assert_eq!(client.get("/nomad/v1/objects/b").await.status, 404);
@@ -217,13 +212,7 @@ async fn overlay_tier_shares_objects_and_uses_fast_mode() {
 /// Stores an object in the legacy overlay tier.
 async fn put_in_legacy_tier(client: &Client, id: &str, value: &'static str) {
     let service = &client.node.backend.service;
-    let content = Content {
-        value: Bytes::from_static(value.as_bytes()),
-        creation_time: None,
-        expires_at: None,
-        content_type: None,
-        spot: None,
-    };
+    let content = Content::of(Bytes::from_static(value.as_bytes()));
     let change = Change::Write { content, condition: Condition::Any };
     let (tier, id) = (Tier::Overlay, ObjectId::parse(id).unwrap());
     let make = |reply| LocalStoreMsg::Write { tier, id, change, reply };

@@ -50,9 +50,7 @@ async fn invalid_position_is_rejected_without_changes() {
     ] {
         let put =
             client.send("PUT /nomad/v1/objects/b", &[("nomad-position", position)], "x").await;
-        let (status, field, detail) = put.problem();
-        assert_eq!((status, &*field), (400, "position"), "{position}: {detail}");
-        assert!(detail.contains(named), "{position}: {detail}");
+        put.assert_problem(400, "position", named);
     }
     assert_eq!(client.get("/nomad/v1/objects/b").await.status, 404);
     for (body, field, named) in [
@@ -62,9 +60,7 @@ async fn invalid_position_is_rejected_without_changes() {
         (&format!(r#"{{"x":0,"y":0,"detail":"{}"}}"#, "AAAA".repeat(30)), "position", "64"),
     ] {
         let put = client.send("PUT /nomad/v1/objects/ada/position", &[], body.to_owned()).await;
-        let (status, actual_field, detail) = put.problem();
-        assert_eq!((status, &*actual_field), (400, field), "{body}: {detail}");
-        assert!(detail.contains(named), "{body}: {detail}");
+        put.assert_problem(400, field, named);
     }
     assert_eq!(client.get("/nomad/v1/objects/ada").await.header("nomad-position"), "0.5,0.5");
     let nobody =

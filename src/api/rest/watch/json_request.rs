@@ -6,7 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::value::RawValue;
 
-use crate::{error::ApiError, rest::json::shorten};
+use crate::{
+    error::ApiError,
+    rest::{json::shorten, nearby::FilterQuery},
+};
 use nomad_core::{model::truncate::truncate, watch::ObjectEventKind};
 use nomad_proto::{
     models::Position,
@@ -31,7 +34,7 @@ struct Message {
 struct Start {
     watch: u32,
     ids: Option<Vec<String>>,
-    filter: Filter,
+    filter: FilterQuery,
     area: Option<Area>,
     token: Option<String>,
     snapshot: Option<bool>,
@@ -41,15 +44,6 @@ struct Start {
     kinds: Vec<String>,
     rings: Vec<Ring>,
     versions: bool,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Filter {
-    prefix: String,
-    min_z: Option<f64>,
-    max_z: Option<f64>,
-    value: bool,
 }
 
 #[derive(Deserialize)]
@@ -221,11 +215,10 @@ impl Start {
         if self.ids.as_ref().is_some_and(Vec::is_empty) {
             return Err(ApiError::invalid("ids", "ids is empty; give at least one id, or omit it"));
         }
-        let Filter { prefix, min_z, max_z, value } = self.filter;
         let ring = |Ring { radius, hz }| proto::Ring { radius, hz };
         Ok(proto::Start {
             ids: self.ids.unwrap_or_default(),
-            filter: Some(proto::Filter { prefix, min_z, max_z, value, ..Default::default() }),
+            filter: Some(self.filter.into_proto()),
             area: self.area.map(Area::into_proto),
             token: self.token.unwrap_or_default(),
             snapshot: self.snapshot,

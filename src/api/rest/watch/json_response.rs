@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use serde::{Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
 use crate::{
@@ -37,7 +38,8 @@ pub struct EventJson<'a> {
     distance: Option<f64>,
     /// For `put`, `enter` and `inside`, the object's state. For `move`, its position.
     #[serde(skip_serializing_if = "Option::is_none")]
-    object: Option<ObjectJson<'a>>,
+    #[schema(value_type = Option<ObjectJson>)]
+    object: Option<SharedOrOwn<'a>>,
     /// For `exit`: `moved`, `area`, `deleted` or `expired`. For `move`: `rewound`, if live moves
     /// were lost in a crash.
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -93,6 +95,21 @@ pub struct ObjectJson<'a> {
     /// Expiry time, in Unix seconds.
     #[serde(skip_serializing_if = "is_default")]
     ttl: u64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum SharedOrOwn<'a> {
+    Shared(&'a RawValue),
+    Own(ObjectJson<'a>),
+}
+
+impl<'a> From<ObjectView<'a>> for SharedOrOwn<'a> {
+    fn from(object: ObjectView<'a>) -> Self {
+        let encode = || to_raw_value(&ObjectJson::from(object)).ok();
+        let text = object.shared.and_then(|shared| shared.json.get_or_init(encode).as_deref());
+        text.map_or_else(|| Self::Own(object.into()), Self::Shared)
+    }
 }
 
 #[derive(Serialize)]
@@ -162,7 +179,7 @@ impl<'a> From<EventView<'a>> for EventJson<'a> {
             watch: event.watch,
             id: event.id,
             distance: event.distance,
-            object: event.object.map(ObjectJson::from),
+            object: event.object.map(SharedOrOwn::from),
             cause: cause_name(event.cause),
             missing: event.missing,
             token: event.token.map(AsText),

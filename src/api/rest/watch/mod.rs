@@ -13,7 +13,6 @@ pub use self::query::{OptionsQuery, SelectorQuery};
 use super::{
     area_json::AskedArea,
     nearby::FilterQuery,
-    openapi_parts::{BadInput, Forbidden, MediaType, Missing, TooLarge, Unready},
     request::{RestRequest, RestResult},
     websocket::is_requested as is_websocket_requested,
 };
@@ -54,7 +53,7 @@ pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
     responses(
         (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
         (status = 101, description = "A WebSocket"),
-        BadInput, Forbidden, Missing, Unready
+        (status = 400), (status = 403), (status = 404), (status = 503)
     )
 )]
 pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -79,7 +78,7 @@ pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
     params(FilterQuery, OptionsQuery), request_body = AskedArea,
     responses(
         (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
-        BadInput, Forbidden, Missing, TooLarge, MediaType, Unready
+        (status = 400), (status = 403), (status = 404), (status = 413), (status = 415), (status = 503)
     )
 )]
 pub async fn watch_area(call: &mut Call, request: &RestRequest) -> RestResult {

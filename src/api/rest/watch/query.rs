@@ -7,9 +7,7 @@ use crate::{
     error::ApiError,
     rest::{area_json, fields::parameters, nearby::FilterQuery, request::RestRequest},
 };
-use nomad_proto::spatial::{
-    Area, Around, Circle, Corner, Filter, Polygon, Ring, Start, area::Shape,
-};
+use nomad_proto::spatial::{Area, Around, Circle, Corner, Polygon, Ring, Start, area::Shape};
 
 parameters! {
     /// The selector of a watch.
@@ -88,15 +86,14 @@ pub fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
         return if has_options { Err(no_selector_error()) } else { Ok(None) };
     }
     let mut selector = SelectorQuery::read(request)?;
-    let FilterQuery { prefix, min_z, max_z, value } = FilterQuery::read(request)?;
-    let (prefix, value) = (prefix.unwrap_or_default(), value.unwrap_or_default());
+    let filter = Some(FilterQuery::read(request)?.into_proto());
     let OptionsQuery { snapshot, token, max_hz, margin, dwell_ms, kinds, rings, versions } =
         OptionsQuery::read(request)?;
     let last_event = request.header("last-event-id")?.filter(|token| !token.is_empty());
     let kinds = kinds.iter().flat_map(|names| names.split(',')).map(json_request::kind);
     Ok(Some(Start {
         ids: std::mem::take(&mut selector.id),
-        filter: Some(Filter { prefix, min_z, max_z, value, ..Filter::default() }),
+        filter,
         area: shape(request, selector)?.map(|shape| Area { shape: Some(shape) }),
         token: last_event.map(str::to_owned).or(token).unwrap_or_default(),
         snapshot,

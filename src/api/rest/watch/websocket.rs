@@ -45,7 +45,7 @@ async fn serve(
     let (mut reader, mut writer) = websocket::open(socket).await;
     let is_binary = AtomicBool::new(false);
     let messages = responses.map_ok(|response| match is_binary.load(Relaxed) {
-        true => Message::binary(response.into_proto().encode_to_vec()),
+        true => Message::binary(response.into_protobuf()),
         false => Message::text(json_response::encode(&response)),
     });
     // The writer precedes the reader: a client that never pauses would use up the task's budget.

@@ -9,7 +9,7 @@ mod security;
 mod sse;
 mod websocket;
 
-use std::{collections::VecDeque, net::TcpListener, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
@@ -28,13 +28,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming, transport::Channel};
 
 use crate::{
-    server::{
-        admission::Admission,
-        listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
-    },
+    server::listener::{Listener, ListenerArgs, ListenerMsg},
     test_backend::TestNode,
 };
 use nomad_config::Config;
+use nomad_core::watch::WatcherStats;
 use nomad_proto::{
     models::Position,
     spatial::{
@@ -43,7 +41,6 @@ use nomad_proto::{
     },
 };
 use nomad_runtime::{Address, RequestContext, supervisor::RootSupervisor, worker};
-use nomad_service::WatchStats;
 
 /// The longest wait for anything that must happen.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,19 +79,9 @@ impl Fixture {
         configure(&mut config);
         let node = TestNode::start_with(config).await;
         let backend = &node.backend;
-        let sockets = [(); 2].map(|()| Arc::new(TcpListener::bind("127.0.0.1:0").unwrap()));
-        let [rest, storage] = sockets.each_ref().map(|it| it.local_addr().unwrap().to_string());
-        let [rest_socket, storage_socket] = sockets;
-        let limits = ListenerLimits {
-            admission: backend.admission.clone(),
-            exempt: Arc::new(Admission::new(8, 1 << 20)),
-            connection_slots: backend.connection_slots.clone(),
-            limits: backend.config.limits.clone(),
-            tls: None,
-        };
-        let args = ListenerArgs::default()
-            .with(rest_socket, limits.clone(), crate::rest::edge(backend.clone()))
-            .with(storage_socket, limits, crate::grpc::storage_edge(backend.clone()));
+        let mut args = ListenerArgs::default();
+        let rest = node.bind(&mut args, crate::rest::edge(backend.clone())).to_string();
+        let storage = node.bind(&mut args, crate::grpc::storage_edge(backend.clone())).to_string();
         let system = &backend.service.system;
         let (listener, spec) = worker::<Listener>(system, "listener", "edge", args);
         let root = RootSupervisor::start(system, "edge", vec![spec]).await.unwrap();
@@ -108,8 +95,8 @@ impl Fixture {
         Self { node, root, listener, rest, storage, _clock }
     }
 
-    fn stats(&self) -> WatchStats {
-        self.node.backend.service.watch_stats()
+    fn stats(&self) -> WatcherStats {
+        self.node.backend.service.watch_stats().0
     }
 
     /// Sends a request on a new connection.

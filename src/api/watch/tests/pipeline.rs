@@ -16,9 +16,10 @@ use nomad_proto::{
     groupstorage::{
         BatchOperation, BatchPut, BatchResult, GetObjectRequest, IncrementRequest,
         PipelineOperation, PipelineRequest, PipelineResponse, batch_operation::Operation,
-        group_storage_service_client::GroupStorageServiceClient,
+        group_storage_service_client::GroupStorageServiceClient, pipeline_operation::Spatial,
     },
-    models::GameObjectGrpc,
+    models::{GameObjectGrpc, Position},
+    spatial::{NearbyRequest, SetPositionRequest},
 };
 
 const KEY: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -201,4 +202,39 @@ async fn operations_follow_the_current_token() {
     limited.send(vec![get("player:1"); 1_000]).await;
     assert!(limited.results(1_000).await.iter().any(|result| result.status == 429));
     secure.fixture.stop().await;
+}
+
+#[tokio::test]
+async fn moves_and_queries_run_on_the_pipeline() {
+    let fixture = Fixture::start().await;
+    let mut pipeline = Pipeline::open(&fixture, "").await;
+    let spatial = |it| PipelineOperation { spatial: Some(it), ..PipelineOperation::default() };
+    let to = |x: Option<f64>, upsert| {
+        let position = x.map(|x| Position { x, y: 0.5, z: None });
+        spatial(Spatial::Move(SetPositionRequest {
+            id: "a".into(),
+            position,
+            upsert,
+            ..Default::default()
+        }))
+    };
+    let keyed = |it| PipelineOperation { request_id: KEY.into(), ..it };
+    let both = PipelineOperation { operation: get("a").operation, ..to(None, false) };
+    let moves = [
+        to(Some(0.5), false),
+        to(Some(0.5), true),
+        keyed(to(Some(0.25), false)),
+        keyed(to(Some(0.75), false)),
+        to(None, true),
+        both,
+    ];
+    let results = pipeline.run(moves).await;
+    assert_eq!(results.each_ref().map(|it| it.status), [404, 201, 204, 422, 400, 400]);
+    pipeline
+        .send(vec![spatial(Spatial::Nearby(NearbyRequest { limit: 5, ..Default::default() }))])
+        .await;
+    let found = within(pipeline.responses.next()).await.unwrap().unwrap().results.remove(0);
+    let [item] = &found.page.unwrap().items[..] else { panic!("{:?}", found.result) };
+    assert_eq!((item.position.unwrap().x, &item.position_version), (0.25, &results[2].version));
+    fixture.stop().await;
 }

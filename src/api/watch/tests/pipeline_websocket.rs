@@ -103,3 +103,37 @@ async fn pipelines_have_their_own_limit_and_end_with_their_token() {
     assert_eq!(read(&mut sockets[0], 1).await.1["code"], "UNAUTHENTICATED");
     secure.fixture.stop().await;
 }
+
+#[tokio::test]
+async fn moves_and_queries_run_on_the_pipeline() {
+    let fixture = Fixture::start().await;
+    let mut socket = fixture.try_upgrade("pipeline", &[]).await.unwrap();
+    let moves = [
+        (json!({"id": "a", "x": 0.5, "y": 0.5}), 404),
+        (json!({"id": "a", "x": 0.5, "y": 0.5, "upsert": true}), 201),
+        (json!({"id": "a", "x": 0.25, "y": 0.5, "z": 3}), 204),
+        (json!({"id": "b", "lon": 0.75, "lat": 0.5, "upsert": true}), 201),
+        (json!({"id": "b", "x": 0.5}), 400),
+        (json!({"id": "b", "x": 0.5, "y": 0.5, "upsrt": true}), 400),
+    ];
+    socket.send(message(moves.iter().map(|(it, _)| json!({"move": it})))).await;
+    let (results, _) = read(&mut socket, moves.len()).await;
+    assert_eq!(Vec::from_iter(results.iter().map(|it| it["status"].clone())), moves.map(|it| it.1));
+    let area = json!({"circle": {"x": 0.75, "y": 0.5, "radius": 0.1}});
+    for (query, status, ids) in [
+        (json!({"nearby": {"x": 0.7, "y": 0.5, "limit": 5}}), 200, &["b", "a"][..]),
+        (json!({"nearby": {"around": "b", "filter": {"minZ": 1}}}), 200, &["a"]),
+        (json!({"within": {"area": area}}), 200, &["b"]),
+        (json!({"within": {"area": area, "radius": 1}}), 400, &[]),
+        (json!({"nearby": {"x": 0.7, "y": 0.5, "limit": 0}}), 400, &[]),
+        (json!({"nearby": {"around": "c"}}), 404, &[]),
+    ] {
+        socket.send(message([query.clone()])).await;
+        let response: Value = socket.frame().await.to_text().unwrap().parse().unwrap();
+        let result = &response["results"][0];
+        assert_eq!(result["result"]["status"], status, "{query}: {result}");
+        let items = result["page"]["items"].as_array().into_iter().flatten();
+        assert_eq!(Vec::from_iter(items.map(|it| it["id"].as_str().unwrap())), ids, "{query}");
+    }
+    fixture.stop().await;
+}

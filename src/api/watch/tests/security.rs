@@ -231,8 +231,8 @@ async fn revocation_ends_watches_and_moves_of_client_that_does_not_read() {
     let batch = Request::Positions(PositionBatch { seq: 1, moves, ..Default::default() });
     let _ = grpc.requests.send(nomad_proto::spatial::WatchRequest { request: Some(batch) }).await;
     until(|| secure.fixture.stats().watches == 1).await;
-    let stats = secure.fixture.stats();
-    assert_eq!((stats.stalls, stats.live_moves), (0, 0));
+    let (stats, live) = secure.fixture.node.backend.service.watch_stats();
+    assert_eq!((stats.stalls, live.moves), (0, 0));
     assert!(grpc.ended().await.message().contains("revoked"));
     assert!(socket.closed().await.1.contains("revoked"));
     secure.fixture.stop().await;

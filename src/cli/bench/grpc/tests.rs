@@ -42,8 +42,34 @@ impl MapService {
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
-impl GroupStorageService for MapService {
+macro_rules! map_service {
+    (unimplemented { $($name:ident($request:ty) -> $response:ty;)+ } $($implemented:tt)+) => {
+        #[tonic::async_trait]
+        impl GroupStorageService for MapService {
+            $($implemented)+
+            $(async fn $name(&self, _: Request<$request>) -> GrpcResult<$response> {
+                Err(Status::unimplemented("not under test"))
+            })+
+        }
+    };
+}
+
+map_service! {
+    unimplemented {
+        upsert(UpsertObjectRequest) -> UpsertObjectResponse;
+        increment(IncrementRequest) -> IncrementResponse;
+        patch(PatchRequest) -> PatchResponse;
+        transaction(TransactionRequest) -> TransactionResponse;
+        touch(TouchRequest) -> TouchResponse;
+        list(ListObjectsRequest) -> Self::listStream;
+        batch(BatchRequest) -> BatchResponse;
+        add_to_group_ledger(AddToGroupLedgerRequest) -> AddToGroupLedgerResponse;
+        remove_peer_group_ledger(RemovePeerGroupLedgerRequest) -> RemovePeerGroupLedgerResponse;
+        pipeline(tonic::Streaming<PipelineRequest>) -> Self::pipelineStream;
+        health_check(()) -> HealthCheckResponse;
+        health_check_watch(()) -> Self::healthCheckWatchStream;
+    }
+
     async fn get(&self, request: Request<GetObjectRequest>) -> GrpcResult<GetObjectResponse> {
         let id = self.record_mode(request).id;
         let object = self.objects.lock().unwrap().get(&id).cloned();
@@ -81,68 +107,11 @@ impl GroupStorageService for MapService {
         Ok(Response::new(DeleteObjectResponse { result }))
     }
 
-    async fn upsert(&self, _: Request<UpsertObjectRequest>) -> GrpcResult<UpsertObjectResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn increment(&self, _: Request<IncrementRequest>) -> GrpcResult<IncrementResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn patch(&self, _: Request<PatchRequest>) -> GrpcResult<PatchResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn transaction(&self, _: Request<TransactionRequest>) -> GrpcResult<TransactionResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn touch(&self, _: Request<TouchRequest>) -> GrpcResult<TouchResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
     type listStream = ReceiverStream<Result<ListObjectsResponse, Status>>;
-
-    async fn list(&self, _: Request<ListObjectsRequest>) -> GrpcResult<Self::listStream> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn batch(&self, _: Request<BatchRequest>) -> GrpcResult<BatchResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn add_to_group_ledger(
-        &self,
-        _: Request<AddToGroupLedgerRequest>,
-    ) -> GrpcResult<AddToGroupLedgerResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn remove_peer_group_ledger(
-        &self,
-        _: Request<RemovePeerGroupLedgerRequest>,
-    ) -> GrpcResult<RemovePeerGroupLedgerResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
 
     type pipelineStream = ReceiverStream<Result<PipelineResponse, Status>>;
 
-    async fn pipeline(
-        &self,
-        _: Request<tonic::Streaming<PipelineRequest>>,
-    ) -> GrpcResult<Self::pipelineStream> {
-        Err(Status::unimplemented("not under test"))
-    }
-
-    async fn health_check(&self, _: Request<()>) -> GrpcResult<HealthCheckResponse> {
-        Err(Status::unimplemented("not under test"))
-    }
-
     type healthCheckWatchStream = ReceiverStream<Result<HealthCheckResponse, Status>>;
-
-    async fn health_check_watch(&self, _: Request<()>) -> GrpcResult<Self::healthCheckWatchStream> {
-        Err(Status::unimplemented("not under test"))
-    }
 }
 
 pub(in crate::bench) struct TestServer {

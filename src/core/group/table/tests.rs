@@ -4,13 +4,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    group::{RetrievalMode, StorageMode},
+    fixtures::node,
+    group::{StorageMode, view::Founder},
     model::object::Version,
 };
-
-fn node(n: u8) -> NodeId {
-    NodeId::from_key([n; 32])
-}
 
 fn member_entry(n: u8, incarnation: u64) -> MemberEntry {
     let member = Member {
@@ -24,12 +21,7 @@ fn member_entry(n: u8, incarnation: u64) -> MemberEntry {
 }
 
 fn founded(capacity: u32, replication_factor: u32) -> GroupTable {
-    let settings = Settings {
-        storage_mode: StorageMode::Fast,
-        retrieval_mode: RetrievalMode::Fast,
-        migration: false,
-        replication_factor,
-    };
+    let settings = Settings { replication_factor, ..Founder::example(1).settings };
     GroupTable::found("group-x".into(), member_entry(1, 1), settings, capacity)
 }
 

@@ -7,13 +7,12 @@ use super::{
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch, OwnershipChange,
+        directory::{EntryOp, Homes, LISTED_CLAIMS_MAX},
         event::{Adoption, FoundValue, GroupRpcError, HomeEffect},
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
-    network::directory::{EntryOp, Homes, LISTED_CLAIMS_MAX},
-    register::{RegisterOp, RegisterOutcome, Value},
-    transaction::TransactionStep,
+    register::{RegisterOp, RegisterOutcome, Value, intent::TransactionStep},
 };
 
 /// Number of attempts to find a group that creates an object for this one.

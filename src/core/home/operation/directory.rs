@@ -7,16 +7,12 @@ use super::{HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState};
 use crate::{
     home::{
         GroupName, HomeEpoch, OwnershipPhase,
+        directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, EntryOp},
         event::{GroupRpcError, HomeEffect},
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder_message::PublishedObject,
     },
-    network::{
-        TableVersion,
-        directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, EntryOp},
-        slot::slot_of,
-        table::NetworkTable,
-    },
+    network::{TableVersion, slot::slot_of, table::NetworkTable},
     register::RegisterOutcome,
     state_machine::Ticket,
 };
@@ -129,7 +125,6 @@ impl HomeOp {
         self.lookup_state.optional = cx.env.unlisted_claims();
         let request = DirectoryRequest { floor, op: DirectoryOp::Entry(self.id.clone(), op) };
         let state = HomeOpState::Directory { purpose, owner: owner.clone() };
-        cx.stats.directory_requests += 1;
         self.ask_group(cx, state, owner, GroupRequest::Directory(request))
     }
 

@@ -11,11 +11,11 @@ use super::{
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
+        directory::EntryOp,
         event::HomeEffect,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
-    network::directory::EntryOp,
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
+        directory::{EntryOp, Homes},
         event::GroupRpcError,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder::RECORD_TTL_MS,
@@ -20,9 +21,10 @@ use crate::{
         overlay_read::REQUIRED_NODES,
     },
     model::{change::WriteRefusal, hlc},
-    network::directory::{EntryOp, Homes},
-    register::{RegisterOp, RegisterOutcome, Tombstone, Value},
-    transaction::{OperationRefusal, RefusalCause, StepOutcome, TransactionStep},
+    register::{
+        RegisterOp, RegisterOutcome, Tombstone, Value,
+        intent::{OperationRefusal, RefusalCause, StepOutcome, TransactionStep},
+    },
 };
 
 /// Index of the claim being queried, and whether this is the final pass. `None` outside such a

@@ -201,17 +201,7 @@ mod tests {
     #[test]
     fn adopts_the_value_of_a_pointer_from_an_earlier_home() {
         let version = |time| Version { time, node: 1 };
-        let object = Object {
-            id: "a".parse().unwrap(),
-            value: "value".into(),
-            creation_time: UnixSecs(0),
-            expires_at: None,
-            last_modified: UnixSecs(0),
-            version: version(5),
-            content_type: None,
-            checksum: None,
-            position: None,
-        };
+        let object = Object::plain("a".parse().unwrap(), "value".into(), version(5), UnixSecs(0));
         let copy = |epoch, value: Value| FoundCopy {
             epoch: HomeEpoch(version(epoch)),
             group: "x".into(),

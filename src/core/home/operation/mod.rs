@@ -22,6 +22,7 @@ use std::{collections::BTreeSet, mem};
 use super::{
     Adopted, GroupName, HomeEpoch, HomeFaults, Ownership, OwnershipChange, TransferReceipt,
     coordinator::HomeOpStats,
+    directory::EntryOp,
     event::{GroupRpcError, HomeEffect, HomeEnv, HomeOptions, HomeOutcome},
     group_message::{
         GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus, TransferPayload,
@@ -38,7 +39,6 @@ use crate::{
         time::MonotonicUs,
         trace::IdempotencyKey,
     },
-    network::directory::EntryOp,
     register::{RegisterOp, RegisterOutcome},
     state_machine::{Now, Ticket},
 };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::model::node_id::NodeId;
+use crate::fixtures::node;
 
 const SECOND: u64 = 1_000_000;
 const HOUR: u64 = 3_600 * SECOND;
@@ -36,10 +36,6 @@ struct Harness {
 
 fn id(n: usize) -> ObjectId {
     ObjectId::parse(&format!("{n:05}")).unwrap()
-}
-
-fn node(n: u8) -> NodeId {
-    NodeId::from_key([n; 32])
 }
 
 fn group(epoch: u64, is_published: bool, is_draining: bool) -> PublisherEvent {

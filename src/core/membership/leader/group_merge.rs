@@ -34,7 +34,7 @@ const RETRY_US: u64 = 2_000_000;
 const SKIP_AFTER_US: u64 = 60_000_000;
 
 /// The super-peer's merge attempts and capacity reservations.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::membership) struct GroupMerge {
     next_at: ActiveTime,
     /// Target of the reservation request in flight. Meanwhile this group grants none.
@@ -52,15 +52,7 @@ pub(in crate::membership) struct GroupMerge {
 
 impl GroupMerge {
     pub(in crate::membership) fn new(now: ActiveTime) -> Self {
-        let next_at = now;
-        Self {
-            next_at,
-            asking: None,
-            promised: None,
-            reserved_until: next_at,
-            failures: BTreeMap::new(),
-            reported: None,
-        }
+        Self { next_at: now, reserved_until: now, ..Self::default() }
     }
 
     pub(in crate::membership) fn is_asking(&self) -> bool {

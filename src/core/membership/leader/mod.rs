@@ -38,7 +38,7 @@ const RETRY_US: u64 = 1_000_000;
 const APPLY_DELAY_US: u64 = 30_000;
 
 /// The super-peer's state for one term.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LeaderState {
     pub since: ActiveTime,
     term: u64,
@@ -82,29 +82,13 @@ impl LeaderState {
         Self {
             since: now,
             term,
-            change: None,
             change_at: now,
-            adding: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            removals: BTreeMap::new(),
-            proposed: BTreeSet::new(),
             repropose_at: now,
-            probe_at: BTreeMap::new(),
-            known: BTreeMap::new(),
-            void: BTreeSet::new(),
             mark_at: now,
-            is_marking: false,
-            is_changing_voters: false,
             change_voters_at: now,
-            transfer_target: None,
-            is_transfer_requested: false,
-            transfer: None,
             transfer_at: now,
             group_merge,
-            into: None,
-            dissolution: Dissolution::default(),
-            federation: Federation::default(),
-            extents: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

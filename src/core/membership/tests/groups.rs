@@ -3,10 +3,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
+    fixtures::node,
     group::{
-        RetrievalMode, Settings, StorageMode,
         advert::{FoundGroups, GroupAdvert, Whereabouts},
         table::{MemberEntry, TableCommand},
+        view::{Founder, JoinStatus, JoinWait},
     },
     membership::*,
     model::wire::CommonVersion,
@@ -15,10 +16,6 @@ use crate::{
 
 const S: u64 = 1_000_000;
 const GROUP: &str = "group-g";
-
-fn node(n: u8) -> NodeId {
-    NodeId::from_key([n; 32])
-}
 
 fn member_entry(n: u8, permanent: bool) -> MemberEntry {
     let member = Member {
@@ -32,30 +29,15 @@ fn member_entry(n: u8, permanent: bool) -> MemberEntry {
 }
 
 fn config() -> MembershipConfig {
-    let settings = Settings {
-        storage_mode: StorageMode::Fast,
-        retrieval_mode: RetrievalMode::Fast,
-        migration: false,
-        replication_factor: 3,
-    };
+    let settings = Founder::example(1).settings;
     MembershipConfig::new(5, settings)
 }
 
 fn advert(group: &str, super_peer: u8, members: u32) -> GroupAdvert {
     GroupAdvert {
-        group: group.into(),
-        super_peer: node(super_peer),
-        peer: format!("n{super_peer}:1"),
-        site: Position::default(),
         members,
-        capacity: 5,
-        permanent: false,
-        since: UnixSecs(1),
-        is_published: false,
         epoch: 3,
-        seq: 1,
-        world: crate::world::World::plane(10.0, 10.0),
-        extent: None,
+        ..GroupAdvert::example(group.into(), node(super_peer), format!("n{super_peer}:1"))
     }
 }
 

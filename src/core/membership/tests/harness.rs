@@ -4,9 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     group::{
-        RetrievalMode, SettingChange, Settings, StorageMode,
+        SettingChange, Settings,
         advert::{FoundGroups, GroupAdvert},
         table::{Applied, MemberEntry, TableCommand},
+        view::Founder,
     },
     membership::*,
     model::wire::CommonVersion,
@@ -35,30 +36,16 @@ pub(in crate::membership) fn member_entry(n: u8) -> MemberEntry {
 }
 
 pub(in crate::membership) fn settings() -> Settings {
-    Settings {
-        storage_mode: StorageMode::Fast,
-        retrieval_mode: RetrievalMode::Fast,
-        migration: false,
-        replication_factor: 3,
-    }
+    Founder::example(1).settings
 }
 
 /// Advert of another group, led by node 20.
 pub(in crate::membership) fn advert() -> GroupAdvert {
     GroupAdvert {
-        group: OTHER.into(),
-        super_peer: node(20),
-        peer: "n20:1".into(),
-        site: Position::default(),
         members: 2,
-        capacity: 5,
         permanent: true,
-        since: UnixSecs(1),
-        is_published: false,
         epoch: 3,
-        seq: 1,
-        world: crate::world::World::plane(10.0, 10.0),
-        extent: None,
+        ..GroupAdvert::example(OTHER.into(), node(20), "n20:1".into())
     }
 }
 

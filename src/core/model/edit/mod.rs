@@ -42,7 +42,7 @@ pub struct Increment {
 /// What an edit does to the value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ValueEdit {
-    /// Nothing: a touch.
+    /// Nothing: only the expiry changes.
     Keep,
     /// Adds to an integer.
     Increment(Increment),
@@ -249,13 +249,11 @@ impl Edit {
         edited.iter().try_for_each(|it| check_size(it, self.max_bytes.min(EDIT_BYTES_MAX)))?;
         let is_first_value = old.is_none() && edited.is_some();
         let content = Content {
-            value: edited.or_else(|| Some(current?.value.clone())).unwrap_or_default(),
-            creation_time: None,
             expires_at: self.expiry.unwrap_or_else(|| current?.expires_at),
             content_type: current
                 .and_then(|object| object.content_type.clone())
                 .or_else(|| is_first_value.then(|| Arc::from("application/json"))),
-            spot: None,
+            ..Content::of(edited.or_else(|| Some(current?.value.clone())).unwrap_or_default())
         };
         Ok((content, number))
     }

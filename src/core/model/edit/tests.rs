@@ -12,11 +12,9 @@ const EXPIRY: UnixSecs = UnixSecs(500);
 
 fn object(value: &str) -> Object {
     let content = Content {
-        value: Bytes::copy_from_slice(value.as_bytes()),
-        creation_time: None,
         expires_at: Some(EXPIRY.into()),
         content_type: Some("text/x".into()),
-        spot: None,
+        ..Content::of(Bytes::copy_from_slice(value.as_bytes()))
     };
     let change = Change::Write { content, condition: Condition::Any };
     match change.apply(&"a".parse().unwrap(), None, UnixSecs(1), Version::default()) {

@@ -7,6 +7,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::*;
 use crate::{
+    fixtures::{id, node},
     home::HomeEpoch,
     model::time::UnixMs,
     register::{Ballot, shard_of},
@@ -15,7 +16,7 @@ use crate::{
         digest::{BUCKETS, Sum},
         walk,
     },
-    sim::count_step,
+    sim::kernel::count_step,
 };
 
 const S: u64 = 1_000_000;
@@ -29,14 +30,6 @@ fn options() -> RepairOptions {
         rounds_max: 8,
         bytes_per_s: 1 << 20,
     }
-}
-
-fn node(key: u8) -> NodeId {
-    NodeId::from_key([key; 32])
-}
-
-fn id(text: &str) -> ObjectId {
-    ObjectId::parse(text).unwrap()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

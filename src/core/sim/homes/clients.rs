@@ -51,7 +51,7 @@ fn content(token: Token) -> Content {
     // Every second value has a position.
     let spot =
         token.is_multiple_of(2).then(|| Spot::of(Position { x: (token / 2 % 3) as f64, y: 0.0 }));
-    Content { value, creation_time: None, expires_at: None, content_type: None, spot }
+    Content { spot, ..Content::of(value) }
 }
 
 impl World {

@@ -15,7 +15,7 @@ use crate::{
         holder::ADOPTION_WINDOW_MS,
     },
     model::{object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
-    network::{
+    network_node::{
         event::NetworkEvent,
         message::{NetworkRequest, Peer},
     },
@@ -69,8 +69,7 @@ impl World {
             }
             if group.sleeps_until > self.now {
                 let later = group.sleeps_until + self.rng.random_range(0..S);
-                self.schedule(later, sim_event);
-                return self.paused.push((later, self.sequence));
+                return self.paused.push(self.queue.push(later, sim_event));
             }
         }
         match sim_event {

@@ -23,7 +23,8 @@ use crate::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
-    network::{FloorChange, event::NetworkEvent},
+    network::FloorChange,
+    network_node::event::NetworkEvent,
     register::{SalvagedValue, Value},
 };
 
@@ -355,7 +356,7 @@ impl World {
             }
         }
         for key in waiting {
-            if let Some(sim_event) = self.queue.remove(&key) {
+            if let Some(sim_event) = self.queue.events.remove(&key) {
                 self.schedule(self.now, sim_event);
             }
         }

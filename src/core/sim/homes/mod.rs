@@ -26,9 +26,11 @@ use std::{
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use crate::sim::linearizability::{Action, Condition};
+use crate::sim::{
+    kernel::{self, Key, MS, Queue, S, count_step},
+    linearizability::{Action, Condition},
+};
 use crate::{
-    group::clock_skew::ClockStatus,
     home::{
         GroupName, HomeEpoch, HomeFaults,
         coordinator::HomeCoordinator,
@@ -36,13 +38,12 @@ use crate::{
         holder_message::{HomeClaim, PublishedObject},
     },
     model::{
-        hlc::{HybridClock, Skew},
+        hlc::HybridClock,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
-    network::{
-        NetworkFaults, TableVersion, node::NetworkNode, table::NetworkTable, update::SignedTable,
-    },
+    network::{NetworkFaults, TableVersion, table::NetworkTable},
+    network_node::{NetworkNode, update::SignedTable},
     register::OpId,
     state_machine::Now,
     world::Position,
@@ -55,8 +56,6 @@ use oracle::Oracle;
 use overlay::{HOLDERS, Holder};
 use register::AtomicRegister;
 
-const MS: u64 = 1_000;
-const S: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600 * S;
 /// The wall clock at the start of a run.
 const START_MS: u64 = 1_000_000 * 3_600_000;
@@ -92,26 +91,6 @@ pub struct PlantedBugs {
     pub creates_while_draining: bool,
     /// No bug: the seed of the delays in a directed schedule.
     pub timing: u64,
-}
-
-impl PlantedBugs {
-    /// All bugs off.
-    pub const NONE: Self = Self {
-        faults: HomeFaults::NONE,
-        network: NetworkFaults::NONE,
-        takes_any_epoch: false,
-        abandons_transfers: false,
-        forgets_receipts: false,
-        no_floor: false,
-        drops_unpublished: false,
-        adopts_unreachable: false,
-        leaves_orphans: false,
-        returns_win: false,
-        returns_serving: false,
-        ends_early: false,
-        creates_while_draining: false,
-        timing: 0,
-    };
 }
 
 /// The parameters of a run.
@@ -167,15 +146,14 @@ pub struct World {
     plan: Scenario,
     bugs: PlantedBugs,
     now: u64,
-    sequence: u64,
-    queue: BTreeMap<(u64, u64), SimEvent>,
+    queue: Queue<SimEvent>,
     groups: Vec<Group>,
     objects: [ObjectId; 2],
     holders: Vec<Holder>,
     /// Every table that any member has had.
     tables: BTreeMap<TableVersion, Arc<NetworkTable>>,
     /// The keys of the events that were postponed for a paused group.
-    paused: Vec<(u64, u64)>,
+    paused: Vec<Key>,
     /// The member that serves all requests about objects; `None` for a random one.
     serving_member: Option<usize>,
     requests: BTreeMap<OpId, PendingRequest>,
@@ -187,8 +165,6 @@ pub struct World {
     pub steps: u64,
     is_healed: bool,
     has_long_delays: bool,
-    /// Whether every event is printed.
-    is_traced: bool,
 }
 
 struct Group {
@@ -403,8 +379,7 @@ impl World {
             plan,
             bugs,
             now: S,
-            sequence: 0,
-            queue: BTreeMap::new(),
+            queue: Queue::new(),
             groups,
             objects: objects(),
             holders: (0..HOLDERS).map(|_| Holder::default()).collect(),
@@ -419,7 +394,6 @@ impl World {
             steps: 0,
             is_healed: false,
             has_long_delays: true,
-            is_traced: std::env::var_os("NOMAD_TRACE").is_some(),
         };
         for (n, member) in (0..count).flat_map(|n| (0..MEMBERS).map(move |member| (n, member))) {
             world.start_member(n, member);
@@ -452,13 +426,7 @@ impl World {
     }
 
     fn clock_reading(&mut self, group: usize) -> Now {
-        Now {
-            monotonic: MonotonicUs(self.now),
-            wall: self.wall(group),
-            clock: ClockStatus::Standalone,
-            skew: Skew::default(),
-            entropy: self.rng.random(),
-        }
+        Now { wall: self.wall(group), entropy: self.rng.random(), ..Now::at(MonotonicUs(self.now)) }
     }
 
     /// Returns the other groups whose adverts reach a group.
@@ -499,8 +467,7 @@ impl World {
     }
 
     fn schedule(&mut self, time: u64, sim_event: SimEvent) {
-        self.sequence += 1;
-        self.queue.insert((time.max(self.now), self.sequence), sim_event);
+        self.queue.push(time.max(self.now), sim_event);
     }
 
     /// Draws a message delay.
@@ -514,19 +481,14 @@ impl World {
 
     /// Processes all events up to `end`.
     fn run_until(&mut self, end: u64) {
-        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
-            super::count_step(&mut self.steps);
-            self.now = next.key().0;
-            let sim_event = next.remove();
-            if self.is_traced {
-                println!("{:>9} ms {sim_event:?}", self.now / MS);
-            }
+        while let Some((_, sim_event)) = self.queue.pop(&mut self.now, end) {
+            count_step(&mut self.steps);
+            kernel::trace(self.now, 0, || format!("{sim_event:?}"));
             self.dispatch(sim_event);
             if !self.oracle.counts_forks {
                 self.check_homes();
             }
         }
-        self.now = end;
     }
 
     /// Checks that each object has at most one home.
@@ -535,9 +497,8 @@ impl World {
             let is_home = |group: &&Group| {
                 !group.is_gone && group.registers.get(id).is_some_and(AtomicRegister::is_home)
             };
-            let homes: Vec<_> =
-                self.groups.iter().filter(is_home).map(|group| &group.name).collect();
-            assert!(homes.len() < 2, "{id} has two homes: {homes:?}");
+            let homes = || self.groups.iter().filter(is_home).map(|group| &group.name);
+            assert!(homes().count() < 2, "{id} has two homes: {:?}", Vec::from_iter(homes()));
         }
     }
 

@@ -10,18 +10,22 @@ use super::{
     events::{Sender, SimEvent},
 };
 use crate::{
-    home::{GroupName, Ownership, holder_message::Signed},
-    model::wire::CommonVersion,
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
+    home::{
+        GroupName, Ownership,
+        directory::{DirectoryEntry, entry_prefix},
+        holder_message::Signed,
+    },
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, wire::CommonVersion},
     network::{
         FloorChange,
         command::FormerState,
-        directory::{DirectoryEntry, entry_prefix},
+        table::{EntryState, GroupInfo, NetworkTable},
+    },
+    network_node::{
+        NetworkNode, NetworkOptions,
         event::{GroupFacts, NetworkEffect, NetworkEnv, NetworkEvent},
         message::{NetworkRequest, Peer},
-        node::{NetworkNode, NetworkOptions},
         scan::{ScanCursor, ScanItem, ScanKind, ScanPage, ScanRequest},
-        table::{EntryState, GroupInfo, NetworkTable},
         update::{SignedTable, TableDigest},
     },
     state_machine::{NoResponse, StateMachine as _, Ticket},

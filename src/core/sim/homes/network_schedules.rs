@@ -7,12 +7,10 @@ use super::{
 use crate::{
     home::{OwnershipPhase, group_message::ObjectOp},
     model::object::ObjectId,
-    network::{
-        NetworkFaults, command::NetworkCommand, event::NetworkEvent, message::NetworkRequest,
-        slot::slot_of, table::NetworkTable,
-    },
+    network::{command::NetworkCommand, slot::slot_of, table::NetworkTable},
+    network_node::{event::NetworkEvent, message::NetworkRequest},
     register::RegisterOp,
-    sim::linearizability::Action,
+    sim::{linearizability::Action, seeds::cases},
 };
 
 impl World {
@@ -143,24 +141,12 @@ fn takeover_from_stale_tables(bugs: PlantedBugs) {
     world.create_and_check(source, &id);
 }
 
-const N: NetworkFaults = NetworkFaults::NONE;
-
-macro_rules! detects {
-    ($(fn $name:ident: $flag:ident in $schedule:ident;)*) => {$(
-        #[test]
-        fn $name() {
-            let network = NetworkFaults { $flag: true, ..N };
-            assert_detects($schedule, PlantedBugs { network, ..PlantedBugs::NONE });
-        }
-    )*};
-}
-
-detects! {
-    fn detects_copy_before_fence: copy_before_fence in claim_between_copy_and_fence;
-    fn detects_source_without_floor: source_keeps_serving in stale_members_after_handover;
-    fn detects_serving_below_floor: reporter_keeps_serving in stale_members_after_handover;
-    fn detects_rebuild_skipping_group: rebuild_skips_a_group in rebuild_with_paused_home;
-    fn detects_unreported_sealed_object: sealed_not_reported in rebuild_with_sealed_object;
-    fn detects_accepted_old_grant: old_grants_accepted in grant_delayed_past_rebuild;
-    fn detects_takeover_without_promises: takeover_without_promises in takeover_from_stale_tables;
+cases! {
+    fn detects_copy_before_fence: assert_detects(claim_between_copy_and_fence, |bugs| bugs.network.copy_before_fence = true);
+    fn detects_source_without_floor: assert_detects(stale_members_after_handover, |bugs| bugs.network.source_keeps_serving = true);
+    fn detects_serving_below_floor: assert_detects(stale_members_after_handover, |bugs| bugs.network.reporter_keeps_serving = true);
+    fn detects_rebuild_skipping_group: assert_detects(rebuild_with_paused_home, |bugs| bugs.network.rebuild_skips_a_group = true);
+    fn detects_unreported_sealed_object: assert_detects(rebuild_with_sealed_object, |bugs| bugs.network.sealed_not_reported = true);
+    fn detects_accepted_old_grant: assert_detects(grant_delayed_past_rebuild, |bugs| bugs.network.old_grants_accepted = true);
+    fn detects_takeover_without_promises: assert_detects(takeover_from_stale_tables, |bugs| bugs.network.takeover_without_promises = true);
 }

@@ -1,14 +1,13 @@
 //! Directed schedules for planted bugs that random runs hit too rarely. Each passes without its
 //! bug.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use super::{
     HOUR, PlantedBugs, S, World, WorldEvent, clients::PendingRequest, events::SimEvent, objects,
 };
 use crate::{
     home::{
-        HomeEpoch, HomeFaults, OwnershipChange,
+        HomeEpoch, OwnershipChange,
+        directory::{DirectoryOp, DirectoryRequest, EntryOp},
         event::HomeEvent,
         group_message::{GroupRequest, GroupResponse, ObjectOp},
         resumption::UnfinishedTransfer,
@@ -17,9 +16,11 @@ use crate::{
         hlc,
         object::{ObjectId, Version},
     },
-    network::directory::{DirectoryOp, DirectoryRequest, EntryOp},
     register::RegisterOp,
-    sim::linearizability::{Action, Condition},
+    sim::{
+        linearizability::{Action, Condition},
+        seeds::{cases, outcome, planted},
+    },
 };
 
 impl World {
@@ -66,15 +67,16 @@ impl World {
 
     /// Takes the first event that matches out of the queue, as soon as there is one.
     pub(super) fn hold(&mut self, matches: impl Fn(&SimEvent) -> bool) -> SimEvent {
-        self.run_until_true(|world| world.queue.values().any(&matches));
-        let key = *self.queue.iter().find(|(_, sim_event)| matches(sim_event)).unwrap().0;
-        self.queue.remove(&key).unwrap()
+        self.run_until_true(|world| world.queue.events.values().any(&matches));
+        let key = *self.queue.events.iter().find(|(_, sim_event)| matches(sim_event)).unwrap().0;
+        self.queue.events.remove(&key).unwrap()
     }
 
     /// Processes events one by one until `condition` holds.
     pub(super) fn run_until_true(&mut self, condition: impl Fn(&Self) -> bool) {
         while !condition(self) {
-            let (next, _) = *self.queue.first_key_value().expect("the event queue is not empty").0;
+            let (next, _) =
+                *self.queue.events.first_key_value().expect("the event queue is not empty").0;
             self.run_until(next);
         }
     }
@@ -216,7 +218,7 @@ fn transfer_during_lookup(bugs: PlantedBugs) {
 /// not in the table, blocks no other group.
 #[test]
 fn unlisted_silent_group_does_not_block_others() {
-    let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
+    let (mut world, [id, _]) = (World::quiet(PlantedBugs::default()), objects());
     let plan = super::Scenario::default();
     let mut silent = super::Group::new((3, 4), &plan, &mut world.rng);
     (silent.is_published, silent.sleeps_until) = (false, u64::MAX / 2);
@@ -242,7 +244,7 @@ impl World {
 /// The higher of two homes is sealed, and the lower one is sealed for it. They must not deadlock.
 #[test]
 fn sealed_home_refuses_transfer_from_lower_home() {
-    let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
+    let (mut world, [id, _]) = (World::quiet(PlantedBugs::default()), objects());
     [0, 1].into_iter().for_each(|group| world.write_standalone(group, &id));
     for (from, to) in [(0, 1), (1, 0)] {
         let (to, at) = (world.groups[to].name.clone(), world.wall(from));
@@ -262,7 +264,7 @@ fn sealed_home_refuses_transfer_from_lower_home() {
 /// follow that delete, so the other home must yield too.
 #[test]
 fn fork_yields_to_delete_in_ended_group() {
-    let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
+    let (mut world, [id, _]) = (World::quiet(PlantedBugs::default()), objects());
     [1, 2].into_iter().for_each(|group| world.write_standalone(group, &id));
     world.ask(2, &id, Action::Delete { condition: Condition::Any });
     world.apply_world_event(WorldEvent::CollectGarbage);
@@ -278,48 +280,20 @@ fn fork_yields_to_delete_in_ended_group() {
 
 /// Runs a schedule without the planted bug, which must pass, and with it, which must fail for one of a few
 /// timings.
-pub(super) fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
+pub(super) fn assert_detects(schedule: fn(PlantedBugs), plant: fn(&mut PlantedBugs)) {
+    let bugs = planted(plant);
     let is_detected = |timing| {
-        schedule(PlantedBugs { timing, ..PlantedBugs::NONE });
-        catch_unwind(AssertUnwindSafe(|| schedule(PlantedBugs { timing, ..bugs }))).is_err()
+        schedule(PlantedBugs { timing, ..Default::default() });
+        outcome(|| schedule(PlantedBugs { timing, ..bugs })).is_err()
     };
     assert!((0..8).any(is_detected), "{bugs:?} was not detected");
 }
 
-const F: HomeFaults = HomeFaults::NONE;
-const M: PlantedBugs = PlantedBugs::NONE;
-
-#[test]
-fn detects_missing_second_lookup() {
-    let faults = HomeFaults { no_second_lookup: true, ..F };
-    assert_detects(transfer_during_lookup, PlantedBugs { faults, ..M });
-}
-
-#[test]
-fn detects_blind_unseal() {
-    let faults = HomeFaults { unseals_blindly: true, ..F };
-    assert_detects(write_in_target_that_is_then_lost, PlantedBugs { faults, ..M });
-}
-
-#[test]
-fn detects_unseal_without_claim() {
-    let faults = HomeFaults { unsealed_unclaimed: true, ..F };
-    assert_detects(late_refusal_from_lost_target, PlantedBugs { faults, ..M });
-}
-
-#[test]
-fn detects_forgotten_receipt() {
-    assert_detects(delete_before_receipt_release, PlantedBugs { forgets_receipts: true, ..M });
-}
-
-#[test]
-fn detects_directory_comparing_epochs_only() {
-    let faults = HomeFaults { compares_epochs_only: true, ..F };
-    assert_detects(claim_resolving_higher_epoch, PlantedBugs { faults, ..M });
-}
-
-#[test]
-fn detects_merge_of_expired_write() {
-    let faults = HomeFaults { merges_of_any_age: true, ..F };
-    assert_detects(fast_write_delayed_for_days, PlantedBugs { faults, ..M });
+cases! {
+    fn detects_missing_second_lookup: assert_detects(transfer_during_lookup, |bugs| bugs.faults.no_second_lookup = true);
+    fn detects_blind_unseal: assert_detects(write_in_target_that_is_then_lost, |bugs| bugs.faults.unseals_blindly = true);
+    fn detects_unseal_without_claim: assert_detects(late_refusal_from_lost_target, |bugs| bugs.faults.unsealed_unclaimed = true);
+    fn detects_forgotten_receipt: assert_detects(delete_before_receipt_release, |bugs| bugs.forgets_receipts = true);
+    fn detects_directory_comparing_epochs_only: assert_detects(claim_resolving_higher_epoch, |bugs| bugs.faults.compares_epochs_only = true);
+    fn detects_merge_of_expired_write: assert_detects(fast_write_delayed_for_days, |bugs| bugs.faults.merges_of_any_age = true);
 }

@@ -285,7 +285,7 @@ impl Sim {
         let reached = (0..self.nodes.len()).filter(|m| *m != n && self.can_talk(n, *m));
         let reached: BTreeSet<_> = reached.map(|m| self.nodes[m].id).collect();
         let raft = self.nodes[n].process.as_ref().and_then(|process| process.raft.as_ref());
-        let voters = raft.and_then(|raft| raft.disk.effective().0.into_iter().next());
+        let voters = raft.and_then(|raft| raft.disk.effective().0.first().cloned());
         let voters = voters.unwrap_or_default();
         self.update_boots(n, |boots| {
             boots.expire_reports(&voters, |node| reached.contains(&node));

@@ -3,6 +3,7 @@
 use crate::{
     group::{SettingChange, table::TableCommand},
     membership::{AdminCommand, MembershipEvent, RequestId},
+    sim::kernel::split,
 };
 use rand::Rng;
 
@@ -59,15 +60,7 @@ impl Sim {
             }
             22..55 => self.restart(n),
             55..63 => {
-                self.cut.clear();
-                let side: Vec<bool> = (0..count).map(|_| self.rng.random_bool(0.5)).collect();
-                for a in 0..count {
-                    for b in a + 1..count {
-                        if side[a] != side[b] {
-                            self.cut.insert((a, b));
-                        }
-                    }
-                }
+                self.cut = split(&mut self.rng, count);
                 self.network_changed();
                 if self.objects > 0 && self.rng.random_bool(0.3) {
                     // Long enough for silent members to be removed.

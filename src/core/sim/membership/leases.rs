@@ -1,10 +1,11 @@
 //! Lease safety (rule 14): a member must not be forced out while it holds a lease. Each schedule
 //! partitions two of five members during a change, which then has to be forced.
 
-use super::{MS, S, Sim, config, pair, raft::Raft, tests::outcome_of};
+use super::{MS, S, Sim, config, pair, raft::Raft};
 use crate::{
     group::{SettingChange, table::TableCommand},
     membership::{AdminCommand, MembershipFaults},
+    sim::seeds::assert_some_seed_fails,
 };
 
 const SEEDS: u64 = 20;
@@ -54,19 +55,17 @@ fn in_a_change(seed: u64, voters: u32, faults: MembershipFaults) -> (Sim, usize,
 /// Asserts that a schedule passes without the planted bug and fails with it for at least one seed.
 fn assert_bug_is_caught(bug: MembershipFaults, schedule: impl Fn(u64, MembershipFaults) -> Sim) {
     for seed in 0..SEEDS {
-        let sim = schedule(seed, MembershipFaults::NONE);
+        let sim = schedule(seed, MembershipFaults::default());
         assert!(sim.oracle.forced > 0, "seed {seed}: the change is not forced");
     }
-    let failures = (0..SEEDS).filter_map(|seed| outcome_of(|| schedule(seed, bug)).err());
-    let failures: Vec<_> = failures.collect();
-    assert!(failures.iter().any(|why| why.contains("holds a lease")), "{bug:?}: {failures:?}");
+    assert_some_seed_fails(0, SEEDS, &["holds a lease"], |seed| schedule(seed, bug));
 }
 
 /// The super-peer is partitioned with a member and renews its lease until it notices the lost
 /// majority. The next super-peer does not know that.
 #[test]
 fn catches_forcing_out_lease_holders() {
-    let bug = MembershipFaults { force_out_lease_holders: true, ..MembershipFaults::NONE };
+    let bug = MembershipFaults { force_out_lease_holders: true, ..Default::default() };
     assert_bug_is_caught(bug, |seed, faults| {
         let (mut sim, leader, [other, ..]) = in_a_change(seed, 5, faults);
         sim.partition(&[leader, other]);
@@ -79,7 +78,7 @@ fn catches_forcing_out_lease_holders() {
 /// super-peer relies on the mark.
 #[test]
 fn catches_lease_despite_unreachable_mark() {
-    let bug = MembershipFaults { lease_despite_mark: true, ..MembershipFaults::NONE };
+    let bug = MembershipFaults { lease_despite_mark: true, ..Default::default() };
     assert_bug_is_caught(bug, |seed, faults| {
         let (mut sim, leader, others) = in_a_change(seed, 3, faults);
         let votes = |n: &usize| {
@@ -103,7 +102,7 @@ fn catches_lease_despite_unreachable_mark() {
 #[test]
 fn change_is_forced_despite_frequent_leader_changes() {
     for seed in 0..SEEDS {
-        let (mut sim, leader, others) = in_a_change(seed, 3, MembershipFaults::NONE);
+        let (mut sim, leader, others) = in_a_change(seed, 3, MembershipFaults::default());
         let id = |n: usize| sim.nodes[n].id;
         let log = sim.nodes[leader].process.as_ref().unwrap().raft.as_ref().unwrap().state(sim.now);
         let away: Vec<_> = others.into_iter().filter(|n| !log.voters.contains(&id(*n))).collect();

@@ -72,7 +72,7 @@ impl Sim {
 /// Moves nodes between two permanent super-peers' cells, with crashes and restarts. Describes a
 /// node that is still in the wrong group `limit_us` after the moves stop.
 fn run_migrations(seed: u64, migration: bool, limit_us: u64) -> Option<String> {
-    let mut settings = config(MembershipFaults::NONE);
+    let mut settings = config(MembershipFaults::default());
     settings.settings.migration = migration;
     settings.voronoi_grouping = true;
     settings.migration_cooldown_us = 3 * S;

@@ -15,26 +15,25 @@ pub mod raft;
 pub mod runtime;
 mod tests;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::kernel::count_step;
 use crate::{
     boot::BootRegistry,
     group::{
-        Member, RetrievalMode, Settings, StorageMode,
+        Member,
         advert::{GroupAdvert, Seeker, Whereabouts},
         advert_cache::AdvertCache,
         log_state::LogState,
         table::GroupTable,
+        view::Founder,
     },
     membership::{
         AskFailure, Membership, MembershipConfig, MembershipEvent, MembershipFaults,
         MembershipHardState, MembershipRequest, MembershipResponse, RequestId, SearchGoal,
     },
     model::{node_id::NodeId, time::MonotonicUs},
-    sim::count_step,
+    sim::kernel::{self, Addressed, Cuts, MS, Queue, S, pair},
     state_machine::Ticket,
     world::Position,
 };
@@ -43,9 +42,6 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use clones::{BootRecords, BootStamp, VoterClones};
 use oracle::Oracle;
 use raft::{Disk, Raft, RaftMsg};
-
-pub const MS: u64 = 1_000;
-pub const S: u64 = 1_000_000;
 
 /// One machine: its disk and, if running, its process.
 pub struct Node {
@@ -181,32 +177,6 @@ pub enum LogTask {
     Leave,
 }
 
-struct ScheduledEvent {
-    at: u64,
-    seq: u64,
-    node: usize,
-    /// The process generation addressed; `None` for whichever is running.
-    generation: Option<u64>,
-    event: SimEvent,
-}
-
-impl PartialEq for ScheduledEvent {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.seq) == (other.at, other.seq)
-    }
-}
-impl Eq for ScheduledEvent {}
-impl PartialOrd for ScheduledEvent {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for ScheduledEvent {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.seq).cmp(&(other.at, other.seq))
-    }
-}
-
 /// The simulated network and its nodes.
 pub struct Sim {
     pub now: u64,
@@ -217,7 +187,7 @@ pub struct Sim {
     pub loss: f64,
     pub dup: f64,
     pub delay_us: u64,
-    pub cut: BTreeSet<(usize, usize)>,
+    pub cut: Cuts,
     /// Start of each node pair's uninterrupted connectivity.
     pub connected_since: BTreeMap<(usize, usize), u64>,
     /// Per group: its epoch, and the time since which it has had a free slot.
@@ -227,20 +197,13 @@ pub struct Sim {
     pub clones: Option<VoterClones>,
     pub steps: u64,
     pub proposals: u64,
-    pub trace: bool,
-    queue: BinaryHeap<Reverse<ScheduledEvent>>,
-    seq: u64,
+    queue: Queue<Addressed<SimEvent>>,
 }
 
 /// Returns a configuration with short timeouts, in the same proportions as the defaults, so that
 /// one run covers them all.
 pub fn config(faults: MembershipFaults) -> MembershipConfig {
-    let settings = Settings {
-        storage_mode: StorageMode::Fast,
-        retrieval_mode: RetrievalMode::Fast,
-        migration: false,
-        replication_factor: 3,
-    };
+    let settings = Founder::example(1).settings;
     let mut config = MembershipConfig::new(5, settings);
     config.discovery_window_us = 2 * S;
     config.provisional_poll_us = 6 * S;
@@ -252,10 +215,6 @@ pub fn config(faults: MembershipFaults) -> MembershipConfig {
     config.rejoin_ban_us = 20 * S;
     config.faults = faults;
     config
-}
-
-pub fn pair(a: usize, b: usize) -> (usize, usize) {
-    (a.min(b), a.max(b))
 }
 
 impl Sim {
@@ -291,16 +250,12 @@ impl Sim {
             clones: None,
             steps: 0,
             proposals: 0,
-            trace: std::env::var("NOMAD_TRACE").is_ok(),
-            queue: BinaryHeap::new(),
-            seq: 0,
+            queue: Queue::new(),
         }
     }
 
     pub fn schedule(&mut self, in_us: u64, node: usize, generation: Option<u64>, event: SimEvent) {
-        self.seq += 1;
-        let at = self.now + in_us;
-        self.queue.push(Reverse(ScheduledEvent { at, seq: self.seq, node, generation, event }));
+        self.queue.push(self.now + in_us, (node, generation, event));
     }
 
     pub fn delay(&mut self) -> u64 {
@@ -417,13 +372,11 @@ impl Sim {
     pub fn resume(&mut self, n: usize) {
         let (now, until) = (self.now, std::mem::take(&mut self.nodes[n].paused_until));
         if until > now {
-            let waits = |item: &ScheduledEvent| item.node == n && item.at == until;
-            let all = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
-            let all = all.map(|item| ScheduledEvent {
-                at: if waits(&item) { now } else { item.at },
-                ..item
-            });
-            self.queue = all.map(Reverse).collect();
+            let waiting =
+                self.queue.events.extract_if((until, 0)..(until + 1, 0), |_, it| it.0 == n);
+            let waiting: Vec<_> =
+                waiting.map(|((_, number), event)| ((now, number), event)).collect();
+            self.queue.events.extend(waiting);
         }
     }
 
@@ -470,29 +423,22 @@ impl Sim {
 
     /// Runs until time `end`.
     pub fn run_until(&mut self, end: u64) {
-        while self.queue.peek().is_some_and(|Reverse(item)| item.at <= end) {
-            let Some(Reverse(item)) = self.queue.pop() else { break };
-            self.now = item.at;
+        while let Some(((_, number), (n, generation, event))) = self.queue.pop(&mut self.now, end) {
             count_step(&mut self.steps);
-            let node = &self.nodes[item.node];
-            let is_for_it = item.generation.is_none_or(|generation| generation == node.generation);
-            let resumes_at = node.paused_until;
-            if node.process.is_none() || !is_for_it {
+            let node = &self.nodes[n];
+            if node.process.is_none() || generation.is_some_and(|it| it != node.generation) {
                 continue;
-            } else if resumes_at > self.now {
+            } else if self.is_paused(n) {
                 // Deliver the event when the process resumes.
-                self.queue.push(Reverse(ScheduledEvent { at: resumes_at, ..item }));
+                self.queue.events.insert((node.paused_until, number), (n, generation, event));
             } else {
-                self.handle(item.node, item.event);
+                self.handle(n, event);
             }
         }
-        self.now = end;
     }
 
-    pub fn print_trace(&self, n: usize, text: &str) {
-        if self.trace {
-            eprintln!("{:>10.3} n{n} {text}", self.now as f64 / S as f64);
-        }
+    pub fn print_trace(&self, n: usize, text: impl std::fmt::Display) {
+        kernel::trace(self.now, n, || text.to_string());
     }
 
     pub fn clock(&self, n: usize) -> MonotonicUs {

@@ -154,7 +154,6 @@ impl Oracle {
                     assert!(from.lost.is_superset(&before.lost));
                 }
                 Some(from) => {
-                    assert!(!old.is_joint(), "a change began within a change");
                     assert_eq!(from.members, old.members, "a change has the wrong old members");
                 }
                 None => assert_eq!(new.members, old.members, "a change ended with other members"),

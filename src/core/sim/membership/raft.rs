@@ -86,7 +86,7 @@ pub struct Raft {
     election_at: u64,
     paused: bool,
     applied: usize,
-    table: Option<Arc<GroupTable>>,
+    pub table: Option<Arc<GroupTable>>,
     /// The last incarnation of every node that was ever in the table. Messages address these
     /// incarnations.
     incarnations: BTreeMap<NodeId, u64>,
@@ -115,12 +115,13 @@ impl Disk {
     }
 
     /// Returns the voters and learners of the last configuration in the log, committed or not.
-    pub fn effective(&self) -> (Vec<BTreeSet<NodeId>>, BTreeSet<NodeId>) {
+    pub fn effective(&self) -> (&[BTreeSet<NodeId>], &BTreeSet<NodeId>) {
+        static NOBODY: BTreeSet<NodeId> = BTreeSet::new();
         let config = self.log.iter().rev().find_map(|(_, entry)| match &**entry {
-            Entry::Config { sets, learners } => Some((sets.clone(), learners.clone())),
+            Entry::Config { sets, learners } => Some((&sets[..], learners)),
             _ => None,
         });
-        config.unwrap_or_default()
+        config.unwrap_or((&[], &NOBODY))
     }
 }
 
@@ -206,7 +207,7 @@ impl Raft {
     }
 
     pub fn campaign(&mut self, now: u64) {
-        let (sets, _) = self.disk.effective();
+        let sets = self.disk.effective().0.to_vec();
         if self.leads() || !sets.iter().any(|set| set.contains(&self.this)) {
             return;
         }
@@ -225,14 +226,14 @@ impl Raft {
 
     fn count_votes(&mut self, now: u64) {
         let (sets, learners) = self.disk.effective();
-        if !self.votes.as_ref().is_some_and(|votes| is_majority(&sets, |n| votes.contains(n))) {
+        if !self.votes.as_ref().is_some_and(|votes| is_majority(sets, |n| votes.contains(n))) {
             return;
         }
         self.votes = None;
         self.paused = false;
         self.leader = Some(self.this);
         let len = self.disk.log.len();
-        let others = || sets.iter().flatten().chain(&learners).filter(|n| **n != self.this);
+        let others = || sets.iter().flatten().chain(learners).filter(|n| **n != self.this);
         self.leading = Some(LeaderState {
             next: others().map(|node| (*node, len)).collect(),
             matched: BTreeMap::new(),
@@ -282,7 +283,7 @@ impl Raft {
             return;
         };
         leading.membership_change = Some((ticket, voters.clone(), learners.clone()));
-        let old = sets.into_iter().next().unwrap_or_default();
+        let old = sets.first().cloned().unwrap_or_default();
         if old == voters {
             self.append(Entry::Config { sets: vec![voters], learners });
         } else {
@@ -298,7 +299,7 @@ impl Raft {
 
     fn replicate_to_all(&mut self) {
         let (sets, learners) = self.disk.effective();
-        let everybody: BTreeSet<_> = sets.iter().flatten().chain(&learners).copied().collect();
+        let everybody: BTreeSet<_> = sets.iter().flatten().chain(learners).copied().collect();
         let this = self.this;
         for node in everybody.into_iter().filter(|node| *node != this) {
             self.replicate_to(node);
@@ -327,7 +328,7 @@ impl Raft {
         let mut commit = self.disk.commit;
         for index in self.disk.commit + 1..=len {
             let is_of_term = self.disk.log[index - 1].0 == self.disk.term;
-            if is_of_term && is_majority(&sets, |node| holds(node, index)) {
+            if is_of_term && is_majority(sets, |node| holds(node, index)) {
                 commit = index;
             }
         }
@@ -442,12 +443,12 @@ impl Raft {
             || {
                 let (sets, learners) = self.disk.effective();
                 let is_live = match &self.leading {
-                    Some(leading) => is_majority(&sets, |node| {
+                    Some(leading) => is_majority(sets, |node| {
                         *node == self.this || leading.acked_at.get(node).is_some_and(is_recent)
                     }),
                     None => self.leader_seen_at.as_ref().is_some_and(is_recent),
                 };
-                !is_live || sets.iter().chain([&learners]).any(|set| set.contains(&from))
+                !is_live || sets.iter().chain([learners]).any(|set| set.contains(&from))
             }
     }
 

@@ -134,8 +134,8 @@ impl Sim {
         let wall =
             UnixMs((WALL_MS + self.now / MS).saturating_add_signed(self.nodes[n].wall_offset_ms));
         let now = Now { wall, ..Now::at(self.clock(n)) };
-        if self.trace && !matches!(event, MembershipEvent::Tick | MembershipEvent::LogChanged(_)) {
-            self.print_trace(n, &format!("<- {event:?}"));
+        if !matches!(event, MembershipEvent::Tick | MembershipEvent::LogChanged(_)) {
+            self.print_trace(n, format_args!("<- {event:?}"));
         }
         let Some(process) = &mut self.nodes[n].process else { return };
         let effects = process.membership.step(now, event, &());
@@ -179,9 +179,7 @@ impl Sim {
     }
 
     fn execute(&mut self, n: usize, effect: MembershipEffect) {
-        if self.trace {
-            self.print_trace(n, &format!("-> {effect:?}"));
-        }
+        self.print_trace(n, format_args!("-> {effect:?}"));
         let generation = Some(self.nodes[n].generation);
         match effect {
             MembershipEffect::Persist { ticket, hard_state } => {
@@ -347,7 +345,7 @@ impl Sim {
 
     /// Returns node `n`'s applied table.
     pub fn table_of(&self, n: usize) -> Option<Arc<GroupTable>> {
-        self.nodes[n].process.as_ref()?.raft.as_ref()?.state(self.now).table
+        self.nodes[n].process.as_ref()?.raft.as_ref()?.table.clone()
     }
 
     /// Asserts that an incarnation is durable before it is used.
@@ -632,7 +630,7 @@ impl Sim {
                 }
                 RaftOut::Elected(term) => {
                     let id = self.nodes[n].id;
-                    self.print_trace(n, &format!("leads {group} in term {term}"));
+                    self.print_trace(n, format_args!("leads {group} in term {term}"));
                     self.oracle.record_leader(&group, term, id);
                 }
             }

@@ -1,19 +1,20 @@
 //! Seeded membership simulations. Safety: each group has one history under all faults. Liveness:
 //! every node gets a group once the faults stop.
-//!
-//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N random ones, `NOMAD_SEED` runs
-//! a single one, and `NOMAD_TRACE=1` prints every event.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use rand::Rng;
 
 use super::{
     S, Sim,
     clones::{VoterBugs, VoterClones},
     config,
 };
-use crate::membership::{MembershipConfig, MembershipFaults};
-use crate::sim::seed_count;
-use rand::{Rng, TryRngCore, rngs::OsRng};
+use crate::{
+    membership::{MembershipConfig, MembershipFaults},
+    sim::{
+        kernel::Counts,
+        seeds::{assert_pass, assert_some_seed_fails, cases, planted, seeds},
+    },
+};
 
 /// Size of the fixed seed range, shared by its tests.
 const SEEDS: u64 = 10_000;
@@ -24,7 +25,7 @@ const CONVERGENCE_US: u64 = 300 * S;
 
 /// Runs one seed: with faults, then to convergence. `clones` adds rollbacks, clones and wall-clock
 /// jumps.
-fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Sim {
+fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Counts {
     let mut config = config(faults);
     let mut draw = Sim::new(seed, 1, config.clone());
     let count = [3, 3, 3, 4, 4, 5, 6, 8][draw.rng.random_range(0..8)];
@@ -47,120 +48,35 @@ fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Sim {
     sim.inject_faults_until(sim.now + fault_us);
     sim.heal();
     sim.run_until_converged(CONVERGENCE_US);
-    sim
-}
-
-/// Runs a seed and returns its panic message, if any.
-fn outcome(seed: u64, faults: MembershipFaults) -> Result<Sim, String> {
-    outcome_of(|| run(seed, faults, None))
-}
-
-fn outcome_with_clones(seed: u64, bugs: VoterBugs) -> Result<Sim, String> {
-    outcome_of(|| run(seed, MembershipFaults::NONE, Some(bugs)))
-}
-
-/// Runs a schedule and returns its panic message, if any.
-pub(super) fn outcome_of(run: impl FnOnce() -> Sim) -> Result<Sim, String> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|why| {
-        let text = why.downcast_ref::<String>().cloned();
-        text.or_else(|| why.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-            .unwrap_or_else(|| "it panicked".to_owned())
-    })
-}
-
-/// Returns one part of the seed range. The parts are separate tests, so that they run in parallel.
-fn seeds(part: u64, parts: u64) -> Vec<u64> {
-    let number = |name: &str| {
-        std::env::var(name).ok().map(|text| {
-            text.parse::<u64>()
-                .unwrap_or_else(|_| panic!("{name}={text} is not an unsigned integer"))
-        })
-    };
-    if let Some(seed) = number("NOMAD_SEED") {
-        return if part == 0 { vec![seed] } else { Vec::new() };
+    let mut counts = Counts::from([("steps", sim.steps), ("forced changes", sim.oracle.forced)]);
+    if let Some(VoterClones { rolled_back, cloned, refused, .. }) = sim.clones {
+        counts.extend([("rollbacks", rolled_back), ("clones", cloned), ("refused nodes", refused)]);
     }
-    match number("NOMAD_SOAK") {
-        Some(count) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        None => {
-            let count = seed_count(SEEDS);
-            (part * count / parts..(part + 1) * count / parts).collect()
-        }
-    }
+    counts
 }
 
-/// Asserts that no mix of joins, leaves, crashes, restarts, address changes, partitions, message
-/// faults and clock jumps breaks an invariant, and that the network converges afterward. See
-/// `sim/membership/mod.rs`.
-fn assert_seeds_pass(part: u64, parts: u64) {
-    let seeds = seeds(part, parts);
-    let (mut steps, mut forced) = (0, 0);
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    for seed in seeds {
-        match outcome(seed, MembershipFaults::NONE) {
-            Ok(sim) => (steps, forced) = (steps + sim.steps, forced + sim.oracle.forced),
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    println!("{steps} steps, {forced} forced changes");
+fn random(seed: u64) -> Counts {
+    run(seed, MembershipFaults::default(), None)
 }
 
-#[test]
-fn invariants_hold_for_first_half_of_seeds() {
-    assert_seeds_pass(0, 2);
+fn with_clones(seed: u64) -> Counts {
+    run(seed, MembershipFaults::default(), Some(VoterBugs::default()))
 }
 
-#[test]
-fn invariants_hold_for_second_half_of_seeds() {
-    assert_seeds_pass(1, 2);
+/// Asserts that a planted bug forks a history or loses committed entries.
+fn assert_voter_bug_is_caught(likely: u64, plant: fn(&mut VoterBugs)) {
+    let symptoms = ["two histories", "would be truncated", "two leaders"];
+    let run = |seed| run(seed, MembershipFaults::default(), Some(planted(plant)));
+    assert_some_seed_fails(likely, 2_000, &symptoms, run);
 }
 
-/// Reused voter state is detected, and no group's history forks. See `sim/membership/clones.rs`.
-#[test]
-fn invariants_hold_with_cloned_and_rolled_back_voters() {
-    let mut seeds = seeds(0, 1);
-    if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(seed_count(CLONE_SEEDS) as usize);
-    }
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let (mut steps, mut back, mut copied, mut refused) = (0, 0, 0, 0);
-    for seed in seeds {
-        match outcome_with_clones(seed, VoterBugs::default()) {
-            Ok(sim) => {
-                let clones = sim.clones.as_ref().unwrap();
-                steps += sim.steps;
-                back += clones.rolled_back;
-                copied += clones.cloned;
-                refused += clones.refused;
-            }
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    println!("{steps} steps, {back} rollbacks, {copied} clones, {refused} nodes refused");
-}
-
-/// Asserts that a planted bug forks a history or loses committed entries in the first `within`
-/// seeds.
-fn assert_voter_bug_is_caught(bugs: VoterBugs, within: u64) {
-    let is_match = |why: &str| {
-        ["two histories", "would be truncated", "two leaders"].iter().any(|by| why.contains(by))
-    };
-    let caught = (0..within).find_map(|seed| {
-        let why = outcome_with_clones(seed, bugs).err()?;
-        println!("NOMAD_SEED={seed}: {why}");
-        is_match(&why).then_some(seed)
-    });
-    assert!(caught.is_some(), "{bugs:?} was not caught in {within} seeds");
-}
-
-#[test]
-fn catches_skipped_boot_comparison() {
-    let bugs = VoterBugs { boots_are_not_compared: true, ..VoterBugs::default() };
-    assert_voter_bug_is_caught(bugs, 2_000);
-}
-
-#[test]
-fn catches_voting_without_boot_acknowledgements() {
-    assert_voter_bug_is_caught(VoterBugs { acks_are_skipped: true, ..VoterBugs::default() }, 2_000);
+cases! {
+    fn invariants_hold_for_first_half_of_seeds: assert_pass(seeds(SEEDS, 0, 2), random);
+    fn invariants_hold_for_second_half_of_seeds: assert_pass(seeds(SEEDS, 1, 2), random);
+    /// Reused voter state is detected, and no group's history forks.
+    fn invariants_hold_with_cloned_and_rolled_back_voters: assert_pass(seeds(CLONE_SEEDS, 0, 1), with_clones);
+    fn catches_skipped_boot_comparison: assert_voter_bug_is_caught(12, |bugs| bugs.boots_are_not_compared = true);
+    fn catches_voting_without_boot_acknowledgements: assert_voter_bug_is_caught(402, |bugs| bugs.acks_are_skipped = true);
 }
 
 /// A seed in which a member reports another member's clone and then disappears (rule 19).
@@ -169,7 +85,7 @@ const CLONE_REPORT_SEED: u64 = 10_084_360_016_871_457_250;
 /// Node 0 meets a clone of node 2 and reports it to node 1; then both are lost. Returns whether node
 /// 1 accepts node 2 again, which the group needs for a majority (rule 19).
 fn is_accepted_after_reporter_is_lost(seed: u64, bugs: VoterBugs) -> bool {
-    let mut sim = Sim::new(seed, 3, config(MembershipFaults::NONE));
+    let mut sim = Sim::new(seed, 3, config(MembershipFaults::default()));
     sim.clones = Some(VoterClones::new(seed, bugs));
     (0..3).for_each(|n| sim.start(n));
     sim.run_until_converged(60 * S);
@@ -200,7 +116,7 @@ fn catches_boot_reports_that_never_expire() {
 /// Either way they end up as members.
 fn assert_partition_heals(cut_us: u64) {
     for seed in 0..60 {
-        let mut sim = Sim::new(seed, 5, config(MembershipFaults::NONE));
+        let mut sim = Sim::new(seed, 5, config(MembershipFaults::default()));
         sim.objects = 60;
         for n in 0..5 {
             sim.start(n);
@@ -219,26 +135,18 @@ fn assert_partition_heals(cut_us: u64) {
     }
 }
 
-#[test]
-fn change_ends_when_removed_members_return_intact() {
-    assert_partition_heals(19 * S);
-}
-
-#[test]
-fn change_ends_when_removed_members_gave_up() {
-    assert_partition_heals(30 * S);
-}
-
-#[test]
-fn change_ends_while_removed_members_are_partitioned() {
-    assert_partition_heals(90 * S);
+cases! {
+    fn change_ends_when_removed_members_return_intact: assert_partition_heals(19 * S);
+    fn change_ends_when_removed_members_gave_up: assert_partition_heals(30 * S);
+    fn change_ends_while_removed_members_are_partitioned: assert_partition_heals(90 * S);
 }
 
 /// The others ignore its log messages, so it never sees their term.
 #[test]
 fn super_peer_that_was_removed_during_a_partition_joins_again() {
     for seed in 0..20 {
-        let config = MembershipConfig { quorum_loss_grace_us: 0, ..config(MembershipFaults::NONE) };
+        let config =
+            MembershipConfig { quorum_loss_grace_us: 0, ..config(MembershipFaults::default()) };
         let mut sim = Sim::new(seed, 3, config);
         for n in 0..3 {
             sim.nodes[n].permanent = false;
@@ -271,7 +179,7 @@ enum LeaderFailure {
 fn assert_newcomer_joins_during_election(failure: LeaderFailure) {
     for seed in 0..100 {
         // The failed leader occupies its slot for a while.
-        let config = MembershipConfig { capacity: 6, ..config(MembershipFaults::NONE) };
+        let config = MembershipConfig { capacity: 6, ..config(MembershipFaults::default()) };
         let mut sim = Sim::new(seed, 5, config);
         sim.nodes[0].permanent = failure == LeaderFailure::Wiped || seed % 2 == 0;
         for n in 0..3 {
@@ -308,24 +216,11 @@ fn assert_newcomer_joins_during_election(failure: LeaderFailure) {
     }
 }
 
-#[test]
-fn newcomer_joins_group_of_killed_leader() {
-    assert_newcomer_joins_during_election(LeaderFailure::Killed);
-}
-
-#[test]
-fn newcomer_joins_group_of_paused_leader() {
-    assert_newcomer_joins_during_election(LeaderFailure::Paused);
-}
-
-#[test]
-fn newcomer_joins_group_of_partitioned_leader() {
-    assert_newcomer_joins_during_election(LeaderFailure::Cut);
-}
-
-#[test]
-fn wiped_super_peer_rejoins_its_group() {
-    assert_newcomer_joins_during_election(LeaderFailure::Wiped);
+cases! {
+    fn newcomer_joins_group_of_killed_leader: assert_newcomer_joins_during_election(LeaderFailure::Killed);
+    fn newcomer_joins_group_of_paused_leader: assert_newcomer_joins_during_election(LeaderFailure::Paused);
+    fn newcomer_joins_group_of_partitioned_leader: assert_newcomer_joins_during_election(LeaderFailure::Cut);
+    fn wiped_super_peer_rejoins_its_group: assert_newcomer_joins_during_election(LeaderFailure::Wiped);
 }
 
 /// A permanent super-peer founds no group beside a provisionally led one, even right after being
@@ -334,7 +229,7 @@ fn wiped_super_peer_rejoins_its_group() {
 #[test]
 fn refused_super_peer_founds_no_group_after_leader_change() {
     for seed in 0..100 {
-        let mut sim = Sim::new(seed, 4, config(MembershipFaults::NONE));
+        let mut sim = Sim::new(seed, 4, config(MembershipFaults::default()));
         (sim.nodes[0].permanent, sim.nodes[3].permanent) = (true, true);
         for n in 0..3 {
             sim.start(n);
@@ -357,7 +252,7 @@ fn refused_super_peer_founds_no_group_after_leader_change() {
 #[test]
 fn separately_founded_groups_merge_quickly() {
     for seed in 0..100 {
-        let mut sim = Sim::new(seed, 3, config(MembershipFaults::NONE));
+        let mut sim = Sim::new(seed, 3, config(MembershipFaults::default()));
         let first = (seed % 2) as usize;
         let is_larger = seed % 4 < 2;
         sim.cut = [(0, 1), (first, 2)].into();
@@ -406,12 +301,8 @@ fn separately_founded_groups_merge_quickly() {
 ///   not of the node itself.
 #[test]
 fn regression_seeds_pass() {
-    for seed in [1821, 2557, 10_359_302_563_005_418_271, 10_732_582_794_330_640_865] {
-        if let Err(why) = outcome(seed, MembershipFaults::NONE) {
-            panic!("NOMAD_SEED={seed}: {why}");
-        }
-    }
-    for seed in [
+    assert_pass([1821, 2557, 10_359_302_563_005_418_271, 10_732_582_794_330_640_865], random);
+    let seeds = [
         15_649_834_187_862_745_867,
         CLONE_REPORT_SEED,
         2_166_197_394_752_933_580,
@@ -419,77 +310,22 @@ fn regression_seeds_pass() {
         57_286_845_932_990_522,
         11_632_398_379_115_668_366,
         10_345_376_373_833_485_457,
-    ] {
-        if let Err(why) = outcome_with_clones(seed, VoterBugs::default()) {
-            panic!("NOMAD_SEED={seed}: {why}");
-        }
-    }
+    ];
+    assert_pass(seeds, with_clones);
 }
 
-/// Asserts that a planted bug fails one of the first `within` seeds, with a message that contains
-/// `by`.
-fn assert_bug_is_caught(faults: MembershipFaults, within: u64, by: &str) {
-    let caught = (0..within).find_map(|seed| {
-        let why = outcome(seed, faults).err()?;
-        println!("NOMAD_SEED={seed}: {why}");
-        why.contains(by).then_some(seed)
-    });
-    assert!(caught.is_some(), "{faults:?} was not caught in {within} seeds");
+/// Asserts that a planted bug fails one of the first `within` seeds with this text.
+fn assert_bug_is_caught(likely: u64, within: u64, text: &str, plant: fn(&mut MembershipFaults)) {
+    assert_some_seed_fails(likely, within, &[text], |seed| run(seed, planted(plant), None));
 }
 
-#[test]
-fn catches_incarnation_reuse_across_groups() {
-    assert_bug_is_caught(
-        MembershipFaults { incarnation_is_reused: true, ..MembershipFaults::NONE },
-        50,
-        "two groups have",
-    );
-}
-
-#[test]
-fn catches_incarnation_used_before_durable() {
-    let faults = MembershipFaults { incarnation_is_not_durable: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 50, "before it is durable");
-}
-
-#[test]
-fn catches_join_without_confirmation() {
-    assert_bug_is_caught(
-        MembershipFaults { no_confirm: true, ..MembershipFaults::NONE },
-        50,
-        "without confirmation",
-    );
-}
-
-#[test]
-fn catches_merge_without_ranking() {
-    let faults = MembershipFaults { merge_without_ranking: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 5_000, "merge into each other");
-}
-
-#[test]
-fn catches_acknowledging_for_other_members() {
-    let faults = MembershipFaults { acknowledge_for_others: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 200, "left joint without");
-}
-
-#[test]
-fn catches_removal_without_member_reports() {
-    let faults = MembershipFaults { remove_without_reports: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 3_000, "though others reached it");
-}
-
-#[test]
-fn catches_incarnation_voided_before_durable() {
-    let faults = MembershipFaults { void_at_once: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 2_000, "still bound on disk");
-}
-
-#[test]
-fn catches_even_voter_count() {
-    assert_bug_is_caught(
-        MembershipFaults { even_voters: true, ..MembershipFaults::NONE },
-        50,
-        "voters",
-    );
+cases! {
+    fn catches_incarnation_reuse_across_groups: assert_bug_is_caught(0, 50, "two groups have", |bugs| bugs.incarnation_is_reused = true);
+    fn catches_incarnation_used_before_durable: assert_bug_is_caught(0, 50, "before it is durable", |bugs| bugs.incarnation_is_not_durable = true);
+    fn catches_join_without_confirmation: assert_bug_is_caught(0, 50, "without confirmation", |bugs| bugs.no_confirm = true);
+    fn catches_merge_without_ranking: assert_bug_is_caught(2_712, 5_000, "merge into each other", |bugs| bugs.merge_without_ranking = true);
+    fn catches_acknowledging_for_other_members: assert_bug_is_caught(0, 200, "left joint without", |bugs| bugs.acknowledge_for_others = true);
+    fn catches_removal_without_member_reports: assert_bug_is_caught(407, 3_000, "though others reached it", |bugs| bugs.remove_without_reports = true);
+    fn catches_incarnation_voided_before_durable: assert_bug_is_caught(300, 2_000, "still bound on disk", |bugs| bugs.void_at_once = true);
+    fn catches_even_voter_count: assert_bug_is_caught(0, 50, "voters", |bugs| bugs.even_voters = true);
 }

@@ -2,25 +2,20 @@
 
 use bytes::Bytes;
 
-use super::scenario::{Scenario, object_on};
+use super::scenario::{Scenario, object_on, put};
 use crate::{
     model::object::ObjectId,
     register::{Declined, PaxosMessage, RegisterFaults, Value},
-    sim::linearizability::{Action, Condition, Verdict},
+    sim::linearizability::{Action, Verdict},
 };
 
 const ALL: [usize; 4] = [0, 1, 2, 3];
 
-fn put(token: u64) -> Action {
-    Action::Write { token, condition: Condition::Any }
-}
-
 /// Returns three members with an object of which node 3 is about to become a replica.
 fn before_join() -> Scenario {
-    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 3], &ALL);
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario
 }
 
@@ -38,8 +33,7 @@ fn joiner_gets_decided_values_without_rounds() {
     let mut scenario = before_join();
     for n in 0..1_000 {
         scenario.id = ObjectId::parse(&format!("object-{n}")).unwrap();
-        scenario.client(0, put(1));
-        scenario.deliver_all();
+        scenario.run(0, put(1));
     }
     let (before, sent) = (prepares(&scenario), scenario.sent);
     join(&mut scenario);
@@ -81,8 +75,7 @@ fn joiner_without_a_link_is_awaited() {
     let mut scenario = before_join();
     scenario.cut_off.insert(3);
     join(&mut scenario);
-    scenario.deliver_among(&[0, 1, 2]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[0, 1, 2]);
     scenario.cut_off.clear();
     scenario.advance(0, 1_000_000);
     scenario.deliver_all();
@@ -104,8 +97,7 @@ fn undecided_value_is_left_to_a_round() {
     }
     assert_eq!(scenario.rescanned.len(), 4);
     assert!(scenario.actors[3].disk[&scenario.id].accepted.epoch > undecided.epoch);
-    scenario.client(3, Action::Read);
-    scenario.deliver_all();
+    scenario.run(3, Action::Read);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 

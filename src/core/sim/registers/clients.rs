@@ -42,7 +42,7 @@ pub fn is_mixed(id: &ObjectId) -> bool {
 
 fn content(token: Token, expires_at: Option<Expiry>) -> Content {
     let value = Bytes::copy_from_slice(&token.to_le_bytes());
-    Content { value, creation_time: None, expires_at, content_type: None, spot: None }
+    Content { expires_at, ..Content::of(value) }
 }
 
 impl World {
@@ -180,17 +180,8 @@ impl World {
             Value::Tombstone(Tombstone { version })
         } else {
             let Content { value, .. } = content(token, None);
-            let object = Object {
-                id: id.clone(),
-                value,
-                creation_time: wall.secs(),
-                expires_at,
-                last_modified: wall.secs(),
-                version,
-                content_type: None,
-                checksum: None,
-                position: None,
-            };
+            let object =
+                Object { expires_at, ..Object::plain(id.clone(), value, version, wall.secs()) };
             Value::Live(object.with_checksum())
         };
         self.print_trace(n, || format!("writes {id} fast, {value:?}"));

@@ -2,7 +2,7 @@
 
 use super::{
     S,
-    scenario::{Scenario, node},
+    scenario::{ALL, Scenario, node, scenario},
 };
 use crate::{
     model::{
@@ -16,43 +16,27 @@ use crate::{
     },
 };
 
-const ALL: [usize; 3] = [0, 1, 2];
 const HOUR: i64 = 3_600;
 
-fn scenario() -> Scenario {
-    Scenario::new(3, &ALL, RegisterFaults::NONE)
-}
-
 fn write(expires_at: Option<u64>) -> RegisterOp {
-    let content = Content {
-        value: "x".into(),
-        creation_time: None,
-        expires_at: expires_at.map(|at| UnixSecs(at).into()),
-        content_type: None,
-        spot: None,
-    };
+    let content =
+        Content { expires_at: expires_at.map(|at| UnixSecs(at).into()), ..Content::of("x".into()) };
     RegisterOp::Change(Change::Write { content, condition: Condition::Absent })
 }
 
 /// Returns a fast write whose version was issued at second `at_s`.
 fn fast(scenario: &Scenario, text: &'static str, at_s: u64) -> Value {
-    Value::Live(Object {
-        id: scenario.id.clone(),
-        value: text.into(),
-        creation_time: UnixSecs(1),
-        expires_at: None,
-        last_modified: UnixSecs(1),
-        version: Version { time: (at_s * 1_000) << 16 | 1, node: 7 },
-        content_type: None,
-        checksum: None,
-        position: None,
-    })
+    Value::Live(Object::plain(
+        scenario.id.clone(),
+        text.into(),
+        Version { time: (at_s * 1_000) << 16 | 1, node: 7 },
+        UnixSecs(1),
+    ))
 }
 
 impl Scenario {
     pub fn run_to_outcome(&mut self, n: usize, operation: RegisterOp) -> RegisterOutcome {
-        let op = self.submit(n, operation);
-        self.deliver_all();
+        let op = self.run_op(n, operation);
         self.ended.get(&(n, op)).cloned().unwrap_or_else(|| panic!("n{n} has not ended {op}"))
     }
 
@@ -95,7 +79,7 @@ fn object_expires_only_by_quorum_clocks() {
 #[test]
 fn batched_write_expires_only_by_quorum_clocks() {
     for local_clock_expires in [false, true] {
-        let faults = RegisterFaults { local_clock_expires, ..RegisterFaults::NONE };
+        let faults = RegisterFaults { local_clock_expires, ..Default::default() };
         let mut scenario = Scenario::new(3, &ALL, faults);
         let delete = RegisterOp::Change(Change::Delete { condition: Condition::Any });
         scenario.submit(0, delete);
@@ -171,7 +155,7 @@ fn future_version_is_ignored() {
 #[test]
 fn detects_accepted_future_versions() {
     for (versions_of_any_time, last) in [(false, "now"), (true, "early")] {
-        let faults = RegisterFaults { versions_of_any_time, ..RegisterFaults::NONE };
+        let faults = RegisterFaults { versions_of_any_time, ..Default::default() };
         let mut scenario = Scenario::new(3, &ALL, faults);
         for (text, at_s) in [("early", 1_000 + HOUR as u64), ("now", 1_000)] {
             let value = fast(&scenario, text, at_s);
@@ -186,7 +170,7 @@ fn detects_accepted_future_versions() {
 /// future versions are refused.
 #[test]
 fn sole_replica_retains_accepted_future_version() {
-    let mut scenario = Scenario::new(3, &[0], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(3, &[0], RegisterFaults::default());
     let early = fast(&scenario, "early", 1_000 + HOUR as u64);
     scenario.ahead_s = [(0, HOUR)].into();
     assert_eq!(scenario.run_to_outcome(0, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
@@ -196,9 +180,7 @@ fn sole_replica_retains_accepted_future_version() {
     let refused = RegisterOutcome::FutureVersion { here: early.version() };
     assert_eq!(scenario.run_to_outcome(0, RegisterOp::Merge(next.clone())), refused);
     scenario.enter_joint(&ALL);
-    for n in ALL {
-        scenario.configure(n);
-    }
+    scenario.configure_all(ALL);
     scenario.deliver_all();
     assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
     assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(next)), refused);
@@ -226,7 +208,7 @@ fn future_value_on_one_replica_is_ignored() {
 /// replicate to new members.
 #[test]
 fn group_progresses_after_all_clocks_step_back() {
-    let mut scenario = Scenario::new(5, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(5, &ALL, RegisterFaults::default());
     scenario.wall_s = 9_000;
     assert!(matches!(scenario.run_to_outcome(0, write(None)), RegisterOutcome::Written { .. }));
     scenario.wall_s = 1_000;
@@ -237,9 +219,7 @@ fn group_progresses_after_all_clocks_step_back() {
     assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(newer.clone())), RegisterOutcome::Done);
     assert_eq!(scenario.read_object(2).map(Value::Live), Some(newer.clone()));
     scenario.enter_joint(&[0, 3, 4]);
-    for n in 0..5 {
-        scenario.configure(n);
-    }
+    scenario.configure_all(0..5);
     for _ in 0..5 {
         scenario.deliver_all();
         (0..5).for_each(|n| scenario.advance(n, S));

@@ -7,13 +7,13 @@ use crate::{
         PaxosMessage, RegisterEvent, RegisterFaults, RegisterMessage, RegisterOp, RegisterOutcome,
         replicas,
     },
+    sim::seeds::{cases, planted},
 };
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
     MS, Plan, PlantedBugs, S, World,
     clients::safe_objects,
-    clones::BootBugs,
     host::Disk,
     scenario::{
         Kind::{Prepare, Promise, Query},
@@ -181,63 +181,24 @@ fn proposer_unaware_of_clone(bugs: PlantedBugs) -> Result<(), String> {
     scenario.verdict()
 }
 
-fn assert_detected(scenario: fn(PlantedBugs) -> Result<(), String>, bugs: PlantedBugs) {
-    scenario(PlantedBugs::NONE).unwrap();
-    let why = scenario(bugs).unwrap_err();
+fn assert_detected(scenario: fn(PlantedBugs) -> Result<(), String>, plant: fn(&mut PlantedBugs)) {
+    scenario(PlantedBugs::default()).unwrap();
+    let why = scenario(planted(plant)).unwrap_err();
     assert!(why.contains("is not linearizable"), "{why}");
 }
 
-fn boot_bugs(boots: BootBugs) -> PlantedBugs {
-    PlantedBugs { boots, ..PlantedBugs::NONE }
-}
-
-#[test]
-fn detects_volatile_durable_seq() {
-    assert_detected(
-        restore_after_full_stop,
-        boot_bugs(BootBugs { durable_seq_is_volatile: true, ..BootBugs::NONE }),
-    );
-}
-
-#[test]
-fn detects_eligibility_by_majority_ack() {
-    let core = RegisterFaults { eligible_by_majority: true, ..RegisterFaults::NONE };
-    assert_detected(restore_while_informed_peer_is_down, PlantedBugs { core, ..PlantedBugs::NONE });
-}
-
-#[test]
-fn detects_eligibility_without_acks() {
-    let core = RegisterFaults { eligible_at_once: true, ..RegisterFaults::NONE };
-    assert_detected(restore_while_informed_peer_is_down, PlantedBugs { core, ..PlantedBugs::NONE });
-}
-
-#[test]
-fn detects_gossip_overwriting_boot_records() {
-    assert_detected(
-        stale_peer_spreads_old_boot,
-        boot_bugs(BootBugs { gossip_overwrites_records: true, ..BootBugs::NONE }),
-    );
-}
-
-#[test]
-fn detects_clone_acked_while_original_runs() {
-    assert_detected(
-        clone_beside_running_original,
-        boot_bugs(BootBugs { acked_while_original_runs: true, ..BootBugs::NONE }),
-    );
-}
-
-#[test]
-fn detects_unshared_boot_records() {
-    assert_detected(
-        proposer_unaware_of_clone,
-        boot_bugs(BootBugs { boots_are_not_shared: true, ..BootBugs::NONE }),
-    );
+cases! {
+    fn detects_volatile_durable_seq: assert_detected(restore_after_full_stop, |bugs| bugs.boots.durable_seq_is_volatile = true);
+    fn detects_eligibility_by_majority_ack: assert_detected(restore_while_informed_peer_is_down, |bugs| bugs.core.eligible_by_majority = true);
+    fn detects_eligibility_without_acks: assert_detected(restore_while_informed_peer_is_down, |bugs| bugs.core.eligible_at_once = true);
+    fn detects_gossip_overwriting_boot_records: assert_detected(stale_peer_spreads_old_boot, |bugs| bugs.boots.gossip_overwrites_records = true);
+    fn detects_clone_acked_while_original_runs: assert_detected(clone_beside_running_original, |bugs| bugs.boots.acked_while_original_runs = true);
+    fn detects_unshared_boot_records: assert_detected(proposer_unaware_of_clone, |bugs| bugs.boots.boots_are_not_shared = true);
 }
 
 #[test]
 fn new_boot_is_eligible_after_enough_acks() {
-    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::default());
     scenario.step(0, RegisterEvent::BootAcknowledged { nodes: nodes(&[1]) });
     let late = scenario.submit_with_timeout(0, RegisterOp::Read, 1_000);
     let waits = scenario.create(0, 1);
@@ -255,7 +216,7 @@ fn new_boot_is_eligible_after_enough_acks() {
 
 #[test]
 fn responses_from_older_boot_are_discarded() {
-    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::default());
     let op = scenario.create(0, 1);
     scenario.deliver(0, 1, Prepare);
     let promise = scenario.lose(1, 0, Promise);

@@ -43,18 +43,6 @@ pub struct BootBugs {
     pub acked_while_original_runs: bool,
 }
 
-impl BootBugs {
-    pub const NONE: Self = Self {
-        boots_are_not_compared: false,
-        counts_without_history: false,
-        durable_seq_is_not_compared: false,
-        durable_seq_is_volatile: false,
-        boots_are_not_shared: false,
-        gossip_overwrites_records: false,
-        acked_while_original_runs: false,
-    };
-}
-
 /// The boot records on a machine's disk.
 #[derive(Clone)]
 pub struct BootRecords {

@@ -13,8 +13,6 @@ use crate::{
     sim::linearizability::{Action, Condition, Verdict},
 };
 
-const NONE: RegisterFaults = RegisterFaults::NONE;
-
 /// Three members, each of which has just written another object.
 fn scenario(faults: RegisterFaults) -> Scenario {
     let options = RegisterOptions { faults, ..RegisterOptions::default() };
@@ -34,10 +32,6 @@ fn put(scenario: &mut Scenario, n: usize, token: u64) -> OpId {
     scenario.client(n, Action::Write { token, condition: Condition::Any })
 }
 
-fn is_written(scenario: &Scenario, n: usize, op: OpId) -> bool {
-    matches!(scenario.ended.get(&(n, op)), Some(RegisterOutcome::Written { .. }))
-}
-
 /// Delivers messages and fires timers until all rounds must have ended.
 fn settle(scenario: &mut Scenario, nodes: &[usize]) {
     for _ in 0..20 {
@@ -48,11 +42,11 @@ fn settle(scenario: &mut Scenario, nodes: &[usize]) {
 
 #[test]
 fn create_and_update_through_any_replica_take_one_round_trip() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     for n in 0..3 {
         let op = put(&mut scenario, n, n as u64);
         scenario.round_trip(n, (n + 1) % 3, PrepareAccept);
-        assert!(is_written(&scenario, n, op), "{n}");
+        assert!(scenario.is_written(n, op), "{n}");
         scenario.deliver_all();
         assert!((0..3).all(|other| scenario.held(other) == scenario.held(n)));
         assert_eq!(scenario.counts(n).combined, 1);
@@ -61,47 +55,46 @@ fn create_and_update_through_any_replica_take_one_round_trip() {
 
 #[test]
 fn proposer_writes_at_the_first_promise_and_no_earlier() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     let op = scenario.create(0, 1);
     scenario.deliver(0, 1, PrepareAccept);
     assert_eq!(scenario.held(0), None);
     scenario.deliver(1, 0, Promise);
-    assert!(scenario.held(0).is_some() && !is_written(&scenario, 0, op));
+    assert!(scenario.held(0).is_some() && !scenario.is_written(0, op));
     scenario.deliver(1, 0, Accepted);
-    assert!(is_written(&scenario, 0, op));
+    assert!(scenario.is_written(0, op));
 }
 
 #[test]
 fn phase_1_runs_after_a_pause_or_with_an_unreachable_replica() {
     let causes: [fn(&mut Scenario); 2] = [|it| it.advance(0, 2 * S), |it| _ = it.cut_off.insert(2)];
     for cause in causes {
-        let mut scenario = scenario(NONE);
+        let mut scenario = scenario(RegisterFaults::default());
         // Past the thrifty quorum.
         scenario.advance(0, 300 * MS);
         cause(&mut scenario);
         let op = scenario.create(0, 1);
         scenario.round_trip(0, 1, Prepare);
         scenario.round_trip(0, 1, Accept);
-        assert!(is_written(&scenario, 0, op));
+        assert!(scenario.is_written(0, op));
     }
 }
 
 #[test]
 fn lagging_replica_catches_up_but_does_not_confirm_the_base() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     scenario.create(0, 1);
-    scenario.deliver_among(&[0, 1]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[0, 1]);
     let op = put(&mut scenario, 1, 2);
     scenario.round_trip(1, 2, PrepareAccept);
     assert!(scenario.held(2).is_some() && scenario.held(2) != scenario.held(1));
     scenario.deliver_all();
-    assert!(is_written(&scenario, 1, op) && scenario.held(2) == scenario.held(1));
+    assert!(scenario.is_written(1, op) && scenario.held(2) == scenario.held(1));
 }
 
 #[test]
 fn proposal_that_both_other_stores_refuse_is_declined() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     scenario.full.extend([1, 2].map(|n| (n, (Declined::Objects, true))));
     let op = scenario.create(0, 1);
     scenario.deliver_all();
@@ -112,18 +105,18 @@ fn proposal_that_both_other_stores_refuse_is_declined() {
 /// Rule 6 alone would not know the outcome: the absent value's history begins in a later epoch.
 #[test]
 fn create_that_a_membership_change_interrupts_has_a_known_outcome() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     let op = scenario.create(0, 1);
     scenario.enter_joint(&[0, 1, 2, 3]);
     (0..4).rev().for_each(|n| scenario.configure(n));
     settle(&mut scenario, &[0, 1, 2, 3]);
-    assert!(is_written(&scenario, 0, op), "{:?}", scenario.ended);
+    assert!(scenario.is_written(0, op), "{:?}", scenario.ended);
 }
 
 /// The history of the other node's lineage begins above the proposal, which nobody has accepted.
 #[test]
 fn create_that_a_purge_of_another_lineage_overtakes_has_a_known_outcome() {
-    let mut scenario = scenario(NONE);
+    let mut scenario = scenario(RegisterFaults::default());
     let op = scenario.create(0, 1);
     scenario.lose_all();
     scenario.raise_counter(1);
@@ -135,7 +128,7 @@ fn create_that_a_purge_of_another_lineage_overtakes_has_a_known_outcome() {
     }
     assert_eq!(scenario.held(0), None);
     settle(&mut scenario, &[0, 1, 2]);
-    assert!(is_written(&scenario, 0, op), "{:?}", scenario.ended);
+    assert!(scenario.is_written(0, op), "{:?}", scenario.ended);
 }
 
 fn assert_detects(faults: RegisterFaults, schedule: fn(&mut Scenario)) {
@@ -144,14 +137,13 @@ fn assert_detects(faults: RegisterFaults, schedule: fn(&mut Scenario)) {
         schedule(&mut scenario);
         matches!(scenario.verdict(), Verdict::Linearizable)
     };
-    assert!(is_linearizable(NONE) && !is_linearizable(faults));
+    assert!(is_linearizable(RegisterFaults::default()) && !is_linearizable(faults));
 }
 
 /// Node 2 has missed a create, and creates the object under a higher ballot.
 fn create_at_stale_replica(scenario: &mut Scenario) {
     scenario.create(0, 1);
-    scenario.deliver_among(&[0, 1]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[0, 1]);
     scenario.raise_counter(2);
     scenario.create(2, 2);
     settle(scenario, &[0, 1, 2]);
@@ -160,42 +152,51 @@ fn create_at_stale_replica(scenario: &mut Scenario) {
 #[test]
 fn detects_proposer_that_accepts_first() {
     assert_detects(
-        RegisterFaults { combined_accepts_first: true, ..NONE },
+        RegisterFaults { combined_accepts_first: true, ..Default::default() },
         create_at_stale_replica,
     );
 }
 
 #[test]
 fn detects_proposal_on_outdated_base() {
-    assert_detects(RegisterFaults { combines_any_base: true, ..NONE }, create_at_stale_replica);
+    assert_detects(
+        RegisterFaults { combines_any_base: true, ..Default::default() },
+        create_at_stale_replica,
+    );
 }
 
 #[test]
 fn detects_proposal_without_own_promise() {
-    assert_detects(RegisterFaults { combines_without_promise: true, ..NONE }, |scenario| {
-        scenario.raise_counter(2);
-        scenario.create(2, 2);
-        scenario.create(0, 1);
-        scenario.round_trip(0, 2, PrepareAccept);
-        scenario.round_trip(2, 1, PrepareAccept);
-        settle(scenario, &[0, 1, 2]);
-    });
+    assert_detects(
+        RegisterFaults { combines_without_promise: true, ..Default::default() },
+        |scenario| {
+            scenario.raise_counter(2);
+            scenario.create(2, 2);
+            scenario.create(0, 1);
+            scenario.round_trip(0, 2, PrepareAccept);
+            scenario.round_trip(2, 1, PrepareAccept);
+            settle(scenario, &[0, 1, 2]);
+        },
+    );
 }
 
 /// A create is decided, deleted and purged before its proposer hears of it.
 #[test]
 fn detects_retry_that_ignores_a_purge() {
-    assert_detects(RegisterFaults { combined_ignores_purge: true, ..NONE }, |scenario| {
-        scenario.create(0, 1);
-        scenario.deliver(0, 1, PrepareAccept);
-        scenario.deliver(0, 2, PrepareAccept);
-        scenario.lose_all();
-        scenario.delete(1);
-        scenario.deliver_all();
-        scenario.purge(1);
-        scenario.deliver_all();
-        settle(scenario, &[0, 1, 2]);
-        scenario.read(2);
-        settle(scenario, &[0, 1, 2]);
-    });
+    assert_detects(
+        RegisterFaults { combined_ignores_purge: true, ..Default::default() },
+        |scenario| {
+            scenario.create(0, 1);
+            scenario.deliver(0, 1, PrepareAccept);
+            scenario.deliver(0, 2, PrepareAccept);
+            scenario.lose_all();
+            scenario.delete(1);
+            scenario.deliver_all();
+            scenario.purge(1);
+            scenario.deliver_all();
+            settle(scenario, &[0, 1, 2]);
+            scenario.read(2);
+            settle(scenario, &[0, 1, 2]);
+        },
+    );
 }

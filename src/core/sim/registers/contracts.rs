@@ -22,34 +22,20 @@ use super::{
     GROUP, MS, S,
     oracle::token_of,
     scenario::{
+        ALL,
         Kind::{Accept, Prepare, Query},
-        Scenario, node, object_on,
+        Scenario, node, object_on, put, scenario,
     },
 };
 use crate::sim::linearizability::{Action, Condition as ModelCondition, Verdict};
 
-const ALL: [usize; 3] = [0, 1, 2];
-
-fn scenario() -> Scenario {
-    Scenario::new(3, &ALL, RegisterFaults::NONE)
-}
-
-fn put(token: u64) -> Action {
-    Action::Write { token, condition: ModelCondition::Any }
-}
-
 fn live(scenario: &Scenario, text: &'static str, time: u64) -> Value {
-    Value::Live(Object {
-        id: scenario.id.clone(),
-        value: text.into(),
-        creation_time: UnixSecs(1),
-        expires_at: None,
-        last_modified: UnixSecs(1),
-        version: Version { time, node: 7 },
-        content_type: None,
-        checksum: None,
-        position: None,
-    })
+    Value::Live(Object::plain(
+        scenario.id.clone(),
+        text.into(),
+        Version { time, node: 7 },
+        UnixSecs(1),
+    ))
 }
 
 impl Scenario {
@@ -85,8 +71,7 @@ fn consecutive_safe_write_skips_prepare() {
     let mut scenario = scenario();
     for (token, messages) in [(1, 2), (2, 1), (3, 1)] {
         let before = scenario.sent;
-        let op = scenario.client(0, put(token));
-        scenario.deliver_all();
+        let op = scenario.run(0, put(token));
         let created = token == 1;
         assert!(
             matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: c, .. } if *c == created)
@@ -97,11 +82,9 @@ fn consecutive_safe_write_skips_prepare() {
     let counts = scenario.counts(0);
     assert_eq!((counts.prepares, counts.accepts, counts.piggybacks), (1, 3, 2));
     // Another node's write invalidates the piggybacked promise.
-    scenario.client(1, put(4));
-    scenario.deliver_all();
+    scenario.run(1, put(4));
     let before = scenario.sent;
-    scenario.client(0, put(5));
-    scenario.deliver_all();
+    scenario.run(0, put(5));
     assert!(scenario.sent - before > 4);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
@@ -112,21 +95,14 @@ fn consecutive_safe_write_skips_prepare() {
 fn move_sends_no_value() {
     let mut scenario = scenario();
     let write = |byte| {
-        let content = Content {
-            value: vec![byte; 1 << 20].into(),
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot: None,
-        };
+        let content = Content::of(vec![byte; 1 << 20].into());
         RegisterOp::Change(Change::Write { content, condition: Condition::Any })
     };
     let to = |x| {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
         RegisterOp::Change(Change::Move { spot, version: None })
     };
-    scenario.submit(0, write(1));
-    scenario.deliver_all();
+    scenario.run_op(0, write(1));
     let version = scenario.held(0).and_then(Value::version);
     for x in [1.0, 2.0] {
         let op = scenario.submit(0, to(x));
@@ -141,8 +117,7 @@ fn move_sends_no_value() {
     scenario.submit(0, write(2));
     scenario.lose(0, 2, Accept);
     scenario.deliver_all();
-    scenario.submit(0, to(3.0));
-    scenario.deliver_all();
+    scenario.run_op(0, to(3.0));
     assert_eq!(scenario.counts(0).missing_base, 1);
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
     // Another node has to run phase 1, but the promises omit the value that it already has.
@@ -162,17 +137,10 @@ fn move_sends_no_value() {
 #[test]
 fn move_from_non_replica_sends_no_value() {
     let members = [0, 1, 2, 3];
-    let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &members, RegisterFaults::default());
     scenario.id = object_on(&ALL, &members);
-    let content = Content {
-        value: vec![1; 1 << 20].into(),
-        creation_time: None,
-        expires_at: None,
-        content_type: None,
-        spot: None,
-    };
-    scenario.submit(0, RegisterOp::Change(Change::Write { content, condition: Condition::Any }));
-    scenario.deliver_all();
+    let content = Content::of(vec![1; 1 << 20].into());
+    scenario.run_op(0, RegisterOp::Change(Change::Write { content, condition: Condition::Any }));
     for (x, is_first) in [(1.0, true), (2.0, false), (3.0, false)] {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
         let op = scenario.submit(3, RegisterOp::Change(Change::Move { spot, version: None }));
@@ -197,14 +165,12 @@ fn move_from_non_replica_sends_no_value() {
 #[test]
 fn preempted_write_learns_its_outcome() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     // No other replica accepted it, and another write was decided first, so it is proposed again.
     let late = scenario.client(0, put(2));
     scenario.lose_all();
     scenario.client(1, put(3));
-    scenario.deliver_among(&[1, 2]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[1, 2]);
     scenario.retry_until_idle(0);
     assert!(scenario.counts(0).conflicts > 0);
     assert!(matches!(scenario.outcome(0, late), RegisterOutcome::Written { created: false, .. }));
@@ -215,8 +181,7 @@ fn preempted_write_learns_its_outcome() {
     scenario.lose_all();
     scenario.raise_counter(2);
     scenario.client(2, put(5));
-    scenario.deliver_among(&[1, 2]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[1, 2]);
     scenario.retry_until_idle(0);
     assert!(matches!(scenario.outcome(0, seen), RegisterOutcome::Written { .. }));
     let last = scenario.read(1);
@@ -225,13 +190,11 @@ fn preempted_write_learns_its_outcome() {
     assert_eq!(token_of(&object.value), 5, "the later write must not be overwritten");
     // A condition that no longer holds gives a refusal, not an unknown outcome.
     let create = Action::Write { token: 6, condition: ModelCondition::Absent };
-    scenario.client(0, Action::Delete { condition: ModelCondition::Any });
-    scenario.deliver_all();
+    scenario.run(0, Action::Delete { condition: ModelCondition::Any });
     let refused = scenario.client(0, create);
     scenario.lose_all();
     scenario.client(1, Action::Write { token: 7, condition: ModelCondition::Absent });
-    scenario.deliver_among(&[1, 2]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[1, 2]);
     scenario.retry_until_idle(0);
     assert!(matches!(
         scenario.outcome(0, refused),
@@ -254,15 +217,13 @@ fn idempotent_write_is_applied_once() {
     );
     let mut ended = Vec::new();
     for n in ALL {
-        let op = scenario.client(n, create(1));
-        scenario.deliver_all();
+        let op = scenario.run(n, create(1));
         ended.push(scenario.outcome(n, op).clone());
     }
     scenario.trace.idempotency_key =
         Some(IdempotencyKey::new(scenario.trace.trace, &[b"something else"]));
     for action in [create(2), Action::Delete { condition: ModelCondition::Any }] {
-        let op = scenario.client(2, action);
-        scenario.deliver_all();
+        let op = scenario.run(2, action);
         let version = scenario.held(2).unwrap().version().unwrap();
         let taken = WriteRefusal::IdempotencyKeyReused { first: hlc::to_wall(version) };
         assert_eq!(*scenario.outcome(2, op), RegisterOutcome::Refused(taken));
@@ -273,8 +234,7 @@ fn idempotent_write_is_applied_once() {
         "{ended:?}"
     );
     assert!(ended.iter().all(|other| *other == ended[0]), "{ended:?}");
-    let op = scenario.client(1, create(9));
-    scenario.deliver_all();
+    let op = scenario.run(1, create(9));
     assert!(matches!(
         scenario.outcome(1, op),
         RegisterOutcome::Refused(WriteRefusal::Exists { .. })
@@ -285,8 +245,7 @@ fn idempotent_write_is_applied_once() {
 #[test]
 fn unreachable_quorum_gets_no_proposal() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.cut_off.extend([1, 2]);
     let operation = RegisterOp::Change(Change::Delete { condition: Condition::Any });
     let op = scenario.submit_with_timeout(0, operation, S);
@@ -298,7 +257,7 @@ fn unreachable_quorum_gets_no_proposal() {
 /// A group of one needs one disk write per change and no messages, and reads its own writes.
 #[test]
 fn sole_replica_sends_no_messages() {
-    let mut scenario = Scenario::new(1, &[0], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(1, &[0], RegisterFaults::default());
     for action in
         [put(1), Action::Read, Action::Delete { condition: ModelCondition::Any }, Action::Read]
     {
@@ -335,8 +294,7 @@ fn hot_object_requests_share_rounds() {
 #[test]
 fn agreed_read_takes_one_round_trip() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     let (before, promised) = (scenario.sent, scenario.counter(1));
     let op = scenario.read(1);
     scenario.deliver_all();
@@ -349,11 +307,10 @@ fn agreed_read_takes_one_round_trip() {
 #[test]
 fn non_replica_serves_reads_and_writes() {
     let members = [0, 1, 2, 3];
-    let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &members, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 2], &members);
     for action in [put(1), put(2), Action::Read] {
-        let op = scenario.client(3, action);
-        scenario.deliver_all();
+        let op = scenario.run(3, action);
         scenario.outcome(3, op);
     }
     assert_eq!(scenario.held(3), None);
@@ -366,13 +323,7 @@ fn non_replica_serves_reads_and_writes() {
 fn timeout_is_unknown_only_after_proposal() {
     let mut scenario = scenario();
     let change = |token: u64| {
-        let content = Content {
-            value: token.to_le_bytes().to_vec().into(),
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot: None,
-        };
+        let content = Content::of(token.to_le_bytes().to_vec().into());
         RegisterOp::Change(Change::Write { content, condition: Condition::Any })
     };
     let early = scenario.submit_with_timeout(0, change(1), 100 * MS);
@@ -445,7 +396,7 @@ fn full_object_queue_returns_busy() {
 /// A node that is not a member, or has no configuration, admits no operation.
 #[test]
 fn unconfigured_node_returns_not_ready() {
-    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::default());
     let op = scenario.submit(3, RegisterOp::Read);
     assert_eq!(*scenario.outcome(3, op), RegisterOutcome::NotReady);
     // It ignores a chain that does not include it.
@@ -463,12 +414,10 @@ fn unconfigured_node_returns_not_ready() {
 #[test]
 fn restarted_node_never_reuses_counter() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     let before = scenario.counter(0);
     scenario.restart(0);
-    let op = scenario.client(0, put(2));
-    scenario.deliver_all();
+    let op = scenario.run(0, put(2));
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: false, .. }));
     assert!(scenario.counter(0) > before + 1_000);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
@@ -494,7 +443,7 @@ fn node_with_unreadable_store_does_not_respond() {
     let now = crate::state_machine::Now {
         monotonic: MonotonicUs(S),
         wall: UnixMs(1),
-        clock: crate::group::clock_skew::ClockStatus::Standalone,
+        clock: crate::model::hlc::ClockStatus::Standalone,
         skew: crate::model::hlc::Skew::default(),
         entropy: 1,
     };
@@ -520,16 +469,14 @@ impl Scenario {
 fn corrupt_copy_is_repaired_from_other_replicas() {
     for is_whole in [false, true] {
         let mut scenario = scenario();
-        scenario.client(0, put(1));
-        scenario.deliver_all();
+        scenario.run(0, put(1));
         let whole = scenario.held(2).cloned();
         scenario.damage(0, is_whole);
         let read = scenario.read(0);
         scenario.deliver_all();
         let RegisterOutcome::Read(Some(object)) = scenario.outcome(0, read) else { panic!() };
         assert_eq!(token_of(&object.value), 1);
-        let repair = scenario.submit(0, RegisterOp::Repair);
-        scenario.deliver_all();
+        let repair = scenario.run_op(0, RegisterOp::Repair);
         scenario.retry_until_idle(0);
         assert_eq!(scenario.outcome(0, repair), &RegisterOutcome::Done, "{is_whole}");
         assert_eq!(scenario.held(0).cloned(), whole, "{is_whole}");
@@ -541,11 +488,9 @@ fn corrupt_copy_is_repaired_from_other_replicas() {
 #[test]
 fn read_with_corrupt_copy_waits_for_remaining_replica() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.client(0, put(2));
-    scenario.deliver_among(&[0, 1]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[0, 1]);
     scenario.damage(0, true);
     let read = scenario.read(2);
     scenario.deliver_among(&[0, 2]);
@@ -563,20 +508,17 @@ fn read_with_corrupt_copy_waits_for_remaining_replica() {
 #[test]
 fn unrecoverable_value_is_reported_and_can_be_overwritten() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     for n in ALL {
         scenario.damage(n, false);
     }
     let create = Action::Write { token: 2, condition: ModelCondition::Absent };
     for action in [Action::Read, create] {
-        let op = scenario.client(1, action);
-        scenario.deliver_all();
+        let op = scenario.run(1, action);
         scenario.retry_until_idle(1);
         assert_eq!(scenario.outcome(1, op), &RegisterOutcome::Unrecoverable, "{action:?}");
     }
-    let op = scenario.client(1, put(3));
-    scenario.deliver_all();
+    let op = scenario.run(1, put(3));
     scenario.retry_until_idle(1);
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
     let read = scenario.read(2);
@@ -587,7 +529,7 @@ fn unrecoverable_value_is_reported_and_can_be_overwritten() {
 /// Invalid messages change nothing.
 #[test]
 fn invalid_peer_messages_change_nothing() {
-    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::default());
     let id = scenario.id.clone();
     let of = |n: usize, epoch: u64, counter: u64| Ballot { epoch, counter, node: node(n).tag() };
     let now = UnixMs(scenario.wall_s * 1_000);
@@ -672,8 +614,7 @@ fn invalid_peer_messages_change_nothing() {
 #[test]
 fn peer_messages_never_change_configuration() {
     let mut scenario = scenario();
-    let op = scenario.client(0, put(1));
-    scenario.deliver_all();
+    let op = scenario.run(0, put(1));
     scenario.outcome(0, op);
     let (id, before) = (scenario.id.clone(), scenario.actors[0].disk.clone());
     assert!(!before.is_empty());
@@ -704,23 +645,19 @@ fn peer_messages_never_change_configuration() {
 #[test]
 fn lagging_member_catches_up_from_own_log() {
     let members = [0, 1, 2, 3];
-    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::default());
     scenario.enter_joint(&members);
-    scenario.configure(0);
-    scenario.configure(3);
+    scenario.configure_all([0, 3]);
     scenario.lose_all();
     // The requester is ahead.
-    let op = scenario.client(0, put(1));
-    scenario.deliver_all();
+    let op = scenario.run(0, put(1));
     assert_eq!(scenario.actors[1].registers.epoch(), Some(1));
-    scenario.configure(1);
-    scenario.configure(2);
+    scenario.configure_all([1, 2]);
     scenario.deliver_all();
     scenario.outcome(0, op);
     // The requester is behind.
     scenario.leave_joint();
-    scenario.configure(0);
-    scenario.configure(1);
+    scenario.configure_all([0, 1]);
     let op = scenario.read(2);
     scenario.round_trip(2, 0, Query);
     assert_eq!(scenario.actors[2].registers.epoch(), Some(2));
@@ -734,8 +671,7 @@ fn lagging_member_catches_up_from_own_log() {
 /// read. Returns the nodes that it queried, and its id.
 fn second_read(between: impl FnOnce(&mut Scenario)) -> (Scenario, Vec<usize>, OpId) {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.read(0);
     scenario.round_trip(0, 2, Query);
     scenario.deliver_all();
@@ -771,8 +707,7 @@ fn thrifty_read_widens_on_timeout() {
 fn thrifty_read_widens_on_disagreement() {
     let (mut scenario, asked, op) = second_read(|scenario| {
         scenario.client(0, put(2));
-        scenario.deliver_among(&[0, 1]);
-        scenario.lose_all();
+        scenario.deliver_only_among(&[0, 1]);
     });
     assert_eq!(asked, [2]);
     scenario.round_trip(0, 2, Query);
@@ -828,8 +763,7 @@ fn refused_write_is_reported_unless_a_newer_one_follows() {
         scenario.deliver_all();
         scenario.advance(2, S);
         assert_eq!(scenario.missed, if is_followed { vec![] } else { vec![2] });
-        scenario.submit(2, RegisterOp::Repair);
-        scenario.deliver_all();
+        scenario.run_op(2, RegisterOp::Repair);
         assert_eq!(scenario.held(2), scenario.held(0));
     }
 }
@@ -866,14 +800,11 @@ fn member_with_configuration_gap_reports_left_behind() {
 /// A restart during a membership change repeats the rescan.
 #[test]
 fn rescan_resumes_after_restart() {
-    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &ALL, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 3], &[0, 1, 2, 3]);
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.enter_joint(&[0, 1, 2, 3]);
-    for n in [0, 1, 2, 3] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([0, 1, 2, 3]);
     scenario.lose_all();
     assert!(scenario.rescanned.contains(&(3, 2)) && !scenario.rescanned.contains(&(0, 2)));
     scenario.restart(0);
@@ -889,18 +820,14 @@ fn rescan_resumes_after_restart() {
 #[test]
 fn rescan_retries_silent_joiner_then_proceeds() {
     for receives in [true, false] {
-        let mut scenario = Scenario::new(3, &[0, 1], RegisterFaults::NONE);
-        scenario.client(0, put(1));
-        scenario.deliver_all();
+        let mut scenario = Scenario::new(3, &[0, 1], RegisterFaults::default());
+        scenario.run(0, put(1));
         scenario.enter_joint(&ALL);
-        for n in [1, 2] {
-            scenario.configure(n);
-        }
+        scenario.configure_all([1, 2]);
         scenario.lose_all();
         scenario.configure(0);
         for _ in 0..2 {
-            scenario.deliver_among(&[0, 1]);
-            scenario.lose_all();
+            scenario.deliver_only_among(&[0, 1]);
             scenario.advance(0, 1_000_000);
             assert!(!scenario.rescanned.contains(&(0, 2)));
         }
@@ -919,7 +846,7 @@ fn rescan_retries_silent_joiner_then_proceeds() {
 #[test]
 fn forced_change_preserves_last_copy() {
     let members = [0, 1, 2, 3, 4];
-    let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(5, &members, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 2], &members);
     scenario.client(0, put(1));
     scenario.round_trip(0, 2, Prepare);
@@ -927,14 +854,10 @@ fn forced_change_preserves_last_copy() {
     scenario.lose_all();
     // Nodes 0 and 1, a majority of the replicas, are lost. Only node 2 has the write.
     scenario.enter_joint(&[2, 3, 4]);
-    for n in [2, 3, 4] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([2, 3, 4]);
     scenario.lose_all();
     scenario.force(&[0, 1]);
-    for n in [2, 3, 4] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([2, 3, 4]);
     scenario.lose_all();
     scenario.read(3);
     scenario.deliver_among(&[3, 4]);
@@ -957,15 +880,12 @@ fn forced_change_preserves_last_copy() {
 #[test]
 fn surviving_majority_proceeds_during_forced_change() {
     let members = [0, 1, 2, 3, 4];
-    let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(5, &members, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 2], &members);
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.enter_joint(&[0, 1, 4]);
     scenario.force(&[2, 3]);
-    for n in [0, 1, 4] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([0, 1, 4]);
     scenario.lose_all();
     // Node 4 is a new replica and is silent. Nodes 0 and 1 are a majority of both the old and the
     // new set.
@@ -984,8 +904,7 @@ fn merge_retains_newest_version() {
     let mut scenario = scenario();
     for (n, time, newest) in [(0, 50, 50), (1, 40, 50), (2, 60, 60), (0, 50, 60), (1, 60, 60)] {
         let value = live(&scenario, "x", time);
-        let op = scenario.submit(n, RegisterOp::Merge(value));
-        scenario.deliver_all();
+        let op = scenario.run_op(n, RegisterOp::Merge(value));
         assert_eq!(*scenario.outcome(n, op), RegisterOutcome::Done);
         let holding = (0..3).filter(|n| {
             scenario.held(*n).and_then(Value::version).map(|version| version.time) == Some(newest)
@@ -993,11 +912,9 @@ fn merge_retains_newest_version() {
         assert!(holding.count() >= 2, "{time} from {n}");
     }
     let tombstone = Value::Tombstone(Tombstone { version: Version { time: 70, node: 7 } });
-    scenario.submit(0, RegisterOp::Merge(tombstone.clone()));
-    scenario.deliver_all();
+    scenario.run_op(0, RegisterOp::Merge(tombstone.clone()));
     let value = live(&scenario, "old", 65);
-    scenario.submit(1, RegisterOp::Merge(value));
-    scenario.deliver_all();
+    scenario.run_op(1, RegisterOp::Merge(value));
     assert!((0..3).filter(|n| scenario.held(*n) == Some(&tombstone)).count() >= 2);
 }
 
@@ -1017,8 +934,7 @@ fn salvage_reports_concurrent_changes_once() {
                 recorded_conflict,
                 from_lost_group: false,
             };
-            let op = scenario.submit(n, RegisterOp::Salvage(Box::new(salvaged)));
-            scenario.deliver_all();
+            let op = scenario.run_op(n, RegisterOp::Salvage(Box::new(salvaged)));
             scenario.outcome(n, op).clone()
         };
     let (first, newer) = (live(&scenario, "first", 50), live(&scenario, "newer", 60));
@@ -1044,8 +960,7 @@ fn salvage_reports_concurrent_changes_once() {
     assert_eq!(salvage(&mut scenario, 2, &older, "c", None), concurrent);
     assert_eq!(salvage(&mut scenario, 2, &older, "c", Some(60)), RegisterOutcome::Done);
     // Further copies of these values report no conflict, even after the next write.
-    scenario.client(1, put(1));
-    scenario.deliver_all();
+    scenario.run(1, put(1));
     let last = scenario.held(1).cloned();
     for (n, value, group) in [(0, &older, "c"), (1, &newer, "b"), (2, &first, "a")] {
         assert_eq!(salvage(&mut scenario, n, value, group, None), RegisterOutcome::Done, "{group}");
@@ -1062,30 +977,25 @@ fn expiry_loses_to_newer_write() {
     if let Value::Live(object) = &mut mortal {
         object.expires_at = Some(UnixSecs(1_005).into());
     }
-    scenario.submit(0, RegisterOp::Merge(mortal.clone()));
-    scenario.deliver_all();
-    let op = scenario.submit(0, RegisterOp::Expire);
-    scenario.deliver_all();
+    scenario.run_op(0, RegisterOp::Merge(mortal.clone()));
+    let op = scenario.run_op(0, RegisterOp::Expire);
     assert_eq!(
         (scenario.outcome(0, op), scenario.held(0)),
         (&RegisterOutcome::Done, Some(&mortal)),
         "too early"
     );
     scenario.wall_s = 1_005;
-    let op = scenario.submit(0, RegisterOp::Expire);
-    scenario.deliver_all();
+    let op = scenario.run_op(0, RegisterOp::Expire);
     let version = mortal.version().unwrap();
     let tombstone = Value::Tombstone(Tombstone { version });
     assert_eq!(
         (scenario.outcome(0, op), scenario.held(0)),
         (&RegisterOutcome::Done, Some(&tombstone))
     );
-    scenario.submit(1, RegisterOp::Merge(mortal));
-    scenario.deliver_all();
+    scenario.run_op(1, RegisterOp::Merge(mortal));
     assert_eq!(scenario.held(0), Some(&tombstone));
     let newer = live(&scenario, "newer", 51);
-    scenario.submit(2, RegisterOp::Merge(newer.clone()));
-    scenario.deliver_all();
+    scenario.run_op(2, RegisterOp::Merge(newer.clone()));
     // The new object does not inherit the old one's position.
     assert_eq!(scenario.held(0), Some(&tombstone.merged(newer)));
 }
@@ -1095,11 +1005,9 @@ fn expiry_loses_to_newer_write() {
 fn repair_reaches_lagging_replicas() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.deliver_among(&[0, 1]);
-    scenario.lose_all();
+    scenario.deliver_only_among(&[0, 1]);
     assert_eq!(scenario.held(2), None);
-    let op = scenario.submit(1, RegisterOp::Repair);
-    scenario.deliver_all();
+    let op = scenario.run_op(1, RegisterOp::Repair);
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
     assert_eq!(scenario.held(2), scenario.held(0));
     // With one replica unreachable, it ends after a timeout, or at once if another operation is
@@ -1123,8 +1031,7 @@ fn repair_reaches_lagging_replicas() {
 #[test]
 fn tombstone_stays_while_replica_is_unreachable() {
     let mut scenario = scenario();
-    scenario.client(0, put(1));
-    scenario.deliver_all();
+    scenario.run(0, put(1));
     scenario.delete(0);
     scenario.deliver_all();
     let op = scenario.purge(1);
@@ -1137,12 +1044,10 @@ fn tombstone_stays_while_replica_is_unreachable() {
     // A purge yields when a client uses the object, and never touches another version.
     scenario.lose_all();
     let op = scenario.purge(1);
-    let write = scenario.client(1, put(2));
-    scenario.deliver_all();
+    let write = scenario.run(1, put(2));
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Busy);
     assert!(matches!(scenario.outcome(1, write), RegisterOutcome::Written { created: true, .. }));
-    let op = scenario.submit(0, RegisterOp::PurgeTombstone(Version::default()));
-    scenario.deliver_all();
+    let op = scenario.run_op(0, RegisterOp::PurgeTombstone(Version::default()));
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::Done);
     assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Live(_)))));
 }
@@ -1155,8 +1060,7 @@ fn refused_change_leaves_no_register() {
     scenario.deliver_all();
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Refused(_)));
     assert!((0..3).all(|n| scenario.held(n).is_none()));
-    let op = scenario.submit(2, RegisterOp::PurgeTombstone(Version::default()));
-    scenario.deliver_all();
+    let op = scenario.run_op(2, RegisterOp::PurgeTombstone(Version::default()));
     assert_eq!(*scenario.outcome(2, op), RegisterOutcome::Done);
     assert!((0..3).all(|n| scenario.held(n).is_none()));
 }

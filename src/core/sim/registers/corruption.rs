@@ -30,13 +30,13 @@ impl Corruption {
         let share = [0, 0, 0, 0, 2, 10][rng.random_range(0..6)];
         let share = match bugs {
             bugs if bugs.needs_transit_corruption() => 10,
-            bugs if bugs == PlantedBugs::NONE => share,
+            bugs if bugs == PlantedBugs::default() => share,
             _ => 0,
         };
         let damage = [0, 0, 0, 0, 2, 10][rng.random_range(0..6)];
         let damage = match bugs {
             bugs if bugs.needs_disk_corruption() => 10,
-            bugs if bugs == PlantedBugs::NONE => damage,
+            bugs if bugs == PlantedBugs::default() => damage,
             _ => 0,
         };
         Self { rng, share, damage }

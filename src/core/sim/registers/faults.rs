@@ -9,6 +9,7 @@ use crate::{
         object::{ObjectId, Version},
     },
     register::Value,
+    sim::kernel::split,
 };
 
 impl World {
@@ -107,16 +108,7 @@ impl World {
         let count = self.machines.len();
         self.cut.clear();
         match self.rng.random_range(0..4) {
-            0 => {
-                let side: Vec<bool> = (0..count).map(|_| self.rng.random_bool(0.5)).collect();
-                for a in 0..count {
-                    for b in a + 1..count {
-                        if side[a] != side[b] {
-                            self.cut.insert((a, b));
-                        }
-                    }
-                }
-            }
+            0 => self.cut = split(&mut self.rng, count),
             1 => {
                 let n = self.rng.random_range(0..count);
                 self.cut.extend((0..count).filter(|m| *m != n).map(|m| (n.min(m), n.max(m))));

@@ -33,7 +33,7 @@ impl FullDisks {
         let share = [0, 0, 0, 0, 5, 25][rng.random_range(0..6)];
         let share = match bugs {
             bugs if bugs.needs_full_disks() => 25,
-            bugs if bugs == PlantedBugs::NONE => share,
+            bugs if bugs == PlantedBugs::default() => share,
             _ => 0,
         };
         Self { rng, share, full: BTreeMap::new() }

@@ -1,10 +1,12 @@
 //! Scripted schedules for one group's registers during transfers to and from other groups.
 
 use crate::{
+    group::table::Configuration,
     home::{
         HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
     },
     model::{
+        change::{self, Change, Content},
         object::Version,
         time::UnixMs,
         trace::{IdempotencyKey, TraceContext},
@@ -14,9 +16,7 @@ use crate::{
     sim::linearizability::{Action, Condition},
 };
 
-use super::scenario::Scenario;
-
-const ALL: [usize; 3] = [0, 1, 2];
+use super::scenario::{ALL, Scenario};
 
 /// Returns the home epoch that the schedules' clocks issue at this second.
 fn epoch(second: u64) -> HomeEpoch {
@@ -25,26 +25,23 @@ fn epoch(second: u64) -> HomeEpoch {
 
 /// Creates a federated group.
 fn federated(floor: HomeEpoch) -> Scenario {
-    let mut scenario = Scenario::new(3, &ALL, RegisterFaults::NONE);
-    scenario.enter_joint(&ALL);
-    scenario.chain.last_mut().unwrap().federated = Some(floor);
-    scenario.leave_joint();
-    ALL.iter().for_each(|n| scenario.configure(*n));
-    scenario.deliver_all();
+    let mut scenario = Scenario::new(3, &ALL, RegisterFaults::default());
+    reconfigure(&mut scenario, |next| next.federated = Some(floor));
     scenario
 }
 
+/// Changes the configuration, with the same members.
+fn reconfigure(scenario: &mut Scenario, change: impl FnOnce(&mut Configuration)) {
+    scenario.enter_joint(&ALL);
+    change(scenario.chain.last_mut().unwrap());
+    scenario.leave_joint();
+    scenario.configure_all(ALL);
+    scenario.deliver_all();
+}
+
 fn create() -> RegisterOp {
-    RegisterOp::Change(crate::model::change::Change::Write {
-        content: crate::model::change::Content {
-            value: 1u32.to_le_bytes().to_vec().into(),
-            creation_time: None,
-            expires_at: None,
-            content_type: None,
-            spot: None,
-        },
-        condition: crate::model::change::Condition::Absent,
-    })
+    let content = Content::of(1u32.to_le_bytes().to_vec().into());
+    RegisterOp::Change(Change::Write { content, condition: change::Condition::Absent })
 }
 
 fn create_op(second: u64, operation: RegisterOp) -> RegisterOp {
@@ -72,7 +69,7 @@ impl Scenario {
 /// retried at the next home is applied once.
 #[test]
 fn sealed_object_is_frozen_and_transfers_idempotency_records() {
-    let mut scenario = Scenario::new(3, &ALL, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(3, &ALL, RegisterFaults::default());
     let key = "0af7651916cd43dd8448eb211c80319c";
     let plain =
         std::mem::replace(&mut scenario.trace, TraceContext::parse_request_id(key).unwrap());
@@ -164,11 +161,7 @@ fn grant_below_table_floor_makes_no_home() {
     let granted = |table, operation| RegisterOp::Granted { table, operation: Box::new(operation) };
     let mut scenario = federated(HomeEpoch::NONE);
     scenario.expect_not_home(0, granted(version(1, 5), create_op(600, create())));
-    scenario.enter_joint(&ALL);
-    scenario.chain.last_mut().unwrap().table_floor = Some(version(1, 5));
-    scenario.leave_joint();
-    ALL.iter().for_each(|n| scenario.configure(*n));
-    scenario.deliver_all();
+    reconfigure(&mut scenario, |next| next.table_floor = Some(version(1, 5)));
     for void in [version(1, 4), version(2, 9)] {
         scenario.expect_not_home(1, granted(void, create_op(600, create())));
         let arrive = RegisterOp::ChangeOwnership(OwnershipChange::Arrive {
@@ -196,11 +189,7 @@ fn register_is_purged_once_below_home_floor() {
     let clear = RegisterOp::PurgeTombstone(Version::default());
     assert_eq!(scenario.run_to_outcome(0, clear.clone()), RegisterOutcome::Done);
     assert_eq!(scenario.held(0), Some(&Value::Absent));
-    scenario.enter_joint(&ALL);
-    scenario.chain.last_mut().unwrap().federated = Some(epoch(700));
-    scenario.leave_joint();
-    ALL.iter().for_each(|n| scenario.configure(*n));
-    scenario.deliver_all();
+    reconfigure(&mut scenario, |next| next.federated = Some(epoch(700)));
     assert_eq!(scenario.run_to_outcome(0, clear), RegisterOutcome::Done);
     assert_eq!(ALL.map(|n| scenario.held(n).cloned()), [None, None, None]);
     assert_eq!(scenario.expect_not_home(2, create_op(700, create())).top, epoch(700));

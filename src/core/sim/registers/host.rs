@@ -18,6 +18,7 @@ use crate::{
         RegisterOp, RegisterOutcome, Registers, ShardOwner, ShardState, Value, is_replica,
         is_rescanned,
     },
+    sim::disk::store,
     state_machine::{StateMachine, Ticket},
 };
 use rand::Rng;
@@ -152,16 +153,7 @@ impl Machine {
                 if let Some(state) = state {
                     self.disk.state = Some(state.clone());
                 }
-                for (id, register) in writes {
-                    match register {
-                        Some(register) => {
-                            self.disk.registers.insert(id.clone(), register.clone());
-                        }
-                        None => {
-                            self.disk.registers.remove(id);
-                        }
-                    }
-                }
+                store(&mut self.disk.registers, writes.iter().cloned());
             }
             Job::InstallConfiguration(state) => {
                 let configuration = &state.configuration;
@@ -312,7 +304,7 @@ impl World {
     /// Executes one effect of a process.
     pub fn execute(&mut self, n: usize, effect: RegisterEffect) {
         match effect {
-            RegisterEffect::Persist { ticket, state, writes, .. } => {
+            RegisterEffect::Persist { ticket, state, writes } => {
                 let machine = &mut self.machines[n];
                 let process = machine.process.as_mut().unwrap();
                 assert_eq!(ticket, process.next_ticket, "tickets are given in order");
@@ -325,7 +317,7 @@ impl World {
                     let generation = Some(self.machines[n].generation);
                     return self.schedule(0, n, generation, SimEvent::Refused(ticket));
                 }
-                self.enqueue_job(n, Job::Persist(ticket, state, writes));
+                self.enqueue_job(n, Job::Persist(ticket, state, writes.into_vec()));
             }
             RegisterEffect::InstallConfiguration { state } => {
                 self.print_trace(n, || format!("installs {}", state.configuration.epoch));

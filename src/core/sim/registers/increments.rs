@@ -82,12 +82,12 @@ fn counts_once(seed: u64, has_keys: bool, faults: RegisterFaults) -> bool {
 #[test]
 fn increments_count_once() {
     for seed in 0..1_000 {
-        assert!(counts_once(seed, seed % 2 == 0, RegisterFaults::NONE), "seed {seed}");
+        assert!(counts_once(seed, seed % 2 == 0, RegisterFaults::default()), "seed {seed}");
     }
 }
 
 #[test]
 fn detects_repeated_increment() {
-    let faults = RegisterFaults { evaluate_again: true, ..RegisterFaults::NONE };
+    let faults = RegisterFaults { evaluate_again: true, ..Default::default() };
     assert!((0..200).any(|seed| !counts_once(seed, false, faults)));
 }

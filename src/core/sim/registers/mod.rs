@@ -26,22 +26,20 @@ mod store_refusals;
 mod tests;
 pub mod transfers;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeSet, BinaryHeap},
-};
+use std::collections::BTreeSet;
 
+use super::kernel::count_step;
 use crate::{
-    group::{clock_skew::ClockStatus, table::GroupTable},
+    group::table::GroupTable,
     model::{
-        hlc::Skew,
+        hlc::{ClockStatus, Skew},
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
-    register::{RegisterEvent, RegisterFaults, RegisterMessage, RegisterOptions, SHARDS},
-    sim::count_step,
+    register::{RegisterEvent, RegisterFaults, RegisterMessage, RegisterOptions},
+    sim::kernel::{self, Addressed, Cuts, Key, MS, Queue, S, pair},
     state_machine::{Now, StateMachine, Ticket},
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -49,13 +47,11 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use clones::{BootBugs, DiskClones, Stamp};
 use corruption::Corruption;
 use full_disks::FullDisks;
-use host::{Machine, PendingRequest};
+use host::Machine;
 use moves::Moves;
 use oracle::Oracle;
 use transfers::Transfers;
 
-pub const MS: u64 = 1_000;
-pub const S: u64 = 1_000_000;
 pub const GROUP: &str = "group-x";
 /// Rounds are combined (rule 26) from this seed on, and so with nearly every random one.
 pub const FIRST_COMBINED_SEED: u64 = 1 << 32;
@@ -80,16 +76,6 @@ pub struct PlantedBugs {
 }
 
 impl PlantedBugs {
-    pub const NONE: Self = Self {
-        core: RegisterFaults::NONE,
-        epoch_is_not_durable: false,
-        no_purge: false,
-        amnesia: false,
-        no_watermark: false,
-        blind: false,
-        boots: BootBugs::NONE,
-    };
-
     /// Returns whether these bugs need store refusals to show. Runs for other bugs have none.
     pub fn needs_full_disks(&self) -> bool {
         self.core.declined_by_some
@@ -97,7 +83,9 @@ impl PlantedBugs {
 
     /// Returns whether these bugs need rollbacks or clones to show.
     pub fn needs_clones(&self) -> bool {
-        self.boots != BootBugs::NONE || self.core.eligible_at_once || self.core.eligible_by_majority
+        self.boots != BootBugs::default()
+            || self.core.eligible_at_once
+            || self.core.eligible_by_majority
     }
 
     /// Returns whether these bugs need transfers between groups to show.
@@ -232,32 +220,6 @@ pub enum SimEvent {
     Heartbeat,
 }
 
-struct QueuedEvent {
-    at: u64,
-    seq: u64,
-    node: usize,
-    /// The process generation that the event is for; `None` = whichever runs then.
-    generation: Option<u64>,
-    what: SimEvent,
-}
-
-impl PartialEq for QueuedEvent {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.seq) == (other.at, other.seq)
-    }
-}
-impl Eq for QueuedEvent {}
-impl PartialOrd for QueuedEvent {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for QueuedEvent {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.seq).cmp(&(other.at, other.seq))
-    }
-}
-
 /// The simulated group, network and oracle.
 pub struct World {
     pub now: u64,
@@ -267,7 +229,7 @@ pub struct World {
     pub machines: Vec<Machine>,
     pub table: GroupTable,
     pub oracle: Oracle,
-    pub cut: BTreeSet<(usize, usize)>,
+    pub cut: Cuts,
     /// For each machine, the time until which its messages are slow.
     pub slow_until: Vec<u64>,
     pub is_healed: bool,
@@ -279,11 +241,9 @@ pub struct World {
     pub moves: Option<Moves>,
     pub corruption: Corruption,
     pub steps: u64,
-    pub trace: bool,
-    queue: BinaryHeap<Reverse<QueuedEvent>>,
+    queue: Queue<Addressed<SimEvent>>,
     /// Events held back for a frozen machine.
-    held: Vec<QueuedEvent>,
-    seq: u64,
+    held: Vec<(Key, Addressed<SimEvent>)>,
 }
 
 impl World {
@@ -324,10 +284,8 @@ impl World {
             moves: None,
             corruption: Corruption::default(),
             steps: 0,
-            trace: std::env::var("NOMAD_TRACE").is_ok(),
-            queue: BinaryHeap::new(),
+            queue: Queue::new(),
             held: Vec::new(),
-            seq: 0,
             plan,
         };
         for n in 0..world.machines.len() {
@@ -337,15 +295,11 @@ impl World {
     }
 
     pub fn schedule(&mut self, in_us: u64, node: usize, generation: Option<u64>, what: SimEvent) {
-        self.seq += 1;
-        let at = self.now + in_us;
-        self.queue.push(Reverse(QueuedEvent { at, seq: self.seq, node, generation, what }));
+        self.queue.push(self.now + in_us, (node, generation, what));
     }
 
     pub fn print_trace(&self, n: usize, what: impl FnOnce() -> String) {
-        if self.trace {
-            eprintln!("{:>10.4} n{n} {}", self.now as f64 / S as f64, what());
-        }
+        kernel::trace(self.now, n, what);
     }
 
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
@@ -356,15 +310,14 @@ impl World {
     pub fn clocks(&mut self, n: usize) -> Now {
         let machine = &self.machines[n];
         Now {
-            monotonic: MonotonicUs(self.now + machine.monotonic_offset),
             wall: UnixMs(self.wall_ms(n)),
             clock: if self.has_wrong_clock(n) {
                 ClockStatus::Unchecked
             } else {
                 ClockStatus::InSync
             },
-            skew: Skew::default(),
             entropy: self.rng.random(),
+            ..Now::at(MonotonicUs(self.now + machine.monotonic_offset))
         }
     }
 
@@ -402,43 +355,33 @@ impl World {
 
     /// Runs until time `end`.
     pub fn run_until(&mut self, end: u64) {
-        while self.queue.peek().is_some_and(|Reverse(item)| item.at <= end) {
-            let Some(Reverse(item)) = self.queue.pop() else { break };
-            self.now = item.at;
-            if self.is_frozen(item.node) {
-                self.held.push(item);
-                continue;
-            }
-            let is_current = |machine: &Machine| {
-                item.generation.is_none_or(|generation| generation == machine.generation)
-            };
-            if self.machines.get(item.node).is_some_and(is_current) {
-                self.handle(item.node, item.what);
+        while let Some((key, (n, generation, event))) = self.queue.pop(&mut self.now, end) {
+            let is_current =
+                |machine: &Machine| generation.is_none_or(|it| it == machine.generation);
+            if self.is_frozen(n) {
+                self.held.push((key, (n, generation, event)));
+            } else if self.machines.get(n).is_some_and(is_current) {
+                self.handle(n, event);
             }
         }
-        self.now = end;
     }
 
     /// Releases the events held back for a frozen machine.
     pub fn thaw(&mut self) {
-        for mut item in std::mem::take(&mut self.held) {
-            item.at = item.at.max(self.now);
-            self.queue.push(Reverse(item));
+        for ((at, number), event) in std::mem::take(&mut self.held) {
+            self.queue.events.insert((at.max(self.now), number), event);
         }
     }
 
     /// Remaps the machine indices in all queued events.
     pub fn rename_machines(&mut self, other: impl Fn(usize) -> usize) {
-        let queue = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
-        let rename = |mut item: QueuedEvent| {
-            item.node = other(item.node);
-            if let SimEvent::Deliver { from, .. } = &mut item.what {
+        let held = self.held.iter_mut().map(|(_, event)| event);
+        for (n, _, event) in self.queue.events.values_mut().chain(held) {
+            *n = other(*n);
+            if let SimEvent::Deliver { from, .. } = event {
                 *from = other(*from);
             }
-            item
-        };
-        self.queue = queue.map(&rename).map(Reverse).collect();
-        self.held = std::mem::take(&mut self.held).into_iter().map(rename).collect();
+        }
     }
 
     fn handle(&mut self, n: usize, what: SimEvent) {
@@ -475,7 +418,7 @@ impl World {
         self.oracle.messages += 1;
         let bytes = postcard::to_stdvec(&self.corrupt_in_transit(message)).unwrap();
         let is_lost = !self.is_healed && self.rng.random_bool(self.plan.loss);
-        if is_lost || self.cut.contains(&(from.min(to), from.max(to))) {
+        if is_lost || self.cut.contains(&pair(from, to)) {
             return;
         }
         let is_doubled = !self.is_healed && self.rng.random_bool(self.plan.dup);
@@ -499,7 +442,7 @@ impl World {
     }
 
     fn arrive(&mut self, from: usize, to: usize, bytes: &[u8], stamp: Option<Box<Stamp>>) {
-        if self.machines[to].process.is_none() || self.cut.contains(&(from.min(to), from.max(to))) {
+        if self.machines[to].process.is_none() || self.cut.contains(&pair(from, to)) {
             return;
         }
         let message: RegisterMessage = postcard::from_bytes(bytes).unwrap();
@@ -544,7 +487,6 @@ impl World {
 
 /// Returns the id of the `n`th object of one kind.
 pub fn object(kind: char, n: usize) -> ObjectId {
-    let _ = SHARDS;
     ObjectId::parse(&format!("{kind}{n}")).unwrap()
 }
 
@@ -555,6 +497,3 @@ pub fn below(version: Version) -> Version {
         None => Version { time: version.time.saturating_sub(1), node: u64::MAX },
     }
 }
-
-#[allow(unused_imports)]
-use PendingRequest as _;

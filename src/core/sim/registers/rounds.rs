@@ -14,25 +14,13 @@ use super::{
     MS, S,
     scenario::{
         Kind::{Accept, Accepted, Conflict, Drop, Prepare, Promise},
-        Scenario, object_on,
+        Scenario, object_on, put, scenario,
     },
 };
 use crate::model::object::ObjectId;
-use crate::sim::linearizability::{Action, Condition, Verdict};
-
-fn scenario() -> Scenario {
-    Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE)
-}
-
-fn put(token: u64) -> Action {
-    Action::Write { token, condition: Condition::Any }
-}
+use crate::sim::linearizability::Verdict;
 
 impl Scenario {
-    fn is_written(&self, n: usize, op: OpId) -> bool {
-        matches!(self.ended.get(&(n, op)), Some(RegisterOutcome::Written { .. }))
-    }
-
     /// Returns a node's undelivered messages.
     fn waiting_from(&self, n: usize) -> Vec<&RegisterMessage> {
         self.net.iter().filter(|(from, ..)| *from == n).map(|(.., message)| message).collect()
@@ -137,7 +125,7 @@ fn promise_outlives_the_drop_of_its_object() {
 #[test]
 fn round_restarts_on_epoch_change() {
     let members = [0, 1, 2, 3];
-    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::default());
     let op = scenario.client(0, put(1));
     scenario.round_trip(0, 1, Prepare);
     let late = scenario.lose(0, 1, Accept);
@@ -150,9 +138,7 @@ fn round_restarts_on_epoch_change() {
         _ => false,
     };
     assert!(!sent.is_empty() && sent.iter().all(begins_anew), "{sent:?}");
-    for n in [1, 2, 3] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([1, 2, 3]);
     // A delayed message from the old epoch has no effect.
     scenario.receive(0, 1, late);
     assert!(matches!(scenario.held(1), None | Some(Value::Absent)));
@@ -188,11 +174,10 @@ fn duplicate_prepare_is_no_conflict() {
 #[test]
 fn only_replica_uses_piggybacked_promise() {
     let members = [0, 1, 2, 3];
-    let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(4, &members, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 2], &members);
     for (n, starts_with_proposal) in [(3, false), (0, true)] {
-        scenario.client(n, put(1));
-        scenario.deliver_all();
+        scenario.run(n, put(1));
         scenario.client(n, put(2));
         let proposals =
             |message: &&RegisterMessage| matches!(message.body, PaxosMessage::Accept { .. });
@@ -221,8 +206,7 @@ fn replica_continues_from_its_confirmed_record() {
         let before = scenario.counts(0).prepares;
         for n in 0..5_000 {
             scenario.id = ObjectId::parse(&format!("o{n}")).unwrap();
-            scenario.client(0, put(1));
-            scenario.deliver_all();
+            scenario.run(0, put(1));
         }
         scenario.counts(0).prepares - before
     };
@@ -242,7 +226,7 @@ fn replica_continues_from_its_confirmed_record() {
 fn contended_read_duration_ms(delay_ms: u64, seed: u64) -> Option<u64> {
     const LIMIT_US: u64 = 1_900 * MS;
     let members = [0, 1, 2, 3, 4];
-    let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
+    let mut scenario = Scenario::new(5, &members, RegisterFaults::default());
     scenario.id = object_on(&[0, 1, 2], &members);
     // Two replicas have each accepted a value that no other has, and were restarted.
     for n in [0, 1] {

@@ -4,13 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
-    group::{
-        clock_skew::ClockStatus,
-        table::{Configuration, OldConfiguration},
-    },
+    group::table::{Configuration, OldConfiguration},
     model::{
         change::{Change, Condition, Content},
-        hlc::Skew,
+        hlc::ClockStatus,
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs, UnixSecs},
@@ -21,6 +18,7 @@ use crate::{
         RegisterFaults, RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers,
         ShardOwner, ShardState, ShardStats, Value, is_replica, is_rescanned,
     },
+    sim::disk::store,
     state_machine::{Now, StateMachine},
 };
 use bytes::Bytes;
@@ -138,6 +136,17 @@ pub fn node(n: usize) -> NodeId {
     NodeId::from_key([n as u8 + 1; 32])
 }
 
+pub const ALL: [usize; 3] = [0, 1, 2];
+
+/// Returns three members without a planted bug.
+pub fn scenario() -> Scenario {
+    Scenario::new(3, &ALL, RegisterFaults::default())
+}
+
+pub fn put(token: Token) -> Action {
+    Action::Write { token, condition: ModelCondition::Any }
+}
+
 pub fn nodes(which: &[usize]) -> BTreeSet<NodeId> {
     which.iter().map(|n| node(*n)).collect()
 }
@@ -162,14 +171,7 @@ impl Scenario {
     }
 
     pub fn with_options(count: usize, members: &[usize], options: RegisterOptions) -> Self {
-        let first = Configuration {
-            epoch: 1,
-            members: nodes(members),
-            replication_factor: 3,
-            old: None,
-            federated: None,
-            table_floor: None,
-        };
+        let first = Configuration::stable(1, nodes(members), 3);
         let actors = (0..count).map(|n| Actor {
             registers: Registers::new(owner(n), None, None, options.clone()),
             disk: BTreeMap::new(),
@@ -215,15 +217,8 @@ impl Scenario {
             replication_factor: last.replication_factor,
             lost: BTreeSet::new(),
         };
-        let next = Configuration {
-            epoch: last.epoch + 1,
-            members: nodes(members),
-            replication_factor: last.replication_factor,
-            old: Some(old),
-            federated: last.federated,
-            table_floor: last.table_floor,
-        };
-        self.chain.push(next);
+        let (epoch, members) = (last.epoch + 1, nodes(members));
+        self.chain.push(Configuration { epoch, members, old: Some(old), ..last.clone() });
     }
 
     /// Appends a forced configuration in which these members are lost.
@@ -250,6 +245,10 @@ impl Scenario {
         self.step(n, RegisterEvent::Configured { chain: self.chain.clone() });
     }
 
+    pub fn configure_all(&mut self, nodes: impl IntoIterator<Item = usize>) {
+        nodes.into_iter().for_each(|n| self.configure(n));
+    }
+
     pub fn list_rescan(&mut self, n: usize, configuration: &Configuration) {
         let held = self.actors[n].disk.iter().filter(|(_, held)| held.accepted > Ballot::NONE);
         let ids =
@@ -260,11 +259,10 @@ impl Scenario {
     pub fn step(&mut self, n: usize, event: RegisterEvent) {
         let ahead_s = self.ahead_s.get(&n).copied().unwrap_or_default();
         let now = Now {
-            monotonic: MonotonicUs(self.now),
             wall: UnixMs(self.wall_s.saturating_add_signed(ahead_s) * 1_000),
             clock: if ahead_s == 0 { ClockStatus::InSync } else { ClockStatus::Unchecked },
-            skew: Skew::default(),
             entropy: self.now ^ n as u64,
+            ..Now::at(MonotonicUs(self.now))
         };
         let known = self.full.get(&n).filter(|(_, is_known)| *is_known);
         let declines = known.map(|(what, _)| *what);
@@ -293,17 +291,12 @@ impl Scenario {
             RegisterEffect::Persist { ticket, writes, .. } if self.refuses(n, &writes) => {
                 self.step(n, RegisterEvent::PersistRefused { ticket, reason: "full".into() });
             }
-            RegisterEffect::Persist { ticket, state, writes, .. } => {
+            RegisterEffect::Persist { ticket, state, writes } => {
                 let actor = &mut self.actors[n];
                 if state.is_some() {
                     actor.state = state;
                 }
-                for (id, register) in writes {
-                    match register {
-                        Some(register) => actor.disk.insert(id, register),
-                        None => actor.disk.remove(&id),
-                    };
-                }
+                store(&mut actor.disk, writes);
                 self.step(n, RegisterEvent::Persisted { ticket });
             }
             RegisterEffect::InstallConfiguration { state } => {
@@ -386,11 +379,8 @@ impl Scenario {
                     self.history.expiries.insert(token, at);
                 }
                 let content = Content {
-                    value: Bytes::copy_from_slice(&token.to_le_bytes()),
-                    creation_time: None,
                     expires_at: expires.map(|at| UnixSecs(at).into()),
-                    content_type: None,
-                    spot: None,
+                    ..Content::of(Bytes::copy_from_slice(&token.to_le_bytes()))
                 };
                 RegisterOp::Change(Change::Write { content, condition: condition(condition_spec) })
             }
@@ -399,6 +389,24 @@ impl Scenario {
             }
         };
         self.submit(n, register_op)
+    }
+
+    /// Like `client`, and delivers all messages.
+    pub fn run(&mut self, n: usize, action: Action) -> OpId {
+        let op = self.client(n, action);
+        self.deliver_all();
+        op
+    }
+
+    /// Like `submit`, and delivers all messages.
+    pub fn run_op(&mut self, n: usize, operation: RegisterOp) -> OpId {
+        let op = self.submit(n, operation);
+        self.deliver_all();
+        op
+    }
+
+    pub fn is_written(&self, n: usize, op: OpId) -> bool {
+        matches!(self.ended.get(&(n, op)), Some(RegisterOutcome::Written { .. }))
     }
 
     pub fn create(&mut self, n: usize, token: Token) -> OpId {
@@ -503,6 +511,12 @@ impl Scenario {
             let (from, to, message) = self.net.remove(index).unwrap();
             self.receive(from, to, message);
         }
+    }
+
+    /// Delivers all messages among these nodes, and loses the rest.
+    pub fn deliver_only_among(&mut self, which: &[usize]) {
+        self.deliver_among(which);
+        self.lose_all();
     }
 
     pub fn lose_all(&mut self) {

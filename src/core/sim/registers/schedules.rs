@@ -4,6 +4,7 @@
 use crate::{
     model::time::MonotonicUs,
     register::{Declined, RegisterEvent, RegisterFaults},
+    sim::seeds::planted,
 };
 
 use super::S;
@@ -21,7 +22,7 @@ fn assert_detected(
     schedule: impl Fn(&mut Scenario),
 ) {
     for (faults, verdict) in
-        [(RegisterFaults::NONE, Verdict::Linearizable), (bug, Verdict::NotLinearizable)]
+        [(RegisterFaults::default(), Verdict::Linearizable), (bug, Verdict::NotLinearizable)]
     {
         let mut scenario = Scenario::new(count, members, faults);
         schedule(&mut scenario);
@@ -48,18 +49,16 @@ impl Scenario {
 /// than that of a new write, and the tombstone wins.
 #[test]
 fn detects_ballots_without_epoch() {
-    let bug = RegisterFaults { ballot_without_epoch: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { ballot_without_epoch: true, ..Default::default() };
     assert_detected(bug, 5, &[0, 1, 2], |scenario| {
         scenario.about_to_drop();
         scenario.round_trip(0, 2, Accept);
         scenario.deliver(0, 1, Drop);
         scenario.lose_all();
         scenario.enter_joint(&[2, 3, 4]);
-        scenario.configure(0);
-        scenario.configure(1);
+        scenario.configure_all([0, 1]);
         scenario.leave_joint();
-        scenario.configure(3);
-        scenario.configure(4);
+        scenario.configure_all([3, 4]);
         scenario.create(3, 3);
         scenario.round_trip(3, 4, Prepare);
         scenario.round_trip(3, 4, Accept);
@@ -100,7 +99,7 @@ fn promise_before_drop(scenario: &mut Scenario, then: impl Fn(&mut Scenario)) {
 /// ballot, and two creates succeed.
 #[test]
 fn detects_volatile_promise() {
-    let bug = RegisterFaults { volatile_promise: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { volatile_promise: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         scenario.raise_counter(1);
         scenario.create(0, 1);
@@ -122,21 +121,20 @@ fn detects_volatile_promise() {
 
 #[test]
 fn detects_missing_floor() {
-    let bug = RegisterFaults { no_floor: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { no_floor: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| promise_before_drop(scenario, |_| {}));
 }
 
 #[test]
 fn detects_floor_from_accepted_ballot() {
-    let bug = RegisterFaults { floor_is_accepted: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { floor_is_accepted: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| promise_before_drop(scenario, |_| {}));
 }
 
 #[test]
 fn detects_volatile_floor() {
     // The promise ceiling is above every floor, and would hide the bug.
-    let bug =
-        RegisterFaults { volatile_floor: true, volatile_promise: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { volatile_floor: true, volatile_promise: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         promise_before_drop(scenario, |scenario| scenario.restart(2))
     });
@@ -146,7 +144,7 @@ fn detects_volatile_floor() {
 /// back, the next reader completes the proposal.
 #[test]
 fn detects_refusal_with_open_proposals() {
-    let bug = RegisterFaults { refuse_with_proposals: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { refuse_with_proposals: true, ..Default::default() };
     assert_detected(bug, 4, &[0, 1, 2, 3], |scenario| {
         scenario.id = object_on(&[0, 1, 2], &[0, 1, 2, 3]);
         let create = Action::Write { token: 1, condition: Condition::Absent };
@@ -163,8 +161,7 @@ fn detects_refusal_with_open_proposals() {
         scenario.round_trip(3, 0, Prepare);
         scenario.round_trip(3, 1, Prepare);
         scenario.lose_all_except(3, 0);
-        scenario.deliver_among(&[3, 0]);
-        scenario.lose_all();
+        scenario.deliver_only_among(&[3, 0]);
         scenario.raise_counter(2);
         scenario.raise_counter(2);
         scenario.read_with(2, 0);
@@ -175,7 +172,7 @@ fn detects_refusal_with_open_proposals() {
 /// proposer that has forgotten its first proposal does not recognize its own value.
 #[test]
 fn detects_forgotten_proposals() {
-    let bug = RegisterFaults { forget_proposals: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { forget_proposals: true, ..Default::default() };
     assert_detected(bug, 5, &[0, 1, 2, 3, 4], |scenario| {
         scenario.id = object_on(&[0, 1, 2], &[0, 1, 2, 3, 4]);
         scenario.create(3, 1);
@@ -214,18 +211,16 @@ fn detects_forgotten_proposals() {
 /// the object again.
 #[test]
 fn detects_ignored_proposals_of_earlier_epoch() {
-    create_deleted_and_purged(RegisterFaults {
-        proposals_of_any_epoch: true,
-        ..RegisterFaults::NONE
-    });
+    create_deleted_and_purged(planted(|bug: &mut RegisterFaults| {
+        bug.proposals_of_any_epoch = true
+    }));
 }
 
 #[test]
 fn detects_history_assumed_complete() {
-    create_deleted_and_purged(RegisterFaults {
-        history_assumed_complete: true,
-        ..RegisterFaults::NONE
-    });
+    create_deleted_and_purged(planted(|bug: &mut RegisterFaults| {
+        bug.history_assumed_complete = true
+    }));
 }
 
 fn create_deleted_and_purged(bug: RegisterFaults) {
@@ -244,14 +239,10 @@ fn create_deleted_and_purged(bug: RegisterFaults) {
         scenario.round_trip(1, 2, Accept);
         scenario.deliver_among(&[0, 1, 2]);
         scenario.enter_joint(&[0, 2, 3, 4]);
-        for n in [0, 1, 2] {
-            scenario.configure(n);
-        }
+        scenario.configure_all([0, 1, 2]);
         scenario.lose_all();
         scenario.leave_joint();
-        for n in [0, 2, 3, 4] {
-            scenario.configure(n);
-        }
+        scenario.configure_all([0, 2, 3, 4]);
         scenario.round_trip(0, 3, Prepare);
         scenario.round_trip(0, 4, Prepare);
         scenario.deliver_all();
@@ -287,22 +278,19 @@ fn leave_and_rejoin(scenario: &mut Scenario, learns_of_removal: bool) {
     }
     scenario.deliver_among(&others);
     scenario.leave_joint();
-    for n in [0, 1, 2] {
-        scenario.configure(n);
-    }
+    scenario.configure_all([0, 1, 2]);
     scenario.lose_all();
 }
 
 /// Two replicas have dropped the tombstone, and the third still has the object.
 #[test]
 fn detects_drop_by_majority() {
-    let bug = RegisterFaults { drop_by_majority: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { drop_by_majority: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         scenario.create(0, 1);
         scenario.deliver_all();
         scenario.delete(0);
-        scenario.deliver_among(&[0, 1]);
-        scenario.lose_all();
+        scenario.deliver_only_among(&[0, 1]);
         scenario.purge(0);
         scenario.deliver_among(&[0, 1]);
         scenario.advance(0, 10 * S);
@@ -318,7 +306,7 @@ fn detects_drop_by_majority() {
 /// one and the next.
 #[test]
 fn detects_piggyback_on_unconfirmed_record() {
-    let bug = RegisterFaults { piggyback_unconfirmed: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { piggyback_unconfirmed: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         let op = scenario.create(0, 1);
         scenario.round_trip(0, 1, Prepare);
@@ -336,7 +324,7 @@ fn detects_piggyback_on_unconfirmed_record() {
 /// knew it.
 #[test]
 fn detects_piggyback_across_epochs() {
-    let bug = RegisterFaults { piggyback_across_epochs: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { piggyback_across_epochs: true, ..Default::default() };
     assert_detected(bug, 6, &[0, 1, 2], |scenario| {
         scenario.id = object_on(&[3, 4, 5], &[1, 3, 4, 5]);
         scenario.create(1, 1);
@@ -346,15 +334,10 @@ fn detects_piggyback_across_epochs() {
         scenario.purge(0);
         scenario.deliver_all();
         scenario.enter_joint(&[1, 3, 4, 5]);
-        for n in 0..6 {
-            scenario.configure(n);
-        }
+        scenario.configure_all(0..6);
         scenario.leave_joint();
-        for n in 0..6 {
-            scenario.configure(n);
-        }
-        scenario.client(1, Action::Write { token: 2, condition: Condition::Present });
-        scenario.deliver_all();
+        scenario.configure_all(0..6);
+        scenario.run(1, Action::Write { token: 2, condition: Condition::Present });
         scenario.read(3);
         scenario.deliver_all();
     });
@@ -363,7 +346,7 @@ fn detects_piggyback_across_epochs() {
 #[test]
 fn detects_missing_purge() {
     for (no_purge, verdict) in [(false, Verdict::Linearizable), (true, Verdict::NotLinearizable)] {
-        let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::NONE);
+        let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::default());
         scenario.no_purge = no_purge;
         scenario.create(0, 1);
         leave_and_rejoin(&mut scenario, true);
@@ -377,7 +360,7 @@ fn detects_missing_purge() {
 
 #[test]
 fn detects_skipped_configurations() {
-    let bug = RegisterFaults { skip_configurations: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { skip_configurations: true, ..Default::default() };
     assert_detected(bug, 4, &[0, 1, 2], |scenario| {
         scenario.create(0, 1);
         leave_and_rejoin(scenario, false);
@@ -391,7 +374,7 @@ fn detects_skipped_configurations() {
 /// An accept from an old epoch reaches a node that has forgotten everything after it.
 #[test]
 fn detects_missing_epoch_check() {
-    let bug = RegisterFaults { no_epoch_check: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { no_epoch_check: true, ..Default::default() };
     assert_detected(bug, 4, &[0, 1, 2], |scenario| {
         scenario.create(0, 1);
         scenario.round_trip(0, 1, Prepare);
@@ -410,7 +393,7 @@ fn detects_missing_epoch_check() {
 /// and must no longer use it.
 #[test]
 fn detects_lease_without_expiry() {
-    let bug = RegisterFaults { lease_has_no_end: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { lease_has_no_end: true, ..Default::default() };
     let members = [0, 1, 2, 3, 4];
     assert_detected(bug, 5, &members, |scenario| {
         scenario.id = object_on(&[0, 1, 2], &members);
@@ -427,11 +410,9 @@ fn detects_lease_without_expiry() {
             scenario.step(n, RegisterEvent::Leased { until: None });
             scenario.configure(n);
         }
-        scenario.deliver_among(&[2, 3, 4]);
-        scenario.lose_all();
+        scenario.deliver_only_among(&[2, 3, 4]);
         scenario.client(0, update(2));
-        scenario.deliver_among(&[0, 1]);
-        scenario.lose_all();
+        scenario.deliver_only_among(&[0, 1]);
         scenario.read(3);
         scenario.deliver_among(&[2, 3, 4]);
     });
@@ -445,12 +426,11 @@ fn update(token: Token) -> Action {
 /// value, and forgets that in a restart. The client has been told that nothing was applied.
 #[test]
 fn detects_non_final_decline() {
-    let bug = RegisterFaults { declined_is_not_final: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { declined_is_not_final: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         scenario.create(0, 1);
         scenario.deliver_all();
-        scenario.client(1, update(2));
-        scenario.deliver_all();
+        scenario.run(1, update(2));
         scenario.fill_stores(&[0, 1, 2], Declined::Objects, false);
         scenario.client(0, Action::Write { token: 3, condition: Condition::Is(2) });
         scenario.inject_high_conflict(0, 1);
@@ -473,7 +453,7 @@ fn detects_non_final_decline() {
 /// at that replica, and the newer one at the others.
 #[test]
 fn detects_promise_lost_with_refused_write() {
-    let bug = RegisterFaults { undone_promise_is_lost: true, ..RegisterFaults::NONE };
+    let bug = RegisterFaults { undone_promise_is_lost: true, ..Default::default() };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
         scenario.create(0, 1);
         scenario.deliver_all();

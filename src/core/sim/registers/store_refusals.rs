@@ -7,21 +7,16 @@ use super::{
     S,
     scenario::{
         Kind::{Accept, Accepted, Conflict, Declined as Decline, Prepare},
-        Scenario,
+        Scenario, put,
     },
 };
-use crate::sim::linearizability::{Action, Condition, Verdict};
-
-fn put(token: u64) -> Action {
-    Action::Write { token, condition: Condition::Any }
-}
+use crate::sim::linearizability::Verdict;
 
 impl Scenario {
     /// Creates three members with an object that node 0 has written.
     fn with_object() -> Self {
-        let mut scenario = Self::new(3, &[0, 1, 2], RegisterFaults::NONE);
-        let op = scenario.client(0, put(1));
-        scenario.deliver_all();
+        let mut scenario = Self::new(3, &[0, 1, 2], RegisterFaults::default());
+        let op = scenario.run(0, put(1));
         assert!(matches!(scenario.find_outcome(op), Some(RegisterOutcome::Written { .. })));
         scenario
     }
@@ -49,7 +44,7 @@ impl Scenario {
 #[test]
 fn write_without_writable_quorum_is_declined_before_proposal() {
     for full in [vec![1, 2], vec![0, 1], vec![0, 1, 2]] {
-        let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+        let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::default());
         scenario.fill_stores(&full, Declined::Objects, true);
         let op = scenario.client(0, put(1));
         while scenario.find_outcome(op).is_none() {
@@ -69,7 +64,7 @@ fn write_without_writable_quorum_is_declined_before_proposal() {
 /// The first promises come from full stores. The round waits for the replica that has space.
 #[test]
 fn round_waits_for_writable_store() {
-    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::default());
     scenario.fill_stores(&[1], Declined::Objects, true);
     let op = scenario.client(0, put(1));
     scenario.round_trip(0, 1, Prepare);
@@ -82,8 +77,7 @@ fn round_waits_for_writable_store() {
 fn delete_succeeds_when_only_objects_are_refused() {
     let mut scenario = Scenario::with_object();
     scenario.fill_stores(&[0, 1, 2], Declined::Objects, true);
-    let refused = scenario.client(0, put(2));
-    scenario.deliver_all();
+    let refused = scenario.run(0, put(2));
     let op = scenario.delete(0);
     scenario.deliver_all();
     assert!(scenario.is_declined(refused));
@@ -104,8 +98,7 @@ fn write_refused_by_all_stores_is_declined() {
     for what in [Declined::Objects, Declined::Writes] {
         let mut scenario = Scenario::with_object();
         scenario.fill_stores(&[0, 1, 2], what, false);
-        let op = scenario.client(0, put(2));
-        scenario.deliver_all();
+        let op = scenario.run(0, put(2));
         assert!(scenario.is_declined(op), "{what:?}: {:?}", scenario.find_outcome(op));
         scenario.full.clear();
         let read = scenario.read(1);
@@ -119,8 +112,7 @@ fn write_refused_by_all_stores_is_declined() {
 fn write_accepted_by_minority_is_unknown() {
     let mut scenario = Scenario::with_object();
     scenario.fill_stores(&[1, 2], Declined::Objects, false);
-    let op = scenario.client(0, put(2));
-    scenario.deliver_all();
+    let op = scenario.run(0, put(2));
     assert_eq!(scenario.find_outcome(op), None);
     scenario.advance(0, 2_000 * S);
     assert_eq!(scenario.find_outcome(op), Some(&RegisterOutcome::Unknown));
@@ -145,8 +137,7 @@ fn full_minority_does_not_block_writes() {
     for full in [0, 1, 2] {
         let mut scenario = Scenario::with_object();
         scenario.fill_stores(&[full], Declined::Writes, false);
-        let op = scenario.client(0, put(2));
-        scenario.deliver_all();
+        let op = scenario.run(0, put(2));
         assert!(
             matches!(scenario.find_outcome(op), Some(RegisterOutcome::Written { .. })),
             "node {full}"
@@ -174,7 +165,7 @@ fn duplicate_of_declined_accept_is_rejected() {
 /// The store refuses one write of an object, and accepts the next.
 #[test]
 fn sole_replica_declines_refused_write_and_recovers() {
-    let mut scenario = Scenario::new(1, &[0], RegisterFaults::NONE);
+    let mut scenario = Scenario::new(1, &[0], RegisterFaults::default());
     scenario.fill_stores(&[0], Declined::Objects, false);
     let refused = scenario.create(0, 1);
     assert!(scenario.is_declined(refused), "{:?}", scenario.find_outcome(refused));

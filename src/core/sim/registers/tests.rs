@@ -1,271 +1,94 @@
 //! Runs the register simulation with many seeds. Under all faults, safe operations are linearizable
 //! per object, the newest fast write is not lost, and no deleted object comes back. Once the faults
 //! stop, all requests finish.
-//!
-//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N new ones, `NOMAD_SEED` runs a
-//! single seed, and `NOMAD_TRACE=1` prints every event.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
-use super::{FIRST_COMBINED_SEED, PlantedBugs, World, clones::BootBugs};
-use crate::register::RegisterFaults;
-use crate::sim::{number, seed_count, seeds};
+use super::{FIRST_COMBINED_SEED, PlantedBugs, World};
+use crate::sim::{
+    kernel::Counts,
+    seeds::{assert_pass, assert_some_seed_fails, cases, number, planted, seeds},
+};
 
 /// Size of the fixed seed range, over all tests that share it.
 const SEEDS: u64 = 20_000;
-/// Maximum number of failing seeds reported at once.
-const BROKEN_MAX: usize = 5;
-/// Number of seeds also run with rollbacks and clones.
-const CLONE_SEEDS: u64 = 1_000;
-/// Number of seeds also run with transfers.
-const TRANSFER_SEEDS: u64 = 1_000;
-/// Number of seeds also run with moves.
-const MOVE_SEEDS: u64 = 1_000;
-/// Number of seeds also run with abandoned joins.
-const ABANDON_SEEDS: u64 = 1_000;
-
+/// Number of seeds in each of the variants: with clones, transfers, moves and abandoned joins.
+const VARIANT_SEEDS: u64 = 1_000;
 /// Number of seeds with combined rounds, in each variant.
 const COMBINED_SEEDS: u64 = 500;
 
-/// Runs one seed: first with faults, then without.
-fn run(seed: u64, bugs: PlantedBugs) -> World {
-    let mut world = World::new(seed, bugs);
+const NOT_LINEARIZABLE: &str = "is not linearizable";
+
+/// Builds the world of a seed.
+type Variant = fn(u64, PlantedBugs) -> World;
+
+/// Runs first with faults, then without.
+fn run(mut world: World) -> Counts {
     world.inject_faults();
     world.heal_and_check();
-    world
-}
-
-/// Like `run`, with rollbacks and clones.
-fn run_with_clones(seed: u64, bugs: PlantedBugs) -> World {
-    let mut world = World::with_clones(seed, bugs);
-    world.inject_faults();
-    world.heal_and_check();
-    world
-}
-
-/// Like `run`, with transfers to another group and back.
-fn run_with_transfers(seed: u64, bugs: PlantedBugs) -> World {
-    let mut world = World::with_transfers(seed, bugs);
-    world.inject_faults();
-    world.heal_and_check();
-    world
-}
-
-/// Like `run`, with moves.
-fn run_with_moves(seed: u64, bugs: PlantedBugs) -> World {
-    let mut world = World::with_moves(seed, bugs);
-    world.inject_faults();
-    world.heal_and_check();
-    world
-}
-
-/// Runs a seed in the variant that the bugs need, and returns any failure message.
-fn outcome(seed: u64, bugs: PlantedBugs) -> Result<World, String> {
-    let run = match bugs {
-        _ if bugs.needs_clones() => run_with_clones,
-        _ if bugs.needs_transfers() => run_with_transfers,
-        _ if bugs.needs_moves() => run_with_moves,
-        _ => run,
-    };
-    try_run(run, seed, bugs)
-}
-
-fn try_run(
-    run: fn(u64, PlantedBugs) -> World,
-    seed: u64,
-    bugs: PlantedBugs,
-) -> Result<World, String> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, bugs))).map_err(|why| {
-        let text = why.downcast_ref::<String>().cloned();
-        text.or_else(|| why.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-            .unwrap_or_else(|| "it panicked".to_owned())
-    })
-}
-
-/// Goal: no combination of crashes, lost, duplicated and delayed messages, partitions, clock jumps,
-/// lost disks and membership changes breaks a guarantee. Method: see `sim/registers/mod.rs`.
-fn assert_seeds_pass(part: u64, parts: u64) {
-    let seeds = seeds(SEEDS, part, parts);
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let mut sums = [0; 13];
-    let mut broken = Vec::new();
-    for seed in seeds {
-        if broken.len() == BROKEN_MAX {
-            break;
-        }
-        match outcome(seed, PlantedBugs::default()) {
-            Ok(world) => {
-                let oracle = &world.oracle;
-                let of_run = [
-                    world.steps,
-                    oracle.messages,
-                    oracle.responses,
-                    oracle.unknown,
-                    oracle.changes,
-                    oracle.forced,
-                    oracle.crashes,
-                    oracle.wipes,
-                    oracle.drops,
-                    oracle.gave_up,
-                    oracle.declined,
-                    oracle.changed_bytes,
-                    oracle.damaged,
-                ];
-                sums.iter_mut().zip(of_run).for_each(|(sum, more)| *sum += more);
-            }
-            Err(why) => broken.push(format!("NOMAD_SEED={seed}: {why}")),
-        }
+    let World { steps, oracle, clones, transfers, moves, .. } = world;
+    let mut counts = Counts::from([
+        ("steps", steps),
+        ("messages", oracle.messages),
+        ("responses", oracle.responses),
+        ("unknown", oracle.unknown),
+        ("declined", oracle.declined),
+        ("configurations", oracle.changes),
+        ("forced", oracle.forced),
+        ("crashes", oracle.crashes),
+        ("wipes", oracle.wipes),
+        ("changed bytes", oracle.changed_bytes),
+        ("damaged", oracle.damaged),
+        ("drops", oracle.drops),
+        ("abandoned joins", oracle.abandoned_joins),
+        ("gave up", oracle.gave_up),
+    ]);
+    if let Some(clones) = clones {
+        counts.extend([("rollbacks", clones.rolled_back), ("clones", clones.clones_started)]);
+        counts.extend([("replaced originals", clones.replaced), ("refused", clones.refused)]);
     }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-    let [
-        steps,
-        messages,
-        responses,
-        unknown,
-        changes,
-        forced,
-        crashes,
-        wipes,
-        drops,
-        gave_up,
-        declined,
-        changed,
-        damaged,
-    ] = sums;
-    println!(
-        "{steps} steps, {messages} messages, {responses} responses, {unknown} unknown, {declined} \
-         declined, {changes} configurations, {forced} forced, {crashes} crashes, {wipes} disks lost, \
-         {changed} values corrupted in transit, {damaged} registers corrupted, {drops} tombstones \
-         purged, {gave_up} searches given up"
-    );
+    counts.extend(transfers.map(|it| ("transfers", it.completed)));
+    counts.extend(moves.map(|it| ("moves", it.count)));
+    counts
 }
 
-/// Goal: a joiner may be dropped although it holds a lease (rule 14).
+fn assert_variant_passes(variant: Variant, seeds: impl IntoIterator<Item = u64>) -> Counts {
+    assert_pass(seeds, |seed| run(variant(seed, PlantedBugs::default())))
+}
+
+cases! {
+    fn linearizable_for_first_half_of_seeds: assert_variant_passes(World::new, seeds(SEEDS, 0, 2));
+    fn linearizable_for_second_half_of_seeds: assert_variant_passes(World::new, seeds(SEEDS, 1, 2));
+    /// Rollbacks and clones are detected, and no acknowledged write is lost.
+    fn clones_and_rollbacks_preserve_linearizability: assert_variant_passes(World::with_clones, seeds(VARIANT_SEEDS, 0, 1));
+    /// An object transferred to another group and back behaves as one object. Safe operations in both groups are
+    /// linearizable, and no register forgets what it held, promised or refused.
+    fn transfers_preserve_linearizability: assert_variant_passes(World::with_transfers, seeds(VARIANT_SEEDS, 0, 1));
+    /// No acknowledged move is lost, and none changes a value or its version.
+    fn moves_are_durable_and_preserve_value: assert_variant_passes(World::with_moves, seeds(VARIANT_SEEDS, 0, 1));
+    /// A sole replica chains three writes and a deletion. Its store refuses the writes and accepts the deletion. The writes
+    /// before the deletion then count as applied, and the one after it does not.
+    fn refused_write_commits_with_later_write: assert_variant_passes(World::new, [9_587, 17_425]);
+}
+
+/// A joiner may be dropped although it holds a lease (rule 14).
 #[test]
 fn abandoned_joins_preserve_linearizability() {
-    let run = |seed, bugs| {
+    let variant = |seed, bugs| {
         let mut world = World::new(seed, bugs);
         world.plan.abandons_joins = true;
-        world.inject_faults();
-        world.heal_and_check();
         world
     };
-    let mut abandoned = 0;
-    for seed in seeds(ABANDON_SEEDS, 0, 1) {
-        let seed = if seed % 2 == 0 { seed } else { seed | FIRST_COMBINED_SEED };
-        match try_run(run, seed, PlantedBugs::default()) {
-            Ok(world) => abandoned += world.oracle.abandoned_joins,
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    println!("{abandoned} abandoned joins");
-    assert!(abandoned > 0 || number("NOMAD_SEED").is_some());
+    let combine_half = |seed| if seed % 2 == 0 { seed } else { seed | FIRST_COMBINED_SEED };
+    let seeds = seeds(VARIANT_SEEDS, 0, 1).into_iter().map(combine_half);
+    let sums = assert_variant_passes(variant, seeds);
+    assert!(sums["abandoned joins"] > 0 || number("NOMAD_SEED").is_some());
 }
 
-/// Goal: the guarantees of all variants hold with combined rounds (rule 26).
+/// The guarantees of all variants hold with combined rounds (rule 26).
 #[test]
 fn combined_rounds_preserve_linearizability() {
-    let variants = [run, run_with_clones, run_with_transfers, run_with_moves];
-    for (number, variant) in variants.into_iter().enumerate() {
-        for seed in seeds(COMBINED_SEEDS, 0, 1).into_iter().map(|it| it | FIRST_COMBINED_SEED) {
-            if let Err(why) = try_run(variant, seed, PlantedBugs::default()) {
-                panic!("NOMAD_SEED={seed}, variant {number}: {why}");
-            }
-        }
-    }
-}
-
-/// Goal: rollbacks and clones are detected, and no acknowledged write is lost. Method: see
-/// `sim/registers/clones.rs`.
-#[test]
-fn clones_and_rollbacks_preserve_linearizability() {
-    let mut seeds = seeds(SEEDS, 0, 1);
-    if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(seed_count(CLONE_SEEDS) as usize);
-    }
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let mut sums = [0; 7];
-    for seed in seeds {
-        match try_run(run_with_clones, seed, PlantedBugs::default()) {
-            Ok(world) => {
-                let (oracle, clones) = (&world.oracle, world.clones.as_ref().unwrap());
-                let of_run = [
-                    oracle.responses,
-                    oracle.unknown,
-                    oracle.changes,
-                    clones.rolled_back,
-                    clones.clones_started,
-                    clones.replaced,
-                    clones.refused,
-                ];
-                sums.iter_mut().zip(of_run).for_each(|(sum, more)| *sum += more);
-            }
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    let [responses, unknown, changes, back, clones_started, replaced, refused] = sums;
-    println!(
-        "{responses} responses, {unknown} unknown, {changes} configurations, {back} rollbacks, \
-         {clones_started} clones, {replaced} replaced their original, {refused} refused"
-    );
-}
-
-/// Goal: an object transferred to another group and back behaves as one object. Safe operations in
-/// both groups are linearizable, and no register forgets what it held, promised or refused. Method:
-/// see `sim/registers/transfers.rs`.
-#[test]
-fn transfers_preserve_linearizability() {
-    let mut seeds = seeds(SEEDS, 0, 1);
-    if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(seed_count(TRANSFER_SEEDS) as usize);
-    }
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let mut sums = [0; 4];
-    for seed in seeds {
-        match try_run(run_with_transfers, seed, PlantedBugs::default()) {
-            Ok(world) => {
-                let moves = world.transfers.as_ref().unwrap().completed;
-                let of_run =
-                    [world.oracle.responses, world.oracle.unknown, world.oracle.changes, moves];
-                sums.iter_mut().zip(of_run).for_each(|(sum, more)| *sum += more);
-            }
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    let [responses, unknown, changes, moves] = sums;
-    println!(
-        "{responses} responses, {unknown} unknown, {changes} configurations, {moves} transfers"
-    );
-}
-
-/// Goal: no acknowledged move is lost, and none changes a value or its version. Method: see
-/// `sim/registers/moves.rs`.
-#[test]
-fn moves_are_durable_and_preserve_value() {
-    let mut seeds = seeds(SEEDS, 0, 1);
-    if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(seed_count(MOVE_SEEDS) as usize);
-    }
-    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let (mut responses, mut moves) = (0, 0);
-    for seed in seeds {
-        match try_run(run_with_moves, seed, PlantedBugs::default()) {
-            Ok(world) => {
-                responses += world.oracle.responses;
-                moves += world.moves.as_ref().unwrap().count;
-            }
-            Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
-        }
-    }
-    println!("{responses} responses, {moves} moves");
-}
-
-/// A sole replica chains three writes and a deletion. Its store refuses the writes and accepts the
-/// deletion. The writes before the deletion then count as applied, and the one after it does not.
-#[test]
-fn refused_write_commits_with_later_write() {
-    for seed in [9_587, 17_425] {
-        run(seed, PlantedBugs::default());
+    for variant in [World::new, World::with_clones, World::with_transfers, World::with_moves] {
+        let seeds = seeds(COMBINED_SEEDS, 0, 1).into_iter().map(|it| it | FIRST_COMBINED_SEED);
+        assert_variant_passes(variant, seeds);
     }
 }
 
@@ -288,96 +111,60 @@ fn refused_write_commits_with_later_write() {
 /// - 9781440326599336136 (oracle): see `on_ownership_changed`.
 #[test]
 fn regression_seeds_pass() {
-    for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
-        run_with_clones(seed, PlantedBugs::default());
-    }
-    for seed in [10_682_151_746_151_551_870, 2_856_325_318_265_504_434, 15_415_762_205_411_138_740]
-    {
-        run_with_moves(seed, PlantedBugs::default());
-    }
-    run_with_transfers(9_781_440_326_599_336_136, PlantedBugs::default());
+    let seeds = [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444];
+    assert_variant_passes(World::with_clones, seeds);
+    let seeds = [10_682_151_746_151_551_870, 2_856_325_318_265_504_434, 15_415_762_205_411_138_740];
+    assert_variant_passes(World::with_moves, seeds);
+    assert_variant_passes(World::with_transfers, [9_781_440_326_599_336_136]);
 }
 
-#[test]
-fn linearizable_for_first_half_of_seeds() {
-    assert_seeds_pass(0, 2);
+/// Asserts that one of the first `within` seeds fails with this text, which names the broken guarantee.
+fn assert_detected(likely: u64, within: u64, text: &str, plant: fn(&mut PlantedBugs)) {
+    let bugs = planted(plant);
+    let variant: Variant = match bugs {
+        _ if bugs.needs_clones() => World::with_clones,
+        _ if bugs.needs_transfers() => World::with_transfers,
+        _ if bugs.needs_moves() => World::with_moves,
+        _ => World::new,
+    };
+    assert_some_seed_fails(likely, within, &[text], |seed| run(variant(seed, bugs)));
 }
 
-#[test]
-fn linearizable_for_second_half_of_seeds() {
-    assert_seeds_pass(1, 2);
-}
-
-/// Goal: the checks detect a planted bug. Method: the same runs with one fault flag set. One of the
-/// first `within` seeds must fail with a message that contains `by`, which names the broken
-/// guarantee.
-fn assert_detected(bugs: PlantedBugs, within: u64, by: &str) {
-    let seeds = number("NOMAD_SEED").map_or(0..within, |seed| seed..seed + 1);
-    let caught = seeds.into_iter().find_map(|seed| {
-        let why = outcome(seed, bugs).err()?;
-        println!("NOMAD_SEED={seed}: {}", why.lines().next().unwrap_or_default());
-        why.contains(by).then_some(seed)
-    });
-    assert!(caught.is_some(), "{bugs:?} was not detected in {within} seeds");
-}
-
-fn core(core: RegisterFaults) -> PlantedBugs {
-    PlantedBugs { core, ..PlantedBugs::default() }
-}
-
-fn boot_bugs(boots: BootBugs) -> PlantedBugs {
-    PlantedBugs { boots, ..M }
-}
-
-macro_rules! bugs {
-    ($(fn $name:ident: $bugs:expr, $within:expr, $by:expr;)*) => {$(
-        #[test]
-        fn $name() {
-            assert_detected($bugs, $within, $by);
-        }
-    )*};
-}
-
-const F: RegisterFaults = RegisterFaults::NONE;
-const M: PlantedBugs = PlantedBugs::NONE;
-const S: BootBugs = BootBugs::NONE;
-const NOT_LINEARIZABLE: &str = "is not linearizable";
-
-bugs! {
-    fn detects_volatile_counter: core(RegisterFaults { volatile_counter: true, ..F }), 300, "";
-    fn detects_reply_before_durable: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "state that is not durable";
-    fn detects_lost_acceptor_write: PlantedBugs { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 2_000, NOT_LINEARIZABLE;
-    fn detects_decline_by_some_replicas: core(RegisterFaults { declined_by_some: true, ..F }), 1_000, NOT_LINEARIZABLE;
-    fn detects_corruption_treated_as_absence: core(RegisterFaults { damage_is_absence: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_corrupt_copy_counted_in_quorum: core(RegisterFaults { damage_counts: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_unchecked_value: core(RegisterFaults { unchecked_value: true, ..F }), 100, "has two";
-    fn detects_joint_quorum_of_new_set_only: core(RegisterFaults { joint_quorum_of_new: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_joint_quorum_of_old_set_only: core(RegisterFaults { joint_quorum_of_old: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_reevaluated_change: core(RegisterFaults { evaluate_again: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_lost_history: core(RegisterFaults { history_is_lost: true, ..F }), 5_000, NOT_LINEARIZABLE;
-    fn detects_unconfirmed_refusal: core(RegisterFaults { unconfirmed_refusal: true, ..F }), 500, NOT_LINEARIZABLE;
-    fn detects_read_of_highest_ballot: core(RegisterFaults { read_highest: true, ..F }), 500, NOT_LINEARIZABLE;
-    fn detects_missing_rescan: core(RegisterFaults { no_rescan: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_premature_rescan_report: core(RegisterFaults { rescanned_at_once: true, ..F }), 100, NOT_LINEARIZABLE;
-    fn detects_piggyback_without_promise: core(RegisterFaults { piggyback_without_promise: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_combined_round_without_quorum: core(RegisterFaults { combines_any_size: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_bulk_copy_over_newer_value: core(RegisterFaults { bulk_overwrites: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_bulk_copy_ending_early: core(RegisterFaults { bulk_ends_early: true, ..F }), 500, NOT_LINEARIZABLE;
-    fn detects_expiry_winning_over_newer_writes: core(RegisterFaults { expire_as_newest: true, ..F }), 4_000, "the newest fast write";
-    fn detects_forced_change_with_only_majority: core(RegisterFaults { forced_needs_only_majority: true, ..F }), 5_000, "";
-    fn detects_uncompared_boots: boot_bugs(BootBugs { boots_are_not_compared: true, ..S }), 100, NOT_LINEARIZABLE;
-    fn detects_boot_count_without_history: boot_bugs(BootBugs { counts_without_history: true, ..S }), 2_000, NOT_LINEARIZABLE;
-    fn detects_uncompared_durable_seq: boot_bugs(BootBugs { durable_seq_is_not_compared: true, ..S }), 500, NOT_LINEARIZABLE;
-    fn detects_expiry_by_one_clock: core(RegisterFaults { local_clock_expires: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_ttl_from_skewed_clock: core(RegisterFaults { any_deadline: true, ..F }), 2_000, NOT_LINEARIZABLE;
-    fn detects_volatile_epoch: PlantedBugs { epoch_is_not_durable: true, ..M }, 2_000, NOT_LINEARIZABLE;
-    fn detects_serving_sealed_object: core(RegisterFaults { sealed_serves: true, ..F }), 200, NOT_LINEARIZABLE;
-    fn detects_unfenced_arrival: core(RegisterFaults { arrives_any_time: true, ..F }), 1_000, "";
-    fn detects_unpersisted_refusal: core(RegisterFaults { refusal_is_not_written: true, ..F }), 1_000, "";
-    fn detects_missing_home_floor: core(RegisterFaults { no_home_floor: true, ..F }), 1_000, "has forgotten";
-    fn detects_prematurely_purged_ownership: core(RegisterFaults { forgets_homes: true, ..F }), 1_000, "has forgotten";
-    fn detects_move_on_wrong_base: core(RegisterFaults { moves_any_base: true, ..F }), 500, "has two";
-    fn detects_unchecked_same_value_promise: core(RegisterFaults { same_value_unchecked: true, ..F }), 500, "";
-    fn detects_amnesia: PlantedBugs { amnesia: true, ..M }, 200, NOT_LINEARIZABLE;
-    fn detects_missing_watermark: PlantedBugs { no_watermark: true, ..M }, 4_000, "the newest fast write";
+cases! {
+    fn detects_volatile_counter: assert_detected(38, 300, "", |bugs| bugs.core.volatile_counter = true);
+    fn detects_reply_before_durable: assert_detected(0, 20, "state that is not durable", |bugs| bugs.core.reply_before_durable = true);
+    fn detects_lost_acceptor_write: assert_detected(1_112, 2_000, NOT_LINEARIZABLE, |bugs| (bugs.blind, bugs.core.reply_before_durable) = (true, true));
+    fn detects_decline_by_some_replicas: assert_detected(176, 1_000, NOT_LINEARIZABLE, |bugs| bugs.core.declined_by_some = true);
+    fn detects_corruption_treated_as_absence: assert_detected(237, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.damage_is_absence = true);
+    fn detects_corrupt_copy_counted_in_quorum: assert_detected(62, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.damage_counts = true);
+    fn detects_unchecked_value: assert_detected(0, 100, "has two", |bugs| bugs.core.unchecked_value = true);
+    fn detects_joint_quorum_of_new_set_only: assert_detected(17, 100, NOT_LINEARIZABLE, |bugs| bugs.core.joint_quorum_of_new = true);
+    fn detects_joint_quorum_of_old_set_only: assert_detected(12, 100, NOT_LINEARIZABLE, |bugs| bugs.core.joint_quorum_of_old = true);
+    fn detects_reevaluated_change: assert_detected(4, 100, NOT_LINEARIZABLE, |bugs| bugs.core.evaluate_again = true);
+    fn detects_lost_history: assert_detected(4, 5_000, NOT_LINEARIZABLE, |bugs| bugs.core.history_is_lost = true);
+    fn detects_unconfirmed_refusal: assert_detected(17, 500, NOT_LINEARIZABLE, |bugs| bugs.core.unconfirmed_refusal = true);
+    fn detects_read_of_highest_ballot: assert_detected(153, 500, NOT_LINEARIZABLE, |bugs| bugs.core.read_highest = true);
+    fn detects_missing_rescan: assert_detected(12, 100, NOT_LINEARIZABLE, |bugs| bugs.core.no_rescan = true);
+    fn detects_premature_rescan_report: assert_detected(23, 100, NOT_LINEARIZABLE, |bugs| bugs.core.rescanned_at_once = true);
+    fn detects_piggyback_without_promise: assert_detected(277, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.piggyback_without_promise = true);
+    fn detects_combined_round_without_quorum: assert_detected(1_005, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.combines_any_size = true);
+    fn detects_bulk_copy_over_newer_value: assert_detected(201, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.bulk_overwrites = true);
+    fn detects_bulk_copy_ending_early: assert_detected(62, 500, NOT_LINEARIZABLE, |bugs| bugs.core.bulk_ends_early = true);
+    fn detects_expiry_winning_over_newer_writes: assert_detected(94, 4_000, "the newest fast write", |bugs| bugs.core.expire_as_newest = true);
+    fn detects_forced_change_with_only_majority: assert_detected(3, 5_000, "", |bugs| bugs.core.forced_needs_only_majority = true);
+    fn detects_uncompared_boots: assert_detected(43, 100, NOT_LINEARIZABLE, |bugs| bugs.boots.boots_are_not_compared = true);
+    fn detects_boot_count_without_history: assert_detected(6, 2_000, NOT_LINEARIZABLE, |bugs| bugs.boots.counts_without_history = true);
+    fn detects_uncompared_durable_seq: assert_detected(6, 500, NOT_LINEARIZABLE, |bugs| bugs.boots.durable_seq_is_not_compared = true);
+    fn detects_expiry_by_one_clock: assert_detected(44, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.local_clock_expires = true);
+    fn detects_ttl_from_skewed_clock: assert_detected(41, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.any_deadline = true);
+    fn detects_volatile_epoch: assert_detected(231, 2_000, NOT_LINEARIZABLE, |bugs| bugs.epoch_is_not_durable = true);
+    fn detects_serving_sealed_object: assert_detected(0, 200, NOT_LINEARIZABLE, |bugs| bugs.core.sealed_serves = true);
+    fn detects_unfenced_arrival: assert_detected(0, 1_000, "", |bugs| bugs.core.arrives_any_time = true);
+    fn detects_unpersisted_refusal: assert_detected(5, 1_000, "", |bugs| bugs.core.refusal_is_not_written = true);
+    fn detects_missing_home_floor: assert_detected(47, 1_000, "has forgotten", |bugs| bugs.core.no_home_floor = true);
+    fn detects_prematurely_purged_ownership: assert_detected(95, 1_000, "has forgotten", |bugs| bugs.core.forgets_homes = true);
+    fn detects_move_on_wrong_base: assert_detected(6, 500, "has two", |bugs| bugs.core.moves_any_base = true);
+    fn detects_unchecked_same_value_promise: assert_detected(6, 500, "", |bugs| bugs.core.same_value_unchecked = true);
+    fn detects_amnesia: assert_detected(11, 200, NOT_LINEARIZABLE, |bugs| bugs.amnesia = true);
+    fn detects_missing_watermark: assert_detected(149, 4_000, "the newest fast write", |bugs| bugs.no_watermark = true);
 }

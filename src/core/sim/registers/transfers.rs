@@ -201,17 +201,12 @@ impl World {
                 (Action::Delete { condition }, ended)
             }
             _ => {
-                let object = Object {
-                    id: id.clone(),
-                    value: token.to_le_bytes().to_vec().into(),
-                    creation_time: wall.secs(),
-                    expires_at: None,
-                    last_modified: wall.secs(),
+                let object = Object::plain(
+                    id.clone(),
+                    token.to_le_bytes().to_vec().into(),
                     version,
-                    content_type: None,
-                    checksum: None,
-                    position: None,
-                };
+                    wall.secs(),
+                );
                 *value = Value::Live(object.with_checksum());
                 let ended = RegisterOutcome::Written { version: Some(version), created: !is_live };
                 (Action::Write { token, condition }, ended)

@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 
-use super::{MS, Origin, SECOND, SimEvent, World, group_name};
+use super::{MS, Origin, S, SimEvent, World, group_name};
 use crate::{
     home::{HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, group_message::HomeError},
     model::{
@@ -66,7 +66,7 @@ impl World {
         (id, operation): (ObjectId, RegisterOp),
         timeout_us: u64,
     ) -> Call {
-        let (from, number) = (self.origin(n), self.number());
+        let (from, number) = (self.origin(n), self.queue.number());
         let request = match (&caller, &operation) {
             (Caller::Client(request), _) => Some(*request),
             (Caller::Coordinator(_, request), RegisterOp::Transaction(step)) if is_only(step) => {
@@ -106,7 +106,8 @@ impl World {
             if self.duplicates(step) {
                 self.count("duplicates");
                 // Either response may count, or only that of the original.
-                let number = if self.rng.random_bool(0.5) { call.number } else { self.number() };
+                let number =
+                    if self.rng.random_bool(0.5) { call.number } else { self.queue.number() };
                 self.send(n, to, 0.7, SimEvent::Call(Call { number, ..call.clone() }));
             }
         }
@@ -132,7 +133,7 @@ impl World {
         self.trace(n, || format!("gets {call:?}"));
         let Call { from, number, id, mut operation, budget_us, request } = call;
         if let Some(request) = request {
-            let at = self.number();
+            let at = self.queue.number();
             self.history.requests[request].on_round_begun(at);
         }
         let may_create = matches!(
@@ -142,7 +143,7 @@ impl World {
         if may_create && self.plan.sizes.len() > 1 {
             operation = RegisterOp::Create { epoch: CREATE_EPOCH, operation: Box::new(operation) };
         }
-        let (op, deadline) = (self.number(), MonotonicUs(self.now + budget_us));
+        let (op, deadline) = (self.queue.number(), MonotonicUs(self.now + budget_us));
         self.process(n).callers.insert(op, (from, number, request));
         let trace = TraceContext::default();
         self.step_registers(n, RegisterEvent::Begin { op, id, operation, deadline, trace });
@@ -186,7 +187,8 @@ impl World {
         let from = self.homes[&id];
         let has_receipts = self.counts.get("transfers").is_some_and(|it| *it >= TRANSFERS_MAX);
         if from != to && !has_receipts && self.transferring.insert(id.clone()) {
-            let epoch = HomeEpoch(Version { time: CREATE_EPOCH.0.time + self.number(), node: 1 });
+            let epoch =
+                HomeEpoch(Version { time: CREATE_EPOCH.0.time + self.queue.number(), node: 1 });
             let step = OwnershipChange::Seal { to: group_name(to), next: epoch, at: self.wall() };
             self.continue_transfer(Transfer { id, from, to, epoch, step });
         }
@@ -204,7 +206,7 @@ impl World {
     }
 
     fn retry_transfer(&mut self, transfer: Transfer) {
-        self.schedule(SECOND / 4, 0, SimEvent::Transfer(transfer));
+        self.schedule(S / 4, 0, SimEvent::Transfer(transfer));
     }
 
     fn on_transfer_step(&mut self, transfer: Transfer, state: OwnershipState) {

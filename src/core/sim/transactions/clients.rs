@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::{
-    SECOND, World,
+    S, World,
     calls::Caller,
     history::{Request, RequestKind, Response},
 };
@@ -23,12 +23,12 @@ use crate::{
     },
 };
 
-const DEADLINE_US: u64 = 5 * SECOND;
+const DEADLINE_US: u64 = 5 * S;
 
 /// Returns the content for a decimal number.
 pub fn content(number: i64) -> Content {
     let value = Bytes::from(number.to_string());
-    Content { value, creation_time: None, expires_at: None, content_type: None, spot: None }
+    Content::of(value)
 }
 
 pub fn put(content: Content, condition: Condition) -> Operation {
@@ -56,7 +56,7 @@ impl World {
         kind: RequestKind,
         operations: Vec<(ObjectId, Operation)>,
     ) -> usize {
-        let (index, start) = (self.history.requests.len(), self.number());
+        let (index, start) = (self.history.requests.len(), self.queue.number());
         self.trace(n, || format!("takes request {index}: {kind:?} {operations:?}"));
         let deadline = MonotonicUs(self.now + DEADLINE_US);
         self.history.requests.push(Request::new(kind, operations.clone(), start, deadline));

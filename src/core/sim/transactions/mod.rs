@@ -31,11 +31,12 @@ use crate::{
         time::UnixMs,
     },
     register::{RegisterMessage, RegisterOutcome, Value},
+    sim::kernel::{
+        self, Addressed, Counts, Cuts, MS, Queue, S, count_step, delay_across_cut, pair,
+    },
     transaction::{StepError, TransactionEvent, TransactionFaults, TransactionStep},
 };
 
-const MS: u64 = 1_000;
-const SECOND: u64 = 1_000 * MS;
 /// The objects. Their order decides which is a transaction's primary.
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The most by which a node's wall clock is ahead.
@@ -91,14 +92,10 @@ struct World {
     plan: Plan,
     bugs: PlantedBugs,
     now: u64,
-    /// Events by time and number, each with its node and, if it belongs to a process, its generation.
-    queue: BTreeMap<(u64, u64), (usize, Option<u64>, SimEvent)>,
-    last_number: u64,
+    queue: Queue<Addressed<SimEvent>>,
     steps: u64,
-    is_tracing: bool,
     nodes: Vec<Node>,
-    /// Pairs of nodes that cannot reach each other.
-    cuts: BTreeSet<(usize, usize)>,
+    cuts: Cuts,
     /// Each object's home, as the directory has it.
     homes: BTreeMap<ObjectId, usize>,
     transferring: BTreeSet<ObjectId>,
@@ -113,8 +110,7 @@ struct World {
     history: History,
     /// The version of each object that a client has seen last.
     versions: BTreeMap<ObjectId, Version>,
-    /// How often each kind of event has occurred, to show that the runs are not trivial.
-    counts: BTreeMap<&'static str, u64>,
+    counts: Counts,
 }
 
 fn object(index: usize) -> ObjectId {
@@ -138,10 +134,8 @@ impl World {
             plan,
             bugs,
             now: 0,
-            queue: BTreeMap::new(),
-            last_number: 0,
+            queue: Queue::new(),
             steps: 0,
-            is_tracing: std::env::var_os("NOMAD_TRACE").is_some(),
             nodes,
             cuts: BTreeSet::new(),
             transferring: BTreeSet::new(),
@@ -166,22 +160,18 @@ impl World {
     }
 
     fn moment(&mut self) -> Moment {
-        Moment { order: self.number(), latest_wall: UnixMs(self.wall().0 + CLOCK_LEAD_MAX_MS) }
+        Moment {
+            order: self.queue.number(),
+            latest_wall: UnixMs(self.wall().0 + CLOCK_LEAD_MAX_MS),
+        }
     }
 
     fn trace(&self, n: usize, text: impl FnOnce() -> String) {
-        if self.is_tracing {
-            println!("{:>9} n{n} {}", self.now, text());
-        }
+        kernel::trace(self.now, n, text);
     }
 
     fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
-    }
-
-    fn number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
     }
 
     fn process(&mut self, n: usize) -> &mut Process {
@@ -205,14 +195,12 @@ impl World {
 
     /// Schedules an event that does not belong to a process.
     fn schedule(&mut self, delay_us: u64, n: usize, event: SimEvent) {
-        let key = (self.now + delay_us, self.number());
-        self.queue.insert(key, (n, None, event));
+        self.queue.push(self.now + delay_us, (n, None, event));
     }
 
     /// Schedules an event for a process, without the network.
     fn post(&mut self, delay_us: u64, (n, generation): Origin, event: SimEvent) {
-        let key = (self.now + delay_us, self.number());
-        self.queue.insert(key, (n, Some(generation), event));
+        self.queue.push(self.now + delay_us, (n, Some(generation), event));
     }
 
     /// Sends an event to a process over the network.
@@ -224,16 +212,13 @@ impl World {
                 0 => return,
                 1 => 100 * MS,
                 2 => 600 * MS,
-                _ => 3 * SECOND,
+                _ => 3 * S,
             };
             delay_us += self.rng.random_range(0..most_us);
         }
-        if self.cuts.contains(&(from.min(to.0), from.max(to.0))) {
-            // A connection retransmits, so some messages outlast a partition.
-            if self.rng.random_bool(0.7) {
-                return;
-            }
-            delay_us += self.rng.random_range(2 * SECOND..4 * SECOND);
+        if self.cuts.contains(&pair(from, to.0)) {
+            let Some(more_us) = delay_across_cut(&mut self.rng) else { return };
+            delay_us += more_us;
         }
         self.post(delay_us, to, event);
     }
@@ -241,15 +226,12 @@ impl World {
     /// Runs the events of the next `duration_us`.
     fn run(&mut self, duration_us: u64) {
         let until = self.now + duration_us;
-        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            let ((at, _), (n, generation, event)) = entry.remove_entry();
-            self.now = at;
-            super::count_step(&mut self.steps);
+        while let Some((_, (n, generation, event))) = self.queue.pop(&mut self.now, until) {
+            count_step(&mut self.steps);
             if generation.is_none_or(|generation| self.is_running((n, generation))) {
                 self.handle(n, event);
             }
         }
-        self.now = until;
     }
 
     fn handle(&mut self, n: usize, event: SimEvent) {

@@ -1,24 +1,25 @@
 //! A simulated node: its disk, its state machines, and the execution of their effects.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng as _;
 
-use super::{MS, Origin, SECOND, SimEvent, World, calls::Caller, group_name};
+use super::{MS, Origin, S, SimEvent, World, calls::Caller, group_name};
 use crate::{
-    group::{clock_skew::ClockStatus, table::Configuration},
+    group::table::Configuration,
     home::{GroupName, HomeEpoch, group_message::ObjectOp},
     model::{
-        hlc::Skew,
+        hlc::ClockStatus,
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
     register::{
-        OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage, RegisterOp,
-        RegisterOptions, Registers, ShardOwner, ShardState,
+        OpId, RegisterEffect, RegisterEvent, RegisterMessage, RegisterOp, RegisterOptions,
+        Registers, ShardOwner,
     },
+    sim::disk::Disk,
     state_machine::{Now, StateMachine as _},
     transaction::{
         TransactionCoordinator, TransactionEffect, TransactionEnv, TransactionEvent,
@@ -26,15 +27,13 @@ use crate::{
     },
 };
 
-const SWEEP_INTERVAL_US: u64 = 2 * SECOND;
+const SWEEP_INTERVAL_US: u64 = 2 * S;
 
 pub struct Node {
     id: NodeId,
     pub group: usize,
     clock_lead_ms: u64,
-    pub registers: BTreeMap<ObjectId, Register>,
-    state: Option<ShardState>,
-    jobs: VecDeque<RegisterEffect>,
+    pub disk: Disk,
     pub process: Option<Box<Process>>,
     pub generation: u64,
 }
@@ -55,9 +54,7 @@ impl Node {
             id: NodeId::from_key([n as u8 + 1; 32]),
             group,
             clock_lead_ms,
-            registers: BTreeMap::new(),
-            state: None,
-            jobs: VecDeque::new(),
+            disk: Disk::default(),
             process: None,
             generation: 0,
         }
@@ -65,14 +62,8 @@ impl Node {
 
     /// Returns the intents on the disk, with their lock numbers.
     pub fn intents(&self) -> Vec<(ObjectId, Version)> {
-        let registers = self.registers.iter();
+        let registers = self.disk.registers.iter();
         registers.filter_map(|(id, it)| Some((id.clone(), it.history.intent()?.lock))).collect()
-    }
-}
-
-impl RegisterEnv for BTreeMap<ObjectId, Register> {
-    fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
-        Ok(self.get(id).cloned())
     }
 }
 
@@ -87,11 +78,10 @@ impl TransactionEnv for LostGroups<'_> {
 impl World {
     pub(super) fn time(&mut self, n: usize) -> Now {
         Now {
-            monotonic: MonotonicUs(self.now),
             wall: UnixMs(self.wall().0 + self.nodes[n].clock_lead_ms),
             clock: ClockStatus::InSync,
-            skew: Skew::default(),
             entropy: self.rng.random(),
+            ..Now::at(MonotonicUs(self.now))
         }
     }
 
@@ -108,11 +98,10 @@ impl World {
         registers.faults.transactions = self.bugs.rules;
         let options = TransactionOptions { faults: self.bugs.rules, ..Default::default() };
         let node = &mut self.nodes[n];
-        let owner =
-            ShardOwner { node: node.id, group: group_name(group).to_string(), incarnation: 1 };
+        let owner = ShardOwner { node: node.id, group: group_name(group), incarnation: 1 };
         node.generation += 1;
         node.process = Some(Box::new(Process {
-            registers: Registers::new(owner, node.state.clone(), None, registers),
+            registers: Registers::new(owner, node.disk.state.clone(), None, registers),
             coordinator: TransactionCoordinator::new(options, TransactionStats::default()),
             tick_at: u64::MAX,
             callers: BTreeMap::new(),
@@ -127,9 +116,9 @@ impl World {
     /// Kills a process. Some of its oldest disk jobs complete.
     pub(super) fn crash(&mut self, n: usize, downtime_us: u64) {
         self.trace(n, || "crashes".into());
-        let jobs = std::mem::take(&mut self.nodes[n].jobs);
-        let completed = self.rng.random_range(0..=jobs.len());
-        jobs.into_iter().take(completed).for_each(|job| drop(self.write(n, job)));
+        for job in self.nodes[n].disk.crash(&mut self.rng) {
+            self.write(n, job);
+        }
         self.nodes[n].process = None;
         self.count("crashes");
         self.schedule(downtime_us, n, SimEvent::Restart);
@@ -137,33 +126,17 @@ impl World {
 
     /// Makes a job durable, and returns its completion.
     fn write(&mut self, n: usize, job: RegisterEffect) -> RegisterEvent {
-        match job {
-            RegisterEffect::InstallConfiguration { state } => {
-                let epoch = state.configuration.epoch;
-                self.nodes[n].state = Some(state);
-                RegisterEvent::ConfigurationInstalled { epoch }
-            }
-            RegisterEffect::Persist { ticket, state, writes, .. } => {
-                self.nodes[n].state = state.or(self.nodes[n].state.take());
-                for (id, register) in writes {
-                    self.trace(n, || format!("stores {id} {register:?}"));
-                    let Some(register) = register else {
-                        self.nodes[n].registers.remove(&id);
-                        continue;
-                    };
-                    let majority = self.plan.sizes[self.nodes[n].group] / 2 + 1;
-                    let moment = self.moment();
-                    self.history.on_accepted(&register, (n, majority), moment);
-                    self.nodes[n].registers.insert(id, register);
-                }
-                RegisterEvent::Persisted { ticket }
-            }
-            other => panic!("{other:?} is no disk job"),
+        let (completion, stored) = self.nodes[n].disk.write(job);
+        for (id, register) in stored {
+            self.trace(n, || format!("stores {id} {register:?}"));
+            let (majority, moment) = (self.plan.sizes[self.nodes[n].group] / 2 + 1, self.moment());
+            self.history.on_accepted(&register, (n, majority), moment);
         }
+        completion
     }
 
     pub(super) fn on_stored(&mut self, n: usize) {
-        let Some(job) = self.nodes[n].jobs.pop_front() else { return };
+        let Some(job) = self.nodes[n].disk.jobs.pop_front() else { return };
         let event = self.write(n, job);
         self.step_registers(n, event);
     }
@@ -199,7 +172,7 @@ impl World {
     pub(super) fn step_registers(&mut self, n: usize, event: RegisterEvent) {
         let now = self.time(n);
         let node = &mut self.nodes[n];
-        for effect in node.process.as_mut().unwrap().registers.step(now, event, &node.registers) {
+        for effect in node.process.as_mut().unwrap().registers.step(now, event, &node.disk) {
             match effect {
                 RegisterEffect::Send { to, message, .. } => {
                     let to = self.nodes.iter().position(|node| node.id == to).unwrap();
@@ -209,7 +182,7 @@ impl World {
                 RegisterEffect::End { op, ended } => self.on_ended(n, op, ended),
                 RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
                 job => {
-                    self.nodes[n].jobs.push_back(job);
+                    self.nodes[n].disk.jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..2 * MS);
                     self.post(delay_us, self.origin(n), SimEvent::Stored);
                 }
@@ -246,7 +219,7 @@ impl World {
                     ObjectOp::Read => RegisterOp::Read,
                     ObjectOp::Transaction(step) => {
                         if let TransactionStep::Commit { lock, .. } = *step {
-                            let at = self.number();
+                            let at = self.queue.number();
                             self.history.on_commit_sent(request, lock, at);
                         }
                         RegisterOp::Transaction(step)
@@ -265,7 +238,6 @@ impl World {
             }
             TransactionEffect::Complete { op, result } => self.on_complete(op as usize, result),
             TransactionEffect::Resume { op, outcome } => self.on_resume(n, op as usize, outcome),
-            // These concern only fast reads.
         }
     }
 }

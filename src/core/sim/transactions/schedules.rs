@@ -1,14 +1,14 @@
 //! Scripted runs without random faults: progress, recovery, and cases that few seeds show.
 
 use super::{
-    MS, Plan, PlantedBugs, SECOND, World,
+    MS, Plan, PlantedBugs, S, World,
     calls::Caller,
     clients::{content, increment, put, touch},
     group_name,
     history::{RequestKind, Response},
     model::number_of,
     object,
-    tests::{NO_ORDER, in_rules, outcome},
+    tests::NO_ORDER,
 };
 use crate::{
     model::{
@@ -17,12 +17,13 @@ use crate::{
         time::Expiry,
     },
     register::RegisterOp,
+    sim::seeds::{outcome, planted},
     transaction::{Operation, TransactionStep},
 };
 
 const UNKEYED: RequestKind = RequestKind::Transaction { key: None };
 /// Longer than any run.
-const FOR_GOOD_US: u64 = 3_600 * SECOND;
+const FOR_GOOD_US: u64 = 3_600 * S;
 
 /// Returns two groups of three nodes. Objects 0 and 2 live in the first, 1 and 3 in the second.
 fn calm(seed: u64, bugs: PlantedBugs) -> World {
@@ -72,7 +73,7 @@ fn objects_are_writable_within_two_seconds_wherever_their_coordinator_dies() {
         world.request(coordinator, UNKEYED, increments(&[0, 1, 2]));
         while world.nodes[coordinator].process.is_some() {
             world.run(MS);
-            assert!(world.now < SECOND, "the coordinator has fewer than {effects} effects");
+            assert!(world.now < S, "the coordinator has fewer than {effects} effects");
         }
         // The writer is younger, so it has to wait for the intent's timeout.
         world.run(250 * MS);
@@ -98,12 +99,12 @@ fn intent_of_a_lost_group_is_saved_before_it_is_released() {
     world.lost_groups.insert(group_name(0));
     world.homes.insert(object(0), 1);
     world.saved = None;
-    world.run(15 * SECOND);
+    world.run(15 * S);
     let locked = |world: &World| (3..6).filter(|n| !world.nodes[*n].intents().is_empty()).count();
     assert_eq!(locked(&world), 3, "the intent stays while it cannot be saved");
 
     world.saved = Some(Vec::new());
-    world.run(15 * SECOND);
+    world.run(15 * S);
     assert_eq!(locked(&world), 0);
     let (id, value) = &world.saved.unwrap()[0];
     let number = value.as_ref().and_then(|it| it.object()).map(|it| number_of(&it.value));
@@ -138,9 +139,9 @@ fn renewal_across_expiry(bugs: PlantedBugs) -> World {
 
 #[test]
 fn detects_locked_object_expires() {
-    outcome(|| renewal_across_expiry(PlantedBugs::default())).unwrap();
-    let bugs = in_rules(|bugs| bugs.locked_object_expires = true);
-    let why = outcome(|| renewal_across_expiry(bugs)).unwrap_err();
+    renewal_across_expiry(PlantedBugs::default()).check();
+    let bugs = planted(|bugs: &mut PlantedBugs| bugs.rules.locked_object_expires = true);
+    let why = outcome(|| renewal_across_expiry(bugs).check()).unwrap_err();
     assert!(why.contains(NO_ORDER), "{why}");
 }
 
@@ -154,10 +155,10 @@ fn tombstone_of_an_absent_object_is_purged_only_after_its_lock() {
     world.request(0, UNKEYED, operations);
     let is_purged = |world: &mut World| {
         world.run(100 * MS);
-        let version = world.nodes[0].registers[&object(1)].value.version().unwrap();
+        let version = world.nodes[0].disk.registers[&object(1)].value.version().unwrap();
         world.call_locally(0, Caller::Nobody, (object(1), RegisterOp::PurgeTombstone(version)));
         world.run(100 * MS);
-        !world.nodes[0].registers.contains_key(&object(1))
+        !world.nodes[0].disk.registers.contains_key(&object(1))
     };
     assert!(!is_purged(&mut world));
     world.deliver_held();

@@ -3,7 +3,7 @@
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::{
-    MS, NAMES, Plan, PlantedBugs, SECOND, SimEvent, World,
+    MS, NAMES, Plan, PlantedBugs, S, SimEvent, World,
     calls::Caller,
     clients::{content, increment, put, touch},
     history::{RequestKind, Response},
@@ -25,7 +25,7 @@ use crate::{
 /// The number of actions in a run: requests and expiry rounds.
 const ACTIONS: usize = 50;
 /// The time for late messages, deadlines, transfers and sweeps to end.
-const REST_US: u64 = 25 * SECOND;
+const REST_US: u64 = 25 * S;
 
 impl World {
     /// Runs a seed's workload and faults. Every tenth seed is calm: it has no faults and no
@@ -46,7 +46,7 @@ impl World {
         }
         let fault_rate = *[0.0, 0.05, 0.2].choose(&mut rng).unwrap();
         let ids: Vec<_> = (0..rng.random_range(2..=NAMES.len())).map(object).collect();
-        let pauses_us = &[5 * MS, 50 * MS, 300 * MS, SECOND][..rng.random_range(2..=4)];
+        let pauses_us = &[5 * MS, 50 * MS, 300 * MS, S][..rng.random_range(2..=4)];
         let mut world = Self::new(seed, plan, bugs);
         for _ in 0..ACTIONS {
             if !is_calm && world.rng.random_bool(fault_rate) {
@@ -80,7 +80,7 @@ impl World {
         let (n, wall) = (self.some_running(None).unwrap(), self.wall());
         let read = |index| vec![(object(index), Operation::Get(Condition::Any))];
         let reads = [0, 1, 2, 3].map(|index| self.request(n, RequestKind::Single, read(index)));
-        self.run(SECOND);
+        self.run(S);
         self.history.check();
         for read in reads {
             let done = self.history.requests[read].done().expect("a read fails at rest");
@@ -116,8 +116,11 @@ impl World {
             19 | 20 => {
                 // It has waited in an outbox.
                 let written_at = UnixMs(self.wall().0 - self.rng.random_range(0..500));
-                let version = HybridClock::for_outbox(self.number(), None).tick(written_at);
-                (RequestKind::Fast(version), put(content(self.number() as i64), Condition::Any))
+                let version = HybridClock::for_outbox(self.queue.number(), None).tick(written_at);
+                (
+                    RequestKind::Fast(version),
+                    put(content(self.queue.number() as i64), Condition::Any),
+                )
             }
             _ => return self.call_locally(n, Caller::Nobody, (id, RegisterOp::Expire)),
         };
@@ -138,10 +141,10 @@ impl World {
         let operations: Vec<_> =
             (0..self.rng.random_range(2..=4)).map(|_| operation(self)).collect();
         let writes = operations.iter().any(|(_, operation)| operation.change().is_some());
-        let key = (writes && self.rng.random_bool(0.4)).then(|| self.number());
+        let key = (writes && self.rng.random_bool(0.4)).then(|| self.queue.number());
         let request = self.request(n, RequestKind::Transaction { key }, operations);
         if key.is_some() {
-            let most_us = self.pick(&[10 * MS, 200 * MS, 3 * SECOND]);
+            let most_us = self.pick(&[10 * MS, 200 * MS, 3 * S]);
             let delay_us = self.rng.random_range(0..most_us);
             self.schedule(delay_us, n, SimEvent::Repeat(request));
         }
@@ -162,7 +165,7 @@ impl World {
         match self.rng.random_range(0..10) {
             0..4 => {
                 let spot = self.rng.random_bool(0.2).then(|| self.new_spot());
-                put(Content { expires_at, spot, ..content(self.number() as i64) }, condition)
+                put(Content { expires_at, spot, ..content(self.queue.number() as i64) }, condition)
             }
             4..8 => increment(self.rng.random_range(-300..1_000), condition),
             8 => touch(expires_at, condition),
@@ -171,12 +174,12 @@ impl World {
     }
 
     pub(super) fn new_spot(&mut self) -> Spot {
-        Spot::of(Position { x: self.number() as f64, y: 0.0 })
+        Spot::of(Position { x: self.queue.number() as f64, y: 0.0 })
     }
 
     fn inject_fault(&mut self) {
         let Some(n) = self.some_running(None) else { return };
-        let duration_us = self.rng.random_range(10 * MS..3 * SECOND);
+        let duration_us = self.rng.random_range(10 * MS..3 * S);
         match self.rng.random_range(0..5) {
             0 => self.crash(n, duration_us),
             1 => {

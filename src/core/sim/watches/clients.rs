@@ -9,7 +9,7 @@ use std::{
 
 use rand::Rng as _;
 
-use super::{MS, SECOND, SimEvent, World};
+use super::{MS, S, SimEvent, World};
 use crate::{
     model::object::{Object, ObjectId, Version},
     watch::{
@@ -88,7 +88,7 @@ impl World {
         if self.nodes[n].process.is_none() {
             return self.schedule(100 * MS, 0, None, SimEvent::Connect(c));
         }
-        let (connection, now) = (self.number(), self.time());
+        let (connection, now) = (self.queue.number(), self.time());
         let client = &mut self.clients[c];
         let mut spec = client.spec.clone();
         spec.resume.clone_from(&client.token);
@@ -109,7 +109,7 @@ impl World {
 
     fn reconnect_later(&mut self, c: usize) {
         self.clients[c].connection = None;
-        let delay_us = self.rng.random_range(0..SECOND);
+        let delay_us = self.rng.random_range(0..S);
         self.schedule(delay_us, 0, None, SimEvent::Connect(c));
     }
 
@@ -141,7 +141,7 @@ impl World {
         let c = self.rng.random_range(0..self.clients.len());
         let Some((n, connection)) = self.clients[c].connection else { return };
         match self.rng.random_range(0..6) {
-            0 => self.clients[c].blocked_until = self.now + self.rng.random_range(0..3 * SECOND),
+            0 => self.clients[c].blocked_until = self.now + self.rng.random_range(0..3 * S),
             1 => {
                 let (selector, now) = (self.some_area(), self.time());
                 let command = WatchCommand::Update(selector.clone());
@@ -336,7 +336,7 @@ impl World {
         {
             self.step_watcher(n, WatcherEvent::Disconnected(connection));
         }
-        self.run(8 * SECOND);
+        self.run(8 * S);
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
             let stats = process.watcher.stats();
             assert_eq!(

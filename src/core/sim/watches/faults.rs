@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rand::Rng as _;
 
-use super::{MS, SECOND, SimEvent, World, requests::Purpose};
+use super::{MS, S, SimEvent, World, requests::Purpose};
 use crate::{
     home::OwnershipChange,
     live::{KnownObject, LiveEnv, LiveEvent},
@@ -16,9 +16,9 @@ use crate::{
     register::{RegisterOp, Value},
 };
 
-const FAULTY_US: u64 = 8 * SECOND;
+const FAULTY_US: u64 = 8 * S;
 /// The time for delayed messages, timeouts and transfers to end, and for the watches to converge.
-const REST_US: u64 = 14 * SECOND;
+const REST_US: u64 = 14 * S;
 
 /// A node without local replicas, so that each first move needs a lookup.
 struct NoReplicas;
@@ -61,7 +61,7 @@ impl World {
         assert!(self.transferring.is_empty(), "transfers have not ended");
         // A safe read may complete a minority's proposal, which the watches must then show.
         let mut objects = self.read_all();
-        self.run(2 * SECOND);
+        self.run(2 * S);
         objects.retain(|object| !object.is_expired(self.wall()));
         self.check_clients(&objects);
     }
@@ -72,7 +72,7 @@ impl World {
             let n = self.some_member(self.homes[&id]);
             self.execute(n, n, &id, RegisterOp::Read, Purpose::Client);
         }
-        self.run(2 * SECOND);
+        self.run(2 * S);
         self.ids.iter().filter_map(|id| self.chosen_value(id).object().cloned()).collect()
     }
 
@@ -95,10 +95,9 @@ impl World {
         let operation = match self.rng.random_range(0..20) {
             0..6 => {
                 let expires_at = self.rng.random_bool(0.1).then(|| Expiry::after(self.wall(), 2));
-                let value = Bytes::from(self.number().to_string());
+                let value = Bytes::from(self.queue.number().to_string());
                 let spot = spot.filter(|_| self.rng.random_bool(0.7));
-                let content =
-                    Content { value, creation_time: None, expires_at, content_type: None, spot };
+                let content = Content { expires_at, spot, ..Content::of(value) };
                 RegisterOp::Change(Change::Write { content, condition: Condition::Any })
             }
             6..8 => RegisterOp::Change(Change::Delete { condition: Condition::Any }),
@@ -150,7 +149,7 @@ impl World {
 
     fn inject_fault(&mut self) {
         let Some(n) = self.some_running() else { return };
-        let duration_us = self.rng.random_range(100 * MS..4 * SECOND);
+        let duration_us = self.rng.random_range(100 * MS..4 * S);
         if self.rng.random_bool(0.5) {
             self.crash(n);
             let may_remove = self.groups[self.nodes[n].group].members.len() == 3;

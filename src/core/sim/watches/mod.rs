@@ -31,13 +31,14 @@ use crate::{
         time::UnixMs,
     },
     register::{Ballot, RegisterMessage, RegisterOp, RegisterOutcome, Value},
+    sim::kernel::{
+        self, Addressed, Counts, Cuts, MS, Queue, S, count_step, delay_across_cut, pair,
+    },
     state_machine::Ticket,
     watch::{ScopePage, Topology, WatchFaults, WatcherEvent},
     world::{self, Position},
 };
 
-const MS: u64 = 1_000;
-const SECOND: u64 = 1_000 * MS;
 const WORLD: world::World = world::World::plane(8.0, 8.0);
 
 /// Planted bugs.
@@ -102,16 +103,12 @@ struct World {
     plan: Plan,
     bugs: PlantedBugs,
     now: u64,
-    /// Events by time and number, each with its node and, if it belongs to a process, its generation.
-    queue: BTreeMap<(u64, u64), (usize, Option<u64>, SimEvent)>,
-    last_number: u64,
+    queue: Queue<Addressed<SimEvent>>,
     steps: u64,
-    is_tracing: bool,
     is_faulty: bool,
     nodes: Vec<Node>,
     groups: Vec<Group>,
-    /// Pairs of nodes that cannot reach each other.
-    cuts: BTreeSet<(usize, usize)>,
+    cuts: Cuts,
     ids: Vec<ObjectId>,
     /// Each object's home, as the directory has it.
     homes: BTreeMap<ObjectId, usize>,
@@ -130,8 +127,7 @@ struct World {
     live: BTreeSet<(ObjectId, Version)>,
     deleted: BTreeSet<ObjectId>,
     clients: Vec<Client>,
-    /// How often each kind of event has occurred, to show that the runs are not trivial.
-    counts: BTreeMap<&'static str, u64>,
+    counts: Counts,
 }
 
 impl World {
@@ -143,7 +139,7 @@ impl World {
             buffer_len: [2, 8, 1_000, 1_000][rng.random_range(0..4)],
             batch_bytes: [200, 100_000][rng.random_range(0..2)],
             has_live_moves: rng.random_bool(0.5),
-            fault_interval_us: [500 * MS, 2 * SECOND, 10 * SECOND][rng.random_range(0..3)],
+            fault_interval_us: [500 * MS, 2 * S, 10 * S][rng.random_range(0..3)],
         };
         let sizes: &[usize] = [&[3][..], &[3, 1], &[3, 3], &[1, 3, 1]][rng.random_range(0..4)];
         let (mut nodes, mut groups) = (Vec::new(), Vec::new());
@@ -171,10 +167,8 @@ impl World {
             plan,
             bugs,
             now: 0,
-            queue: BTreeMap::new(),
-            last_number: 0,
+            queue: Queue::new(),
             steps: 0,
-            is_tracing: std::env::var_os("NOMAD_TRACE").is_some(),
             is_faulty: true,
             nodes,
             groups,
@@ -203,23 +197,16 @@ impl World {
     }
 
     fn trace(&self, n: usize, text: impl FnOnce() -> String) {
-        if self.is_tracing {
-            println!("{:>9} n{n} {}", self.now, text());
-        }
+        kernel::trace(self.now, n, text);
     }
 
     fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    fn number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
-    }
-
     /// Returns a home epoch above all earlier ones.
     fn home_epoch(&mut self) -> HomeEpoch {
-        HomeEpoch(Version { time: 1 + self.number(), node: 1 })
+        HomeEpoch(Version { time: 1 + self.queue.number(), node: 1 })
     }
 
     fn point(&mut self) -> Position {
@@ -240,8 +227,7 @@ impl World {
     }
 
     fn schedule(&mut self, delay_us: u64, n: usize, generation: Option<u64>, event: SimEvent) {
-        let key = (self.now + delay_us, self.number());
-        self.queue.insert(key, (n, generation, event));
+        self.queue.push(self.now + delay_us, (n, generation, event));
     }
 
     /// Schedules an event for a process, without the network.
@@ -266,12 +252,9 @@ impl World {
             }
             delay_us = self.rng.random_range(0..2_500 * MS);
         }
-        if self.is_cut(from, to.0) {
-            // A connection retransmits, so some messages outlast a partition.
-            if self.rng.random_bool(0.7) {
-                return;
-            }
-            delay_us += self.rng.random_range(2 * SECOND..4 * SECOND);
+        if self.cuts.contains(&pair(from, to.0)) {
+            let Some(more_us) = delay_across_cut(&mut self.rng) else { return };
+            delay_us += more_us;
         }
         self.post(delay_us, to, event);
     }
@@ -279,16 +262,13 @@ impl World {
     /// Runs the events of the next `duration_us`.
     fn run(&mut self, duration_us: u64) {
         let until = self.now + duration_us;
-        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            let ((at, _), (n, generation, event)) = entry.remove_entry();
-            self.now = at;
-            super::count_step(&mut self.steps);
+        while let Some((_, (n, generation, event))) = self.queue.pop(&mut self.now, until) {
+            count_step(&mut self.steps);
             let node = &self.nodes[n];
             if generation.is_none_or(|it| it == node.generation && node.process.is_some()) {
                 self.handle(n, event);
             }
         }
-        self.now = until;
     }
 
     fn handle(&mut self, n: usize, event: SimEvent) {

@@ -1,26 +1,26 @@
 //! A simulated node: its disk, its state machines, and the execution of their effects.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng as _;
 
 use super::{
-    MS, SECOND, SimEvent, WORLD, World,
+    MS, S, SimEvent, WORLD, World,
     requests::{Origin, Purpose},
 };
 use crate::{
     feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions},
-    group::clock_skew::ClockStatus,
     home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
     live::{LiveEffect, LiveEvent, LiveOptions, LivePositions},
     model::{
-        change::Change, hlc::Skew, node_id::NodeId, object::ObjectId, time::MonotonicUs,
+        change::Change, hlc::ClockStatus, node_id::NodeId, object::ObjectId, time::MonotonicUs,
         trace::TraceContext,
     },
     register::{
-        Ballot, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
-        RegisterOp, RegisterOptions, Registers, ShardOwner, ShardState, Value,
+        Ballot, OpId, Register, RegisterEffect, RegisterEvent, RegisterMessage, RegisterOp,
+        RegisterOptions, Registers, ShardOwner, Value,
     },
+    sim::disk::Disk,
     state_machine::{Now, StateMachine as _, Ticket},
     watch::{
         ConnectionId, Topology, Watcher, WatcherEffect, WatcherEnv, WatcherEvent, WatcherOptions,
@@ -29,14 +29,12 @@ use crate::{
 };
 
 const TICK_US: u64 = 50 * MS;
-const PERSIST_US: u64 = 2 * SECOND;
+const PERSIST_US: u64 = 2 * S;
 
 pub struct Node {
     pub id: NodeId,
     pub group: usize,
-    pub registers: BTreeMap<ObjectId, Register>,
-    state: Option<ShardState>,
-    jobs: VecDeque<RegisterEffect>,
+    pub disk: Disk,
     pub process: Option<Box<Process>>,
     pub generation: u64,
     crashed_at: u64,
@@ -63,23 +61,13 @@ impl Node {
         Self {
             id: NodeId::from_key([n as u8 + 1; 32]),
             group,
-            registers: BTreeMap::new(),
-            state: None,
-            jobs: VecDeque::new(),
+            disk: Disk::default(),
             process: None,
             generation: 0,
             crashed_at: 0,
             is_removed: false,
             extent: Extent::default(),
         }
-    }
-}
-
-struct Disk<'a>(&'a BTreeMap<ObjectId, Register>);
-
-impl RegisterEnv for Disk<'_> {
-    fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
-        Ok(self.0.get(id).cloned())
     }
 }
 
@@ -95,13 +83,7 @@ impl WatcherEnv for Blocked {
 impl World {
     pub(super) fn time(&mut self) -> Now {
         let (monotonic, wall) = (MonotonicUs(self.now), self.wall());
-        Now {
-            monotonic,
-            wall,
-            clock: ClockStatus::InSync,
-            skew: Skew::default(),
-            entropy: self.rng.random(),
-        }
+        Now { wall, clock: ClockStatus::InSync, entropy: self.rng.random(), ..Now::at(monotonic) }
     }
 
     /// Returns the groups with the extents of their replicas.
@@ -125,7 +107,7 @@ impl World {
             groups_max: 10,
             objects_max: 10_000,
             batch_bytes_max: self.plan.batch_bytes,
-            stall_us: 2 * SECOND,
+            stall_us: 2 * S,
         };
         let watcher = Watcher::new(watcher, self.topology()).with_faults(self.bugs.watcher);
         let feed = FeedOptions {
@@ -137,11 +119,11 @@ impl World {
         options.faults.reports_on_accept = self.bugs.reports_on_accept;
         let node = &mut self.nodes[n];
         let group = &self.groups[node.group];
-        let owner = ShardOwner { node: node.id, group: group.name.to_string(), incarnation: 1 };
+        let owner = ShardOwner { node: node.id, group: group.name.clone(), incarnation: 1 };
         let live = LiveOptions { tick_us: TICK_US, persist_us: PERSIST_US, objects_max: 100 };
         node.generation += 1;
         node.process = Some(Box::new(Process {
-            registers: Registers::new(owner, node.state.clone(), None, options),
+            registers: Registers::new(owner, node.disk.state.clone(), None, options),
             feed: Feed::new(feed, self.rng.random()),
             watcher,
             live: LivePositions::new(live, node.id.tag()),
@@ -159,9 +141,9 @@ impl World {
     /// Kills a process. Some of its oldest disk jobs complete.
     pub(super) fn crash(&mut self, n: usize) {
         self.trace(n, || "crashes".into());
-        let jobs = std::mem::take(&mut self.nodes[n].jobs);
-        let completed = self.rng.random_range(0..=jobs.len());
-        jobs.into_iter().take(completed).for_each(|job| drop(self.write(n, job)));
+        for job in self.nodes[n].disk.crash(&mut self.rng) {
+            self.write(n, job);
+        }
         (self.nodes[n].process, self.nodes[n].crashed_at) = (None, self.now);
         self.count("crashes");
         self.disconnect_all(n);
@@ -177,23 +159,12 @@ impl World {
 
     /// Makes a job durable, and returns its completion.
     fn write(&mut self, n: usize, job: RegisterEffect) -> RegisterEvent {
-        match job {
-            RegisterEffect::InstallConfiguration { state } => {
-                let epoch = state.configuration.epoch;
-                self.nodes[n].state = Some(state);
-                RegisterEvent::ConfigurationInstalled { epoch }
-            }
-            RegisterEffect::Persist { ticket, state, writes, .. } => {
-                self.nodes[n].state = state.or(self.nodes[n].state.take());
-                for (id, register) in writes {
-                    let register = register.unwrap();
-                    self.on_accepted(n, &id, &register);
-                    self.nodes[n].registers.insert(id, register);
-                }
-                RegisterEvent::Persisted { ticket }
-            }
-            other => panic!("{other:?} is no disk job"),
+        if let RegisterEffect::Persist { writes, .. } = &job {
+            assert!(writes.iter().all(|(_, register)| register.is_some()), "a register is deleted");
         }
+        let (completion, stored) = self.nodes[n].disk.write(job);
+        stored.iter().for_each(|(id, register)| self.on_accepted(n, id, register));
+        completion
     }
 
     /// Records a value as chosen once a majority has accepted its ballot, and advertises the extent.
@@ -217,9 +188,13 @@ impl World {
             }
         }
         let Some(spot) = position.and_then(|position| position.spot.as_ref()) else { return };
-        let before = self.topology();
         let square = Extent::around(WORLD, &Bounds { min: spot.at, max: spot.at });
-        self.nodes[n].extent = self.nodes[n].extent.clone().union(&square);
+        let extent = self.nodes[n].extent.clone().union(&square);
+        if extent == self.nodes[n].extent {
+            return;
+        }
+        let before = self.topology();
+        self.nodes[n].extent = extent;
         if self.topology() != before {
             self.advertise();
         }
@@ -228,16 +203,12 @@ impl World {
     /// Sends the extents to all nodes. They arrive after a second, in order.
     fn advertise(&mut self) {
         for n in 0..self.nodes.len() {
-            self.post(
-                SECOND + n as u64 * 50 * MS,
-                self.origin(n),
-                SimEvent::Topology(self.topology()),
-            );
+            self.post(S + n as u64 * 50 * MS, self.origin(n), SimEvent::Topology(self.topology()));
         }
     }
 
     pub(super) fn on_stored(&mut self, n: usize) {
-        let Some(job) = self.nodes[n].jobs.pop_front() else { return };
+        let Some(job) = self.nodes[n].disk.jobs.pop_front() else { return };
         let event = self.write(n, job);
         self.step_registers(n, event);
     }
@@ -290,7 +261,7 @@ impl World {
         let now = self.time();
         let node = &mut self.nodes[n];
         let process = node.process.as_mut().unwrap();
-        for effect in process.registers.step(now, event, &Disk(&node.registers)) {
+        for effect in process.registers.step(now, event, &node.disk) {
             match effect {
                 RegisterEffect::Send { to, message, .. } => {
                     let to = self.nodes.iter().position(|node| node.id == to).unwrap();
@@ -318,7 +289,7 @@ impl World {
                 }
                 RegisterEffect::Missed { .. } => {}
                 job => {
-                    self.nodes[n].jobs.push_back(job);
+                    self.nodes[n].disk.jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..5 * MS);
                     self.post(delay_us, self.origin(n), SimEvent::Stored);
                 }

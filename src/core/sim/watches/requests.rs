@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 
-use super::{MS, SECOND, SimEvent, World};
+use super::{MS, S, SimEvent, World};
 use crate::{
     feed::{FeedEvent, FeedRequest, ScopeRange},
     home::{GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, remote_groups::Contact},
@@ -14,7 +14,7 @@ use crate::{
     watch::{FoundObject, ScopePage, WatcherEvent},
 };
 
-const TIMEOUT_US: u64 = 3 * SECOND;
+const TIMEOUT_US: u64 = 3 * S;
 const ROUND_US: u64 = 1_900 * MS;
 /// The number of objects on a page of a query.
 const PAGE_LEN: usize = 2;
@@ -75,7 +75,7 @@ impl World {
     }
 
     pub(super) fn on_ask(&mut self, n: usize, caller: (Origin, Ticket), request: FeedRequest) {
-        let op = self.number();
+        let op = self.queue.number();
         self.process(n).asks.insert(op, caller);
         self.step_feed(n, FeedEvent::Request { op, request });
     }
@@ -108,7 +108,7 @@ impl World {
             |other: &&usize| self.nodes[**other].process.is_some() && !self.is_cut(n, **other);
         let replicas: Vec<_> = group.members.iter().filter(is_reachable).collect();
         let hit = |id: &ObjectId, replica: usize| {
-            let object = self.nodes[replica].registers.get(id)?.value.live(self.wall())?;
+            let object = self.nodes[replica].disk.registers.get(id)?.value.live(self.wall())?;
             match range {
                 ScopeRange::Region(area, prefix) => PlacedObject::of(object)
                     .filter(|it| id.as_str().starts_with(prefix) && area.bounds().contains(it.at))
@@ -139,7 +139,7 @@ impl World {
         operation: RegisterOp,
         purpose: Purpose,
     ) {
-        let (number, caller) = (self.number(), self.origin(n));
+        let (number, caller) = (self.queue.number(), self.origin(n));
         self.operations.insert(number, (caller, id.clone(), purpose));
         let request = SimEvent::Execute(caller, number, id.clone(), operation);
         self.request(n, to, request, SimEvent::Executed(number, None));
@@ -164,7 +164,7 @@ impl World {
         id: ObjectId,
         operation: RegisterOp,
     ) {
-        let (op, deadline) = (self.number(), MonotonicUs(self.now + ROUND_US));
+        let (op, deadline) = (self.queue.number(), MonotonicUs(self.now + ROUND_US));
         self.process(n).operations.insert(op, caller);
         let trace = TraceContext::default();
         self.step_registers(n, RegisterEvent::Begin { op, id, operation, deadline, trace });

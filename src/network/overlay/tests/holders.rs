@@ -1,9 +1,6 @@
 //! Holder tests: selection, request handling, and replacement when nodes leave.
 
-use std::{
-    collections::BTreeSet,
-    sync::atomic::{AtomicU64, Ordering::SeqCst},
-};
+use std::collections::BTreeSet;
 
 use super::*;
 use crate::overlay::{codec::PACKET_BYTES_MAX, holder_service::HolderCall};
@@ -23,37 +20,21 @@ use nomad_core::{
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId},
-        time::{MonotonicUs, UnixMs, UnixSecs},
+        time::UnixSecs,
     },
 };
 use nomad_ports::Holders as _;
 use nomad_storage::MemoryStore;
 
-/// A clock that can be advanced, shared by all nodes of a test.
-struct OffsetClock {
-    real: SystemClock,
-    ahead_us: AtomicU64,
-}
-
-impl Clock for OffsetClock {
-    fn wall(&self) -> UnixMs {
-        UnixMs(self.real.wall().0 + self.ahead_us.load(SeqCst) / 1_000)
-    }
-
-    fn monotonic(&self) -> MonotonicUs {
-        self.real.monotonic().plus_us(self.ahead_us.load(SeqCst))
-    }
-}
-
 struct Network {
     nodes: Vec<Running>,
-    clock: Arc<OffsetClock>,
+    clock: Arc<SkippingClock>,
 }
 
 impl Network {
     /// Starts nodes that bootstrap from the first, and waits until all know each other.
     async fn start(count: usize) -> Self {
-        let clock = Arc::new(OffsetClock { real: SystemClock::new(), ahead_us: AtomicU64::new(0) });
+        let clock = Arc::new(SkippingClock::default());
         let mut network = Self { nodes: Vec::new(), clock };
         for _ in 0..count {
             let peers = network.nodes.first().map(Running::address).into_iter().collect();
@@ -93,20 +74,15 @@ fn credentials(secret: u8) -> GroupCredentials {
 }
 
 /// Returns a batch with one copy, published now.
-fn batch(clock: &OffsetClock, id: &ObjectId, value_bytes: usize) -> Box<SignedBatch> {
+fn batch(clock: &SkippingClock, id: &ObjectId, value_bytes: usize) -> Box<SignedBatch> {
     let (credentials, at) = (credentials(1), clock.wall());
     let version = HybridClock::new(credentials.founder.tag(), None).tick(at);
-    let object = Object {
-        id: id.clone(),
-        value: (0..value_bytes).map(|at| (at % 251) as u8).collect(),
-        creation_time: UnixSecs(1),
-        expires_at: None,
-        last_modified: UnixSecs(1),
+    let object = Object::plain(
+        id.clone(),
+        (0..value_bytes).map(|at| (at % 251) as u8).collect(),
         version,
-        content_type: None,
-        checksum: None,
-        position: None,
-    };
+        UnixSecs(1),
+    );
     let claim = HomeClaim { epoch: HomeEpoch(version), group: credentials.group().into() };
     let copy = PublishedValue::Whole(object.with_checksum());
     let record = PublishedObject { id: id.clone(), claim, version, copy, at };
@@ -128,7 +104,7 @@ async fn nodes_agree_on_closest_and_skip_dead_one() {
         node.until("lost", |overlay| !overlay.state().connected.contains(&closest[0])).await;
         assert_eq!(node.overlay.closest(&id).await.nodes, closest[1..]);
     }
-    network.clock.ahead_us.fetch_add(15_000_000, SeqCst);
+    network.clock.skip(15);
     network.until_known(7).await;
 }
 
@@ -162,7 +138,7 @@ async fn two_of_five_nodes_can_leave_together() {
         };
         node.until("two are lost", is_lost).await;
     }
-    network.clock.ahead_us.fetch_add(15_000_000, SeqCst);
+    network.clock.skip(15);
     network.until_known(3).await;
 }
 
@@ -202,11 +178,9 @@ async fn invalid_messages_are_counted_by_error() {
     let network = Network::start(2).await;
     let (client, holder) = (&network.nodes[0], &network.nodes[1]);
     let id = ObjectId::parse("a").unwrap();
-    let clock = |ahead_us| {
-        let ahead_us = AtomicU64::new(ahead_us);
-        OffsetClock { real: SystemClock::new(), ahead_us }
-    };
-    let early = HolderRequest::Publish(batch(&clock(3_600_000_000), &id, 1));
+    let ahead = SkippingClock::default();
+    ahead.skip(3_600);
+    let early = HolderRequest::Publish(batch(&ahead, &id, 1));
     let packets = [
         (vec![0xff; 9], StatementError::Malformed),
         (vec![0; PACKET_BYTES_MAX + 1], StatementError::Oversized),

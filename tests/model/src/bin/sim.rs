@@ -811,4 +811,5 @@ fn main() {
         }
     }
     println!("SIM {name} rf{rf} seeds {ran} violations {bad} first {:?} {:.0}s {:?}", firsts.iter().take(3).collect::<Vec<_>>(), t0.elapsed().as_secs_f64(), tot);
+    if bad > 0 { std::process::exit(1) }
 }

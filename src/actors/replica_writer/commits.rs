@@ -1,0 +1,123 @@
+//! Collects the commits of an actor's shards into one job of the store, which returns one message.
+
+use std::{mem, sync::Arc};
+
+use super::{ReplicaWriterMsg, WriterCx};
+use nomad_core::{group::table::Configuration, model::time::MonotonicUs, state_machine::Ticket};
+use nomad_ports::{
+    Clock, ObjectStore,
+    object_store::{FailedCommits, RegisterJob, ShardWrites, StoreError, StoreJob},
+};
+use nomad_runtime::{Address, RequestContext, commit_span::CommitSpan};
+
+/// A job is submitted once it has this many commits, or bytes of values.
+const COMMITS_MAX: usize = 256;
+const BYTES_MAX: usize = 1 << 20;
+
+/// The purpose of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CommitKind {
+    /// A persist effect of the state machine.
+    Ticket(Ticket),
+    /// The installation of a configuration.
+    Reconfiguration(Box<Configuration>),
+    /// The removal of all registers of a former membership.
+    Wipe,
+    /// Writes nothing. Once it has ended, so have the commits of the actor's earlier generations.
+    Barrier,
+}
+
+/// What the actor needs to complete a commit.
+#[derive(Debug)]
+pub struct PendingCommit {
+    pub(super) shard: u8,
+    /// That of the shard's driver.
+    pub(super) generation: u64,
+    pub(super) kind: CommitKind,
+    pub(super) span: CommitSpan,
+}
+
+/// A job that has ended.
+#[derive(Debug)]
+pub struct CommittedJob {
+    /// That of the actor.
+    pub(super) generation: u64,
+    pub(super) commits: Vec<PendingCommit>,
+    pub(super) result: Result<FailedCommits, StoreError>,
+    pub(super) at: MonotonicUs,
+}
+
+/// The commits that are not submitted yet.
+#[derive(Default)]
+pub(super) struct CommitBuffer {
+    writes: Vec<ShardWrites>,
+    commits: Vec<PendingCommit>,
+    bytes: usize,
+    /// The size of the last job, which the next one is likely to have.
+    last_len: usize,
+}
+
+impl CommitBuffer {
+    pub fn push(&mut self, writes: ShardWrites, commit: PendingCommit) {
+        if self.is_empty() {
+            self.writes.reserve(self.last_len * 2);
+            self.commits.reserve(self.last_len * 2);
+        }
+        let registers = writes.writes.iter().filter_map(|(_, register)| register.as_ref());
+        self.bytes += registers.map(|register| register.value.len_bytes()).sum::<usize>();
+        self.writes.push(writes);
+        self.commits.push(commit);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.commits.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.commits.len() >= COMMITS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    /// Submits the commits as one job. `generation` is the actor's.
+    pub fn submit(
+        &mut self,
+        cx: &WriterCx<'_>,
+        store: &dyn ObjectStore,
+        generation: u64,
+        may_inline: bool,
+    ) {
+        let last_len = self.commits.len();
+        let Self { writes, commits, .. } = mem::replace(self, Self { last_len, ..Self::default() });
+        let (to, clock) = (cx.me.clone(), Arc::clone(&cx.system.clock));
+        let mut guard = JobGuard { to, clock, generation, commits };
+        let done = Box::new(move |result| guard.complete(result));
+        store.submit(StoreJob::Registers(RegisterJob { commits: writes, may_inline, done }));
+    }
+}
+
+/// Tells the actor of a job's end, also if the store drops it.
+struct JobGuard {
+    to: Address<ReplicaWriterMsg>,
+    clock: Arc<dyn Clock>,
+    generation: u64,
+    commits: Vec<PendingCommit>,
+}
+
+impl JobGuard {
+    fn complete(&mut self, result: Result<FailedCommits, StoreError>) {
+        let Some(trace) = self.commits.first().map(|commit| commit.span.trace) else { return };
+        let (commits, at) = (mem::take(&mut self.commits), self.clock.monotonic());
+        let job = CommittedJob { generation: self.generation, commits, result, at };
+        let request = RequestContext { trace, deadline: None };
+        self.to.tell(self.to.name(), request, ReplicaWriterMsg::Committed(job));
+    }
+}
+
+impl Drop for JobGuard {
+    fn drop(&mut self) {
+        if !self.commits.is_empty() {
+            self.complete(Err(StoreError::OutcomeUnknown {
+                reason: "its writer has ended".into(),
+            }));
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Collects the messages of an actor's shards into one frame per member.
+
+use bytes::Bytes;
+use tracing::error;
+
+use super::codec::{self, Batch};
+use nomad_core::{
+    model::{node_id::NodeId, trace::TraceContext, wire::CommonVersion},
+    register::{RegisterMessage, shard_of},
+};
+use nomad_ports::{PeerTransport, peer_transport::Service};
+
+/// Maximum number of buffers that are retained.
+const SPARE_MAX: usize = 8;
+
+/// The frames that are not sent yet. The side that waits for a response retransmits after a loss, so a failed send is ignored.
+#[derive(Default)]
+pub(super) struct FrameBuffer {
+    batches: Vec<(NodeId, Batch)>,
+    spare: Vec<Batch>,
+    /// The last message that was sent alone, with its encoding: a large one goes to all replicas.
+    last: Option<(RegisterMessage, Bytes)>,
+}
+
+impl FrameBuffer {
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.last.is_none()
+    }
+
+    /// Adds a message to its member's frame. One that is large, or for a member of an older wire version, is sent at once.
+    pub fn push(
+        &mut self,
+        transport: &dyn PeerTransport,
+        to: NodeId,
+        (trace, message): (TraceContext, RegisterMessage),
+    ) {
+        if !self.batches.iter().any(|(node, _)| *node == to)
+            && transport.wire_version(to).is_some_and(CommonVersion::is_newest)
+        {
+            self.batches.push((to, self.spare.pop().unwrap_or_default()));
+        }
+        if let Some((_, batch)) = self.batches.iter_mut().find(|(node, _)| *node == to) {
+            if batch.push(trace, &message) {
+                return;
+            }
+            send_batch(transport, to, batch);
+            if batch.push(trace, &message) {
+                return;
+            }
+        }
+        let encoded = self.last.take().filter(|(same, _)| *same == message).map(|(_, it)| Ok(it));
+        match encoded.unwrap_or_else(|| codec::encode(shard_of(message.body.object()), &message)) {
+            Ok(body) => {
+                self.last = Some((message, body.clone()));
+                drop(transport.tell(to, Service::Replica, trace, body));
+            }
+            Err(reason) => error!(%to, reason, "cannot encode a message to a member"),
+        }
+    }
+
+    pub fn send(&mut self, transport: &dyn PeerTransport) {
+        self.last = None;
+        for (to, mut batch) in self.batches.drain(..) {
+            send_batch(transport, to, &mut batch);
+            self.spare.extend((self.spare.len() < SPARE_MAX).then_some(batch));
+        }
+    }
+}
+
+fn send_batch(transport: &dyn PeerTransport, to: NodeId, batch: &mut Batch) {
+    if let Some(body) = batch.take() {
+        drop(transport.tell(to, Service::Replica, TraceContext::default(), body));
+    }
+}

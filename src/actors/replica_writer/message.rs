@@ -1,0 +1,184 @@
+//! The messages of a `replica_writer-N` actor.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use super::commits::CommittedJob;
+use crate::starts::BootEvent;
+use nomad_core::{
+    model::{
+        change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
+    },
+    register::{RegisterMessage, RegisterOp, RegisterOutcome, ShardState},
+};
+use nomad_ports::object_store::StoreError;
+use nomad_runtime::{Reply, Traceable, actor_message, driver::DriverMessage};
+
+#[derive(Debug)]
+pub enum ReplicaWriterMsg {
+    /// Ask: starts an operation on an object, with this node as the proposer.
+    Begin {
+        id: ObjectId,
+        operation: RegisterOp,
+        /// The time at which the round is given up.
+        round_deadline: MonotonicUs,
+        reply: Reply<RegisterOutcome>,
+    },
+    /// Tell: a protocol message from another member.
+    PeerMessage(Received),
+    /// Tell: the protocol messages of one frame.
+    PeerMessages(Vec<(TraceContext, Received)>, MailboxShare),
+    /// Tell: the store has ended a job.
+    Committed(CommittedJob),
+    /// Tell: an event of rollback and clone detection.
+    Boot(BootEvent),
+    /// Tell: a completion, view change or tick.
+    Driver(DriverMessage<WriterCompletion>),
+}
+
+/// A protocol message, and its authenticated sender.
+#[derive(Debug)]
+pub struct Received {
+    pub from: NodeId,
+    pub message: RegisterMessage,
+}
+
+impl Traceable for Received {
+    fn kind(&self) -> &'static str {
+        (&self.message.body).into()
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        Some(self.message.body.object())
+    }
+
+    fn detail(&self) -> String {
+        format!("from {} in epoch {}: {}", self.from, self.message.epoch, self.kind())
+    }
+}
+
+/// Counts the messages of a batch towards the limit of a mailbox, until it is dropped.
+#[derive(Debug)]
+pub struct MailboxShare(Arc<AtomicU64>, u64);
+
+impl MailboxShare {
+    pub(super) fn take(total: &Arc<AtomicU64>, count: usize) -> Self {
+        total.fetch_add(count as u64, Relaxed);
+        Self(Arc::clone(total), count as u64)
+    }
+}
+
+impl Drop for MailboxShare {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// The result of an effect.
+#[derive(Debug)]
+pub enum WriterCompletion {
+    /// The reconfiguration plan for this shard is ready.
+    Planned(Box<ReconfigurationPlan>),
+    /// The objects to rescan in this epoch.
+    Listed(u64, Vec<ObjectId>),
+    /// This many objects of a former group were put into the outbox.
+    Salvaged(usize),
+    /// One of the above has failed.
+    Failed {
+        /// The trace kind of the completion that was expected.
+        kind: &'static str,
+        error: StoreError,
+    },
+}
+
+impl WriterCompletion {
+    pub(super) fn from_result<T>(
+        kind: &'static str,
+        result: Result<T, StoreError>,
+        on_ok: impl FnOnce(T) -> Self,
+    ) -> Self {
+        result.map_or_else(|error| Self::Failed { kind, error }, on_ok)
+    }
+}
+
+impl Traceable for WriterCompletion {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Planned(_) => "Planned",
+            Self::Listed(..) => "Listed",
+            Self::Salvaged(_) => "Salvaged",
+            Self::Failed { kind, .. } => kind,
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::Planned(plan) => format!("{} to purge", plan.purge.len()),
+            Self::Listed(_, ids) => format!("{} to rescan", ids.len()),
+            Self::Salvaged(count) => format!("{count} objects"),
+            Self::Failed { error, .. } => error.to_string(),
+        }
+    }
+}
+
+/// The effect of a new configuration on the registers of a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReconfigurationPlan {
+    /// The shard state to persist.
+    pub(super) state: ShardState,
+    /// Registers of which this node is no longer a replica.
+    pub(super) purge: Vec<ObjectId>,
+    /// The number of rescanned objects that lost the majority of their old replicas, and the first
+    /// few ids (rule 14).
+    pub(super) forced: (u64, Vec<ObjectId>),
+}
+
+impl Traceable for ReplicaWriterMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Begin { operation, .. } => match operation {
+                RegisterOp::Change(change) if change.is_delete() => "Delete",
+                RegisterOp::Change(Change::Edit(_)) => "Edit",
+                RegisterOp::Change(_) => "Write",
+                RegisterOp::Read => "Read",
+                RegisterOp::Merge(_) => "Merge",
+                RegisterOp::Salvage(_) => "Salvage",
+                RegisterOp::Expire => "Expire",
+                RegisterOp::PurgeTombstone(_) => "PurgeTombstone",
+                RegisterOp::Repair => "Repair",
+                RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
+                RegisterOp::Transaction(step) => (&**step).into(),
+                RegisterOp::Create { .. } => "Create",
+                RegisterOp::Granted { .. } => "Granted",
+            },
+            Self::PeerMessage(received) => received.kind(),
+            Self::PeerMessages(..) => "PeerMessages",
+            Self::Committed(_) => "Persisted",
+            Self::Boot(_) => "Boot",
+            Self::Driver(driver_message) => driver_message.kind(),
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Begin { id, .. } => Some(id),
+            Self::PeerMessage(received) => received.object(),
+            _ => None,
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::Begin { .. } => self.kind().to_owned(),
+            Self::PeerMessage(received) => received.detail(),
+            Self::PeerMessages(batch, _) => format!("{} messages", batch.len()),
+            Self::Committed(job) => format!("{} commits", job.commits.len()),
+            Self::Boot(event) => format!("{event:?}"),
+            Self::Driver(driver_message) => driver_message.detail(),
+        }
+    }
+}
+
+actor_message!(ReplicaWriterMsg, completion: WriterCompletion, asks: Begin);

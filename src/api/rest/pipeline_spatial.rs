@@ -1,0 +1,119 @@
+//! The JSON form of the operations that only a pipeline has: moves and spatial queries.
+
+use std::num::NonZeroUsize;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{
+    area_json, coordinates, json::Members, nearby::FilterQuery, operation::malformed,
+    positions::NewMove,
+};
+use crate::{
+    area,
+    error::ApiError,
+    pipeline::Work,
+    spatial::{Search, SpatialParams},
+};
+use nomad_core::{model::position::Spot, world::Position};
+use nomad_proto::spatial::Filter;
+
+const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "upsert"];
+const ADVICE: &str = r#"Send {"move":{"id":..,"x":..,"y":..}}, {"nearby":{"x":..,"y":..,"limit":..}} or {"within":{"area":..}}"#;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum SpatialJson<'a> {
+    #[serde(borrow)]
+    Move(Members<'a>),
+    Nearby(Box<QueryJson<'a>>),
+    Within(Box<QueryJson<'a>>),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct QueryJson<'a> {
+    x: Option<f64>,
+    y: Option<f64>,
+    lon: Option<f64>,
+    lat: Option<f64>,
+    around: Option<String>,
+    radius: Option<f64>,
+    #[serde(borrow)]
+    area: Option<&'a RawValue>,
+    filter: Option<FilterQuery>,
+    limit: Option<NonZeroUsize>,
+    cursor: Option<String>,
+    count: Option<bool>,
+    partial: Option<Partial>,
+}
+
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum Partial {
+    Allow,
+    Refuse,
+}
+
+/// Returns whether the text of an operation names a move or a query.
+pub fn is_spatial(text: &str) -> bool {
+    let name = text.strip_prefix('{').unwrap_or_default().trim_start();
+    [r#""move""#, r#""nearby""#, r#""within""#].iter().any(|it| name.starts_with(it))
+}
+
+pub fn read(text: &str) -> Result<Work, ApiError> {
+    match serde_json::from_str(text)
+        .map_err(|error| ApiError { field: Some("operation"), ..malformed(&error, ADVICE) })?
+    {
+        SpatialJson::Move(members) => {
+            members.refuse_unknown(&MOVE_MEMBERS)?;
+            let NewMove { id, detail, x, y, z } = NewMove::read(&members)?;
+            let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
+            Work::of_move(id, Some(spot), members.flag("upsert")? == Some(true))
+        }
+        SpatialJson::Nearby(query) => query.near().map(|search| query.into_work(search)),
+        SpatialJson::Within(query) => query.within().map(|search| query.into_work(search)),
+    }
+}
+
+impl QueryJson<'_> {
+    fn has_point(&self) -> bool {
+        self.x.or(self.y).or(self.lon).or(self.lat).is_some()
+    }
+
+    fn near(&self) -> Result<Search, ApiError> {
+        let Self { x, y, lon, lat, radius, .. } = *self;
+        match &self.around {
+            _ if self.area.is_some() => {
+                Err(ApiError::invalid("area", "nearby takes no area; give a radius, or use within"))
+            }
+            None => Ok(Search::Near { point: coordinates::point((x, y), (lon, lat))?, radius }),
+            Some(_) if self.has_point() => {
+                Err(ApiError::invalid("around", "around and a point are both given; give one"))
+            }
+            Some(id) => Ok(Search::Around { id: area::id("around", id)?, radius }),
+        }
+    }
+
+    fn within(&self) -> Result<Search, ApiError> {
+        let is_near = self.has_point() || self.around.is_some() || self.radius.is_some();
+        let area = self.area.filter(|_| !is_near).ok_or_else(|| {
+            ApiError::invalid("area", "within takes an area, and no point, around or radius")
+        })?;
+        Ok(Search::Within(area_json::parse(area.get().as_bytes())?))
+    }
+
+    fn into_work(self, search: Search) -> Work {
+        let filter = Filter {
+            cursor: self.cursor.unwrap_or_default(),
+            count: self.count.unwrap_or_default(),
+            refuse_partial: self.partial.map(|partial| partial == Partial::Refuse),
+            ..self.filter.unwrap_or_default().into_proto()
+        };
+        Work::Query(Box::new(SpatialParams {
+            search,
+            limit: self.limit.map(NonZeroUsize::get),
+            filter,
+        }))
+    }
+}

@@ -1,0 +1,86 @@
+//! Lists objects in id order. Inline objects are in the registers of their shards, so those key ranges are merged with that of
+//! the objects' own records.
+
+use std::{cmp::Reverse, collections::BinaryHeap};
+
+use bytes::Bytes;
+
+use super::{
+    format::{decode_unchecked, tier_tag},
+    reader::{has_inline, key_after, parse_id},
+    records::{inline_object, register_keys},
+    table::RecordTable,
+};
+use nomad_core::{
+    model::{object::Tier, time::UnixMs},
+    register::SHARDS,
+};
+use nomad_ports::object_store::{ListingPage, ListingQuery, StoreError};
+
+/// Maximum number of ids scanned per page, including those of expired and deleted objects.
+const SCAN_MAX: usize = 100_000;
+
+/// Returns a page of the unexpired objects. No batch may commit meanwhile.
+pub fn list(
+    table: &impl RecordTable,
+    tier: Tier,
+    query: &ListingQuery,
+    now: UnixMs,
+) -> Result<ListingPage, StoreError> {
+    let (mut page, mut last, mut scanned) = (ListingPage::default(), None, 0);
+    let mut entries = merged(table, tier, query)?;
+    while let Some((id, object)) =
+        entries()?.filter(|(id, _)| id.starts_with(query.prefix.as_bytes()))
+    {
+        // The register of the object before.
+        if last.as_ref() == Some(&id) {
+            continue;
+        }
+        if scanned == SCAN_MAX {
+            page.next = last.map(|last| parse_id(&last, 0)).transpose()?;
+            break;
+        }
+        if page.items.len() == query.limit && object.is_some() {
+            page.next = page.items.last().map(|item| item.id.clone());
+            break;
+        }
+        if let Some(record) = object {
+            // An object whose value is corrupt is still listed; reading it reports the corruption.
+            let object = decode_unchecked(&parse_id(&id, 0)?, record)?;
+            page.items.extend((!object.is_expired(now)).then(|| object.meta()));
+        }
+        (last, scanned) = (Some(id), scanned + 1);
+    }
+    Ok(page)
+}
+
+/// An id, and its object's record; `None` for a register without an inline object.
+type Entry = (Bytes, Option<Bytes>);
+
+/// Returns a function that yields the entries from the query's start on. An object's own record precedes its register.
+fn merged(
+    table: &impl RecordTable,
+    tier: Tier,
+    ListingQuery { prefix, after, .. }: &ListingQuery,
+) -> Result<impl FnMut() -> Result<Option<Entry>, StoreError>, StoreError> {
+    let after = after.as_ref().map(|after| key_after(after.as_bytes().to_vec()));
+    let first_id = after.unwrap_or_default().max(prefix.as_bytes().to_vec());
+    let shards = if tier == Tier::Group && has_inline(table)? { SHARDS } else { 0 };
+    let objects = (vec![tier_tag(tier)], vec![tier_tag(tier) + 1]);
+    let ranges = [objects].into_iter().chain((0..shards).map(register_keys));
+    let mut ranges: Vec<_> = ranges
+        .map(|(tag, end)| (tag.len(), table.range([&tag[..], &first_id].concat(), end)))
+        .collect();
+    let (mut heads, mut consumed) = (BinaryHeap::new(), 0..ranges.len());
+    Ok(move || {
+        for index in consumed.by_ref() {
+            let Some((tag_len, range)) = ranges.get_mut(index) else { continue };
+            let Some((key, record)) = range.next().transpose()? else { continue };
+            let object = if index == 0 { Some(record) } else { inline_object(&record) };
+            heads.push(Reverse((key.slice(*tag_len..), index, object)));
+        }
+        let Some(Reverse((id, index, object))) = heads.pop() else { return Ok(None) };
+        consumed = index..index + 1;
+        Ok(Some((id, object)))
+    })
+}
