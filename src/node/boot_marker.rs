@@ -25,6 +25,7 @@ use nomad_core::{
     boot::{BootMarker, DurableSeq},
     model::node_id::NodeId,
 };
+use nomad_storage::LockedFile;
 
 /// The lock is retried, because a process that has just exited may still be closing its files.
 const LOCK_ATTEMPTS: u32 = 5;
@@ -45,7 +46,7 @@ enum SeqField {
 #[derive(Debug)]
 struct BootMarkerFile {
     path: PathBuf,
-    file: File,
+    file: LockedFile,
 }
 
 /// The markers of this machine.
@@ -98,7 +99,8 @@ impl BootMarkerFile {
         }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        Ok(Some((Self { path, file }, read(&bytes).map(|(boot_marker, _)| boot_marker))))
+        let marker = read(&bytes).map(|(boot_marker, _)| boot_marker);
+        Ok(Some((Self { path, file: LockedFile(file) }, marker)))
     }
 
     /// Overwrites the marker with this boot and the path of its data directory.
@@ -152,7 +154,7 @@ mod golden {
     fn boot_marker_matches_and_decodes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("marker");
-        let marker = BootMarkerFile { file: open(&path).unwrap(), path: path.clone() };
+        let marker = BootMarkerFile { file: LockedFile(open(&path).unwrap()), path: path.clone() };
         let boot = BootMarker { boot: 1, durable_seq: DurableSeq { store: 2, log: 3 } };
         marker.begin(boot, Path::new("/")).unwrap();
         let at_boot = fs::read(&path).unwrap();

@@ -11,6 +11,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use super::NodeAddresses;
+use nomad_storage::LockedFile;
 
 /// The parent of the default data directories `node-0`, `node-1` and so on.
 const DEFAULT_ROOT: &str = "nomad-data";
@@ -72,8 +73,7 @@ pub enum DataDirError {
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Closing the file releases the lock.
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl DataDir {
@@ -125,7 +125,7 @@ impl DataDir {
             .and_then(|()| lock.rewind())
             .and_then(|()| write!(lock, "{}", std::process::id()));
         written.map_err(io(&lock_path))?;
-        Ok(Self { path: dir.to_owned(), _lock: lock })
+        Ok(Self { path: dir.to_owned(), _lock: LockedFile(lock) })
     }
 
     pub fn path(&self) -> &Path {

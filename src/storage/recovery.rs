@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::{
-    FaultPoint, Sequence, StoreOpenError, StoreOptions, commit_record,
+    FaultPoint, LockedFile, Sequence, StoreOpenError, StoreOptions, commit_record,
     engine::Engine,
     format::{self, FORMAT, FORMAT_INLINE, FORMAT_MIN, KEY_FORMAT, KEY_LOOSE, tier_tag},
     journal_check,
@@ -210,15 +210,15 @@ pub fn keyspace_options(memtable_bytes: u64) -> KeyspaceCreateOptions {
         .index_block_pinning_policy(PinningPolicy::all(true))
 }
 
-/// Takes the engine's lock until the returned file is closed.
-fn lock(dir: &Path) -> Result<File, StoreOpenError> {
+/// Takes the engine's lock until the returned file is dropped.
+fn lock(dir: &Path) -> Result<LockedFile, StoreOpenError> {
     let unusable = |source| StoreOpenError::Dir { dir: dir.to_owned(), source };
     let path = dir.join("lock");
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(path);
     let file = file.map_err(unusable)?;
     for _ in 0..LOCK_ATTEMPTS {
         match file.try_lock() {
-            Ok(()) => return Ok(file),
+            Ok(()) => return Ok(LockedFile(file)),
             // A process that was just stopped may still be closing its files.
             Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_RETRY_DELAY),
             Err(TryLockError::Error(error)) => return Err(unusable(error)),
