@@ -130,7 +130,7 @@ pub struct ShardWrites {
     /// objects without a register. Also deletes the shard's state if `state` is `None`.
     pub wipe: bool,
     /// The shard's own state; `None` leaves it unchanged.
-    pub state: Option<ShardState>,
+    pub state: Option<Box<ShardState>>,
     /// `None` deletes a register with its object. Of several writes to one object, the last wins.
     pub writes: RegisterWrites,
 }

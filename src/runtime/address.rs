@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use crate::{
     ActorMessage, ActorSystem, Reply, RequestContext, message::Envelope, stats::ActorStats,
 };
+use nomad_core::model::time::MonotonicUs;
 use nomad_ports::Clock;
 
 /// The timeout of an ask whose request has no deadline.
@@ -118,17 +119,34 @@ impl<M: ActorMessage> Address<M> {
         request: RequestContext,
         make: impl FnOnce(Reply<T>) -> M,
     ) -> Result<T, AskError> {
+        self.send_ask(from, request, make).await
+    }
+
+    /// Like [`ask`](Self::ask), but sends at once. Its future does not hold the message, and so is much smaller.
+    pub fn send_ask<'a, T, F: FnOnce(Reply<T>) -> M>(
+        &'a self,
+        from: &Arc<str>,
+        request: RequestContext,
+        make: F,
+    ) -> impl Future<Output = Result<T, AskError>> + use<'a, M, T, F> {
+        let (reply, response) = oneshot::channel();
+        let is_sent = self.tell(from, request, make(Reply(reply)));
+        self.response(is_sent.then_some(response), request.deadline)
+    }
+
+    async fn response<T>(
+        &self,
+        response: Option<oneshot::Receiver<T>>,
+        deadline: Option<MonotonicUs>,
+    ) -> Result<T, AskError> {
         let actor = || Arc::clone(self.name());
         let now = || self.inner.clock.monotonic();
-        let (reply, response) = oneshot::channel();
-        if !self.tell(from, request, make(Reply(reply))) {
-            return Err(AskError::Gone { actor: actor() });
-        }
-        let left_us = request.deadline.map_or(ASK_TIMEOUT_US, |at| at.since(now()));
+        let Some(response) = response else { return Err(AskError::Gone { actor: actor() }) };
+        let left_us = deadline.map_or(ASK_TIMEOUT_US, |at| at.since(now()));
         match tokio::time::timeout(Duration::from_micros(left_us), response).await {
             Ok(Ok(response)) => Ok(response),
             // The runtime drops a late message together with its reply channel.
-            Ok(Err(_)) if request.deadline.is_some_and(|at| at <= now()) => {
+            Ok(Err(_)) if deadline.is_some_and(|at| at <= now()) => {
                 Err(AskError::DeadlinePassed { actor: actor() })
             }
             Ok(Err(_)) => Err(AskError::Gone { actor: actor() }),

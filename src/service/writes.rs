@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -129,15 +130,16 @@ impl WritePath {
         let _ = timeout(OWN_WRITE_TIMEOUT, replicated).await;
     }
 
-    async fn write_safe(
+    fn write_safe(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
-    ) -> Result<WriteOutcome, ServiceError> {
-        let (ended, provenance) = self.homes.run(from, cx, id, ObjectOp::Change(change)).await?;
-        Ok((ended.written()?, provenance))
+    ) -> impl Future<Output = Result<WriteOutcome, ServiceError>> {
+        // Boxed, because each of the six enclosing futures would copy it twice.
+        Box::pin(self.homes.run(from, cx, id, ObjectOp::Change(change)))
+            .map(|ended| ended.and_then(|(ended, provenance)| Ok((ended.written()?, provenance))))
     }
 
     async fn write_fast(
@@ -160,7 +162,7 @@ impl WritePath {
                 ServiceError::Store(StoreError::Damaged { .. })
                 | ServiceError::NotDone(ReplicationError::Unrecoverable),
             ) => {
-                return Box::pin(self.write_safe(from, cx, id, change)).await;
+                return self.write_safe(from, cx, id, change).await;
             }
             current => current?,
         };
@@ -171,7 +173,7 @@ impl WritePath {
         };
         let Some(ended) = queued else {
             Box::pin(self.await_fast_writes([id].into_iter())).await;
-            let outcome = Box::pin(self.write_safe(from, cx, id, change)).await?;
+            let outcome = self.write_safe(from, cx, id, change).await?;
             if let Ok(written) = outcome.0 {
                 // The replicas that lag lack this write, too.
                 if !is_move {

@@ -10,8 +10,8 @@ use std::{
     hash::{BuildHasher as _, RandomState},
 };
 
-use parking_lot::Mutex;
-use quick_cache::{Weighter, sync::Cache};
+use parking_lot::{Mutex, MutexGuard};
+use quick_cache::{OptionsBuilder, Weighter, unsync::Cache};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -27,21 +27,45 @@ use nomad_ports::object_store::StoreError;
 const RECORD_BYTES_MAX: u32 = 8 << 10;
 /// The memory of an entry in the table, with the overhead of its allocations.
 const ENTRY_BYTES: usize = size_of::<CachedRegister>() + 128;
-/// Number of stripes. During a batch, reads bypass the cache for the stripes of its objects.
-const STRIPES: usize = 4_096;
+/// Number of parts, each with its own lock.
+const PARTS: usize = 16;
+/// Number of stripes in a part. During a batch, reads bypass the cache for the stripes of its objects.
+const STRIPES: usize = 256;
+/// The share of the entries that have been read again. The rest are the newest, so that a working set which replaces
+/// another is read from the engine only once.
+const HOT_SHARE: f64 = 0.5;
 
 /// The cache of one database.
 pub struct RegisterCache {
-    /// Keyed by the hash of the id.
-    entries: Cache<u64, CachedRegister, ByBytes>,
+    parts: Box<[Mutex<Part>]>,
     /// Random, so that no client can choose ids that collide.
     seed: u64,
-    /// Per-stripe seqlock counters: odd while a batch is being written.
-    stripes: Box<[Mutex<u64>]>,
+}
+
+struct Part {
+    /// Keyed by the hash of the id.
+    entries: Cache<u64, CachedRegister, ByBytes>,
+    /// Seqlock counters: odd while a batch is being written.
+    stripes: [u64; STRIPES],
+}
+
+impl Part {
+    fn new(bytes: u64) -> Self {
+        let mut options = OptionsBuilder::new();
+        options.estimated_items_capacity(bytes as usize / (2 * ENTRY_BYTES));
+        let options = options.weight_capacity(bytes).hot_allocation(HOT_SHARE).build();
+        let options = options.unwrap_or_else(|_| unreachable!("both capacities are set"));
+        let entries = Cache::with_options(options, ByBytes, Default::default(), Default::default());
+        Self { entries, stripes: [0; STRIPES] }
+    }
+
+    fn stripe(&mut self, hash: u64) -> &mut u64 {
+        let stripe = self.stripes.get_mut(hash as usize / PARTS % STRIPES);
+        stripe.unwrap_or_else(|| unreachable!("every remainder has a stripe"))
+    }
 }
 
 /// An id and what is stored under it, if anything.
-#[derive(Clone)]
 struct CachedRegister(ObjectId, Option<StoredRegister>);
 
 /// The effect of a batch on an object's entry.
@@ -99,27 +123,33 @@ impl Weighter<u64, CachedRegister> for ByBytes {
 
 impl fmt::Debug for RegisterCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RegisterCache({} bytes)", self.entries.weight())
+        write!(f, "RegisterCache({} bytes)", self.size_bytes())
     }
 }
 
 impl RegisterCache {
     /// Creates a cache of at most `bytes`.
     pub fn new(bytes: u64) -> Self {
-        let entries = Cache::with_weighter(bytes as usize / (2 * ENTRY_BYTES), bytes, ByBytes);
-        let stripes = (0..STRIPES).map(|_| Mutex::new(0)).collect();
-        Self { entries, seed: RandomState::new().hash_one(0), stripes }
+        let parts = (0..PARTS).map(|_| Mutex::new(Part::new(bytes / PARTS as u64))).collect();
+        Self { parts, seed: RandomState::new().hash_one(0) }
     }
 
     /// Empties the cache. There must be no concurrent reads or writes.
     pub fn clear(&self) {
-        self.entries.clear();
+        self.parts.iter().for_each(|part| part.lock().entries.clear());
     }
 
-    fn slot(&self, id: &ObjectId) -> (u64, &Mutex<u64>) {
-        let hash = xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
-        let stripe = self.stripes.get(hash as usize % STRIPES);
-        (hash, stripe.unwrap_or_else(|| unreachable!("every remainder has a stripe")))
+    fn size_bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.lock().entries.weight()).sum()
+    }
+
+    fn hash(&self, id: &ObjectId) -> u64 {
+        xxh3_64_with_seed(id.as_str().as_bytes(), self.seed)
+    }
+
+    fn lock(&self, hash: u64) -> MutexGuard<'_, Part> {
+        let part = self.parts.get(hash as usize % PARTS);
+        part.unwrap_or_else(|| unreachable!("every remainder has a part")).lock()
     }
 
     /// Returns an object's register, which `read` supplies unless it is cached.
@@ -128,29 +158,34 @@ impl RegisterCache {
         id: &ObjectId,
         read: impl FnOnce() -> Result<Option<StoredRegister>, StoreError>,
     ) -> Result<Option<StoredRegister>, StoreError> {
-        let (hash, stripe) = self.slot(id);
-        let (before, cached) = {
-            let count = stripe.lock();
-            let before = Some(*count).filter(|count| count & 1 == 0);
-            (before, before.and_then(|_| self.entries.get(&hash)))
-        };
+        let hash = self.hash(id);
+        let mut part = self.lock(hash);
+        let before = Some(*part.stripe(hash)).filter(|count| count & 1 == 0);
+        let cached = before.and_then(|_| part.entries.get(&hash));
         if let Some(CachedRegister(_, stored)) = cached.filter(|cached| cached.0 == *id) {
-            return Ok(stored);
+            return Ok(stored.clone());
         }
+        drop(part);
         let stored = read()?;
-        let count = stripe.lock();
-        if before == Some(*count)
-            && let Some(cached) = CachedRegister::new(id.clone(), stored.clone())
-        {
-            self.entries.insert(hash, cached);
+        if let Some(cached) = CachedRegister::new(id.clone(), stored.clone()) {
+            let mut part = self.lock(hash);
+            if before == Some(*part.stripe(hash)) {
+                part.entries.insert(hash, cached);
+            }
         }
         Ok(stored)
     }
 
-    /// Returns an object's entry, if it has one. Only for the writer, between two batches.
-    pub fn peek(&self, id: &ObjectId) -> Option<Option<StoredRegister>> {
-        let cached = self.entries.peek(&self.slot(id).0);
-        cached.filter(|cached| cached.0 == *id).map(|cached| cached.1)
+    /// Passes an object's entry to `read`, if it has one. Only for the writer, between two batches.
+    pub fn peek<T>(
+        &self,
+        id: &ObjectId,
+        read: impl FnOnce(Option<&StoredRegister>) -> T,
+    ) -> Option<T> {
+        let hash = self.hash(id);
+        let part = self.lock(hash);
+        let cached = part.entries.peek(&hash).filter(|cached| cached.0 == *id)?;
+        Some(read(cached.1.as_ref()))
     }
 
     /// Marks the objects of a batch as being written. Only one batch may be in progress.
@@ -160,17 +195,18 @@ impl RegisterCache {
     ) -> CacheWrite<'_> {
         let mut write = CacheWrite { cache: self, changed: SmallVec::new(), is_written: false };
         for (id, update) in updates {
-            let (hash, stripe) = self.slot(&id);
-            *stripe.lock() |= 1;
-            write.changed.push((hash, stripe));
+            let hash = self.hash(&id);
             let cached = match update {
                 CacheUpdate::Set(stored) => CachedRegister::new(id, Some(stored)),
                 CacheUpdate::Evict => None,
             };
+            let mut part = self.lock(hash);
+            *part.stripe(hash) |= 1;
+            write.changed.push(hash);
             match cached {
                 // An object that is not cached stays so.
-                Some(cached) => drop(self.entries.replace(hash, cached, true)),
-                None => drop(self.entries.remove(&hash)),
+                Some(cached) => drop(part.entries.replace(hash, cached, true)),
+                None => drop(part.entries.remove(&hash)),
             }
         }
         write
@@ -181,7 +217,8 @@ impl RegisterCache {
 /// and evicts the batch's objects.
 pub struct CacheWrite<'a> {
     cache: &'a RegisterCache,
-    changed: SmallVec<[(u64, &'a Mutex<u64>); 32]>,
+    /// The hashes of the ids.
+    changed: SmallVec<[u64; 64]>,
     is_written: bool,
 }
 
@@ -195,10 +232,11 @@ impl CacheWrite<'_> {
 impl Drop for CacheWrite<'_> {
     fn drop(&mut self) {
         if !self.is_written {
-            self.changed.iter().for_each(|(hash, _)| drop(self.cache.entries.remove(hash)));
+            self.changed.iter().for_each(|hash| drop(self.cache.lock(*hash).entries.remove(hash)));
         }
-        for (_, stripe) in &self.changed {
-            let mut count = stripe.lock();
+        for &hash in &self.changed {
+            let mut part = self.cache.lock(hash);
+            let count = part.stripe(hash);
             *count += *count & 1;
         }
     }
@@ -265,8 +303,29 @@ mod tests {
             let cache = cache_of_absent_object();
             begin(&cache, &uncached).written();
             assert_eq!(cache.get(&id(), || Ok(Some(uncached.clone()))), Ok(Some(uncached)));
-            assert_eq!(cache.entries.len(), 0);
+            assert_eq!(cache.size_bytes(), 0);
         }
+    }
+
+    #[test]
+    fn register_that_outgrows_a_small_cache_is_evicted() {
+        let cache = RegisterCache::new(64 << 10);
+        assert_eq!((cache.get(&id(), || Ok(None)), hit(&cache)), (Ok(None), Some(None)));
+        begin(&cache, &stored(vec![1; 6 << 10])).written();
+        assert_eq!(hit(&cache), None);
+    }
+
+    #[test]
+    fn new_working_set_is_read_from_the_engine_once() {
+        let (cache, mut reads) = (RegisterCache::new(4 << 20), 0);
+        for number in (0..20_000).chain(20_000..21_000).chain(20_000..21_000) {
+            let read = || {
+                reads += 1;
+                Ok(Some(stored(vec![1; 100])))
+            };
+            cache.get(&ObjectId::parse(&number.to_string()).unwrap(), read).unwrap();
+        }
+        assert_eq!(reads, 21_000);
     }
 
     #[test]
@@ -294,6 +353,6 @@ mod tests {
             let id = ObjectId::parse(&number.to_string()).unwrap();
             cache.get(&id, || Ok(Some(stored(vec![1; 100])))).unwrap();
         }
-        assert!((1 << 18..=1 << 19).contains(&cache.entries.weight()), "{cache:?}");
+        assert!((1 << 18..=1 << 19).contains(&cache.size_bytes()), "{cache:?}");
     }
 }

@@ -195,7 +195,7 @@ pub struct Registers {
 impl Registers {
     pub fn with(self, done: nomad_ports::object_store::JobDone) -> RegisterJob {
         let Self { shard, wipe, is_separate, state, writes } = self;
-        let commit = ShardWrites { shard, wipe, state, writes: writes.into() };
+        let commit = ShardWrites { shard, wipe, state: state.map(Box::new), writes: writes.into() };
         RegisterJob { may_inline: !is_separate, ..RegisterJob::single(commit, done) }
     }
 }

@@ -47,22 +47,22 @@ impl ShardRouter {
         self.workers.get(host).unwrap_or_else(|| unreachable!("there is a worker for each shard"))
     }
 
-    /// Runs an operation on the object's worker and waits for the outcome.
+    /// Starts an operation on the object's worker at once, and returns the future of its outcome.
     ///
     /// # Errors
     /// If the worker is down, or the request's own deadline passes first.
-    pub async fn run(
+    pub fn run(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         operation: RegisterOp,
-    ) -> Result<RegisterOutcome, AskError> {
+    ) -> impl Future<Output = Result<RegisterOutcome, AskError>> {
         let latest = self.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64);
         let round_deadline = cx.deadline.map_or(latest, |deadline| deadline.min(latest));
-        let make =
-            |reply| ReplicaWriterMsg::Begin { id: id.clone(), operation, round_deadline, reply };
-        self.worker(id).ask(from, cx, make).await
+        let (worker, id) = (self.worker(id), id.clone());
+        let make = move |reply| ReplicaWriterMsg::Begin { id, operation, round_deadline, reply };
+        worker.send_ask(from, cx, make)
     }
 
     /// Like [`run`](Self::run), but maps ask errors to outcomes.

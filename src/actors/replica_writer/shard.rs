@@ -87,7 +87,6 @@ pub(super) struct PendingOp {
 }
 
 /// What a shard leaves to its actor, which batches it with that of the others.
-#[expect(clippy::large_enum_variant, reason = "the buffer is emptied after each message")]
 pub(super) enum ShardOutput {
     Commit(ShardWrites, PendingCommit),
     Message(NodeId, TraceContext, RegisterMessage),
@@ -325,7 +324,8 @@ impl Shard {
         let (shard, wipe) = (self.number, kind == CommitKind::Wipe);
         let span = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));
         let commit = PendingCommit { shard, generation: self.driver.generation(), kind, span };
-        self.output.push(ShardOutput::Commit(ShardWrites { shard, wipe, state, writes }, commit));
+        let writes = ShardWrites { shard, wipe, state: state.map(Box::new), writes };
+        self.output.push(ShardOutput::Commit(writes, commit));
     }
 
     pub fn completion_guard(

@@ -133,8 +133,10 @@ async fn deferred_request_is_refused_by_deadline() {
         let accepted = Ballot { epoch: 1, counter: 1, node: 1 };
         let value = Value::Tombstone(Tombstone { version });
         let register = Register { promised: accepted, accepted, value, ..Register::default() };
-        let commit =
-            ShardWrites { state: Some(state), ..ShardWrites::of(id.clone(), Some(register)) };
+        let commit = ShardWrites {
+            state: Some(state.into()),
+            ..ShardWrites::of(id.clone(), Some(register))
+        };
         store.submit(StoreJob::Registers(RegisterJob::single(commit, Box::new(Result::unwrap))));
         Some(worker::<SilentOutbox>(system, "outbox", "storage", ()))
     });

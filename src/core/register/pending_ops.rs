@@ -104,7 +104,7 @@ impl Registers {
             self.cancel_timer(id, &round);
         }
         let queue = self.queues.get_mut(id);
-        let unwanted = |query: &mut Query| query.readers.is_empty();
+        let unwanted = |query: &mut Box<Query>| query.readers.is_empty();
         if let Some(query) = queue.and_then(|queue| queue.query.take_if(unwanted)) {
             self.timers.remove(&(query.due, Timer::Query(id.clone())));
         }

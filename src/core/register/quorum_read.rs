@@ -32,7 +32,7 @@ impl Registers {
             true => self.resend_at(step, 0),
             false => step.now.monotonic.plus_us(self.options.hedge_delay_us),
         };
-        let query = Query {
+        let query = Box::new(Query {
             skipped,
             number,
             readers,
@@ -42,13 +42,13 @@ impl Registers {
             resends: 0,
             due,
             trace,
-        };
+        });
         self.send_query(step, id, &query, skipped);
         self.put_query(id, query);
     }
 
     /// Queries the skipped replicas, because the thrifty quorum disagrees or is late.
-    fn query_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Query) {
+    fn query_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Box<Query>) {
         self.thrifty_reads.clear();
         let asked = query.set.all().without(std::mem::take(&mut query.skipped));
         query.due = match query.set.is_read_quorum(query.responded) {
@@ -70,12 +70,12 @@ impl Registers {
         self.send_to_replicas(step, &query.set, &body, except, query.trace);
     }
 
-    fn put_query(&mut self, id: &ObjectId, query: Query) {
+    fn put_query(&mut self, id: &ObjectId, query: Box<Query>) {
         self.timers.insert((query.due, Timer::Query(id.clone())));
         self.queues.entry(id.clone()).or_default().query = Some(query);
     }
 
-    fn take_query(&mut self, id: &ObjectId) -> Option<Query> {
+    fn take_query(&mut self, id: &ObjectId) -> Option<Box<Query>> {
         let query = self.queues.get_mut(id)?.query.take()?;
         self.timers.remove(&(query.due, Timer::Query(id.clone())));
         Some(query)
@@ -159,7 +159,7 @@ impl Registers {
     }
 
     /// Passes the reads to the object's next round, which decides the value.
-    fn fall_back_to_round(&mut self, id: ObjectId, query: Query) {
+    fn fall_back_to_round(&mut self, id: ObjectId, query: Box<Query>) {
         self.queues.entry(id.clone()).or_default().round_readers.extend(query.readers);
         self.runnable.insert(id);
     }

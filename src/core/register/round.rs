@@ -228,7 +228,7 @@ pub(super) struct Query {
 pub(super) struct ObjectQueue {
     pub round: Option<Box<Round>>,
     pub tasks: VecDeque<QueuedTask>,
-    pub query: Option<Query>,
+    pub query: Option<Box<Query>>,
     /// Reads that arrived after the current query started. The next query serves them.
     pub readers: Vec<OpId>,
     /// Reads for which no quorum agreed. The next round serves them.

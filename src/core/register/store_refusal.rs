@@ -161,7 +161,7 @@ impl Registers {
                 }
             }
             PaxosMessage::Query { id, query: number } => {
-                let is_it = |query: &mut Query| query.number == number;
+                let is_it = |query: &mut Box<Query>| query.number == number;
                 let queue = self.queues.get_mut(&id);
                 let Some(query) = queue.and_then(|queue| queue.query.take_if(is_it)) else {
                     return;

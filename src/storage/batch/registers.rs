@@ -160,14 +160,15 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
         let key = register_key(id);
         let cache = self.cache.filter(|_| !self.staged.ops.contains_key(&key));
-        let record = match cache.and_then(|cache| cache.peek(id)) {
-            Some(Some(StoredRegister { register, record_len: Some(len), object_len })) => {
-                let (record, object_len) =
-                    (RegisterRecord::of(&register), object_len.map(|len| len as usize));
-                let footprint = Footprint::new(id, record, len as usize, object_len.is_some());
-                return Ok(Footprint { object_len, ..footprint });
-            }
-            Some(_) => None,
+        let of_cached = |stored: Option<&StoredRegister>| {
+            let StoredRegister { register, record_len, object_len } = stored?;
+            let (record, len) = (RegisterRecord::of(register), (*record_len)? as usize);
+            let footprint = Footprint::new(id, record, len, object_len.is_some());
+            Some(Footprint { object_len: object_len.map(|len| len as usize), ..footprint })
+        };
+        let record = match cache.and_then(|cache| cache.peek(id, of_cached)) {
+            Some(Some(footprint)) => return Ok(footprint),
+            Some(None) => None,
             None => self.record(&key)?,
         };
         match record {

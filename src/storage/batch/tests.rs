@@ -237,7 +237,7 @@ fn wipe_removes_shard_state() {
         floor: Default::default(),
         ceiling: Default::default(),
     };
-    let commit = ShardWrites { shard, state: Some(state.clone()), ..ShardWrites::default() };
+    let commit = ShardWrites { shard, state: Some(state.clone().into()), ..ShardWrites::default() };
     fixture.run(vec![job(commit, false)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), Some(state));
     fixture.run(vec![wipe(shard)]);
