@@ -69,7 +69,8 @@ struct WideNodeParams;
 impl RTreeParams for WideNodeParams {
     const MIN_SIZE: usize = 6;
     const MAX_SIZE: usize = 16;
-    const REINSERTION_COUNT: usize = 4;
+    /// Reinsertion would make each insert into a full node several, and a bulk load fills them all.
+    const REINSERTION_COUNT: usize = 0;
     type DefaultInsertionStrategy = RStarInsertionStrategy;
 }
 
