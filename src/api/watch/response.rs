@@ -81,6 +81,17 @@ pub(crate) struct SharedMove {
     pub(crate) json: OnceLock<Option<Box<RawValue>>>,
 }
 
+/// The fields of a move's [`Event`] that differ between its viewers.
+#[derive(prost::Message)]
+struct ViewerFields {
+    #[prost(int32, tag = 4)]
+    cause: i32,
+    #[prost(double, optional, tag = 5)]
+    distance: Option<f64>,
+    #[prost(uint32, tag = 7)]
+    watch: u32,
+}
+
 impl Response {
     pub(super) fn is_empty(&self) -> bool {
         self.event_count() == 0 && self.acks.is_empty()
@@ -195,7 +206,7 @@ impl<'a> EventView<'a> {
         let common = shared.protobuf.get_or_init(|| {
             Self { kind, id, object, ..Self::default() }.into_proto().encode_to_vec()
         });
-        let own = Event { cause: cause.into(), distance, watch, ..Event::default() };
+        let own = ViewerFields { cause: cause.into(), distance, watch };
         encoding::encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
         encoding::encode_varint((common.len() + own.encoded_len()) as u64, out);
         out.extend_from_slice(common);

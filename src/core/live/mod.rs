@@ -32,8 +32,9 @@ use crate::{
 
 /// The time without a move after which an object is at rest.
 const REST_US: u64 = 1_000_000;
-/// The number of phases over which the persists of moving objects are spread.
-const SPREAD: u64 = 256;
+/// The number of phases over which the persists of moving objects are spread. Those of one phase share their frames and
+/// fsyncs.
+const PHASES: u64 = 50;
 /// The persists in flight for one home fall to this number while they are delayed by more than that.
 const PERSISTS_MIN: usize = 2;
 const QUEUEING_DELAY_MAX_US: u64 = 400_000;
@@ -393,8 +394,9 @@ impl LivePositions {
             // The first interval varies, so that objects which start together are not persisted
             // together from then on.
             let is_first = object.persisted == Version::default();
-            let parts = if is_first { SPREAD - slot as u64 % SPREAD } else { SPREAD };
-            object.persist_at = now.plus_us(self.options.persist_us * parts / SPREAD);
+            let phases = if is_first { PHASES - slot as u64 % PHASES } else { PHASES };
+            let phase_us = (self.options.persist_us / PHASES).max(1);
+            object.persist_at = MonotonicUs((now.0 / phase_us + phases) * phase_us);
             effects.push(LiveEffect::Persist { id, spot, version });
         }
     }

@@ -146,6 +146,17 @@ fn full_table_refuses_new_objects_only() {
 }
 
 #[test]
+fn object_that_starts_within_a_phase_is_persisted_at_the_start_of_one() {
+    let mut harness = Harness::new();
+    harness.wait(70);
+    for _ in 0..110 {
+        harness.take("a", 1.0, None).unwrap();
+        harness.wait(100);
+    }
+    assert_eq!(harness.persisted, [(70, 1.0), (5_000, 1.0), (10_000, 1.0)]);
+}
+
+#[test]
 fn stop_persists_every_move_at_once() {
     let mut harness = Harness::new();
     harness.take("a", 1.0, None).unwrap();

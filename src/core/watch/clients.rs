@@ -234,7 +234,7 @@ impl Watcher {
             Selector::Around { radius, .. } => {
                 let scope = watch.centre_scope.and_then(|scope| self.scopes.states.get(&scope));
                 view.centre = scope.and_then(|scope| scope.objects.iter().next().copied());
-                let centre = view.centre.and_then(|slot| self.objects.get(slot)?.at);
+                let centre = view.centre.and_then(|slot| self.objects.position(slot));
                 let circle = centre.map(|centre| Shape::Circle(Circle { centre, radius: *radius }));
                 circle.and_then(|circle| Area::with_geometry(geometry, circle).ok())
             }

@@ -208,8 +208,7 @@ impl Watcher {
         if std::mem::take(&mut watch.needs_scan) {
             slots.extend(watch.view.tracked());
             let is_new = |slot: &Slot| {
-                self.objects.get(*slot).is_some_and(|object| watch.view.covers(object.at, false))
-                    && !watch.view.has(*slot)
+                watch.view.covers(self.objects.position(*slot), false) && !watch.view.has(*slot)
             };
             slots.extend(states.flat_map(|state| &state.objects).copied().filter(is_new));
         } else {

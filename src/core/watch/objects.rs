@@ -37,8 +37,6 @@ pub(super) struct FollowedObject {
     pub id: ObjectId,
     /// What watches show: `chosen`, at the live position if there is one. Updated once per tick.
     pub shown: Option<Arc<WatchedObject>>,
-    /// The position of `shown`, here so that a scan follows no pointer.
-    pub at: Option<Position>,
     /// The newest chosen value; `None` if the object is absent or not known.
     pub chosen: Option<Arc<WatchedObject>>,
     /// A live position that is newer than the chosen one.
@@ -112,14 +110,9 @@ impl FollowedObject {
         (self.chosen, self.live, self.gone, self.home) = (None, None, Some(cause), None);
     }
 
-    /// Updates what watches show.
-    pub fn publish(&mut self) {
-        self.shown = self.chosen.clone();
-        if let (Some(shown), Some(live)) = (&mut self.shown, &self.live) {
-            let shown = WatchedObject::make_mut(shown);
-            (shown.spot, shown.position_version) = (Some(live.spot.clone()), live.version);
-        }
-        self.at = self.shown.as_ref().and_then(|shown| shown.spot.as_ref()).map(|spot| spot.at);
+    /// Returns the position that watches show.
+    pub fn at(&self) -> Option<Position> {
+        Some(self.shown.as_ref()?.spot.as_ref()?.at)
     }
 }
 
@@ -132,6 +125,8 @@ const QUEUEING_DELAY_MAX_US: u64 = 800_000;
 pub(super) struct Objects {
     slots: BTreeMap<ObjectId, Slot>,
     all: Slab<FollowedObject>,
+    /// The shown position of each slot. A scan reads only these, which fit into the processor's cache.
+    positions: Vec<Option<Position>>,
     /// One for each object, and one for each KiB of a value.
     weight: usize,
     changed: Vec<Slot>,
@@ -145,6 +140,7 @@ impl Default for Objects {
         Self {
             slots: BTreeMap::new(),
             all: Slab::new(),
+            positions: Vec::new(),
             weight: 0,
             changed: Vec::new(),
             timers: BTreeSet::new(),
@@ -170,6 +166,28 @@ impl Objects {
         self.all.get_mut(slot)
     }
 
+    /// Returns the position that watches show of an object.
+    pub fn position(&self, slot: Slot) -> Option<Position> {
+        *self.positions.get(slot)?
+    }
+
+    /// Updates what watches show of an object.
+    pub fn publish(&mut self, slot: Slot) {
+        let Some(object) = self.all.get_mut(slot) else { return };
+        object.shown = object.chosen.clone();
+        if let (Some(shown), Some(live)) = (&mut object.shown, &object.live) {
+            let shown = WatchedObject::make_mut(shown);
+            (shown.spot, shown.position_version) = (Some(live.spot.clone()), live.version);
+        }
+        let at = object.at();
+        self.set_position(slot, at);
+    }
+
+    fn set_position(&mut self, slot: Slot, at: Option<Position>) {
+        self.positions.resize(self.positions.len().max(slot + 1), None);
+        self.positions.get_mut(slot).into_iter().for_each(|position| *position = at);
+    }
+
     pub fn find(&self, id: &ObjectId) -> Option<Slot> {
         self.slots.get(id).copied()
     }
@@ -190,7 +208,6 @@ impl Objects {
         let slot = self.all.insert(FollowedObject {
             id: id.clone(),
             shown: None,
-            at: None,
             chosen: None,
             live: None,
             gone: None,
@@ -212,6 +229,7 @@ impl Objects {
     pub fn remove(&mut self, slot: Slot) {
         let Some(object) = self.all.try_remove(slot) else { return };
         self.slots.remove(&object.id);
+        self.set_position(slot, None);
         self.weight -= object.weight;
         if let Some(at) = object.timer {
             self.timers.remove(&(at, slot));

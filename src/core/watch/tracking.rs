@@ -361,7 +361,7 @@ impl Watcher {
         }
         let must_read = is_unverified && !object.is_being_read() && object.unreadable_in.is_empty();
         let home = object.home.clone().filter(|_| !entered.is_empty() && object.chosen.is_some());
-        object.publish();
+        self.objects.publish(slot);
         self.objects.update_weight(slot);
         if must_read {
             self.read(slot, []);
@@ -379,14 +379,15 @@ impl Watcher {
         object.unreadable_in.retain(|scope| states.contains_key(scope));
         if object.scopes.is_empty() && object.watches == 0 && !object.read.is_running {
             (object.chosen, object.gone) = (None, None);
-            object.publish();
             if object.read.waiters.is_empty()
                 && object.unreadable_in.is_empty()
                 && object.live.is_none()
             {
                 return self.objects.remove(slot);
             }
+            self.objects.publish(slot);
         }
+        let Some(object) = self.objects.get(slot) else { return };
         let time = now.monotonic;
         let expiry = object.chosen.as_ref().and_then(|chosen| chosen.expires_at);
         let expires_us = expiry.map(|at| us_until(at, now.wall));

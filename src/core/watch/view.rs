@@ -147,7 +147,7 @@ impl ClientView {
     }
 
     fn matches(&self, slot: Slot, object: &FollowedObject, is_member: bool) -> bool {
-        let Some(shown) = object.shown.as_ref().filter(|_| self.covers(object.at, is_member))
+        let Some(shown) = object.shown.as_ref().filter(|_| self.covers(object.at(), is_member))
         else {
             return false;
         };
