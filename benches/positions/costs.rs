@@ -1,10 +1,18 @@
 //! Rows that compare the CPU time per request of two sets of nodes: a group of five with one of three, and a node whose objects
 //! have jumped with one whose objects are at rest.
 
-use std::{path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
+use nomad::core::{
+    model::{node_id::NodeId, object::ObjectId},
+    register::replicas,
+};
 use serde::Serialize;
 
 use super::{
@@ -17,7 +25,7 @@ use super::{
 use crate::{
     peers::{
         load::{self, Plan},
-        nodes::{Mode, Nodes},
+        nodes::{Mode, NodeClient, Nodes},
         subdir,
     },
     support::{
@@ -41,6 +49,8 @@ enum Requests {
     Update,
     /// Safe updates at all nodes.
     SpreadUpdate,
+    /// Safe updates, each at its object's first replica.
+    RoutedUpdate,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -54,7 +64,7 @@ pub struct Row {
     ratio_max: f64,
 }
 
-pub const ROWS: [Row; 4] = [
+pub const ROWS: [Row; 5] = [
     Row { name: "jumps", sizes: [1, 1], requests: Requests::Nearest, jumps: JUMPS, ratio_max: 1.5 },
     Row {
         name: "five-nearest",
@@ -74,6 +84,13 @@ pub const ROWS: [Row; 4] = [
         name: "five-update-spread",
         sizes: [5, 3],
         requests: Requests::SpreadUpdate,
+        jumps: 0,
+        ratio_max: 1.3,
+    },
+    Row {
+        name: "five-update-routed",
+        sizes: [5, 3],
+        requests: Requests::RoutedUpdate,
         jumps: 0,
         ratio_max: 1.3,
     },
@@ -135,12 +152,43 @@ impl Row {
         }
         let (kind, warmup) = (load::Kind::Update, Duration::ZERO);
         let plan = Plan { kind, size_bytes: VALUE_BYTES, keys: OBJECTS, duration, warmup, run };
-        let clients = nodes
-            .clients(CLIENTS as usize, Mode::Safe, self.requests == Requests::SpreadUpdate)
-            .await?;
-        let (run, _) = load::drive(clients, &plan).await?;
+        let (count, is_spread) = (CLIENTS as usize, self.requests == Requests::SpreadUpdate);
+        let run = if self.requests == Requests::RoutedUpdate {
+            load::drive(RoutingClient::connect(nodes, count).await?, &plan).await?.0
+        } else {
+            load::drive(nodes.clients(count, Mode::Safe, is_spread).await?, &plan).await?.0
+        };
         ensure!(run.errors == 0, "updates failed: {:?}", run.first_error);
         Ok(run.done)
+    }
+}
+
+/// Sends each request to the first replica of its object.
+struct RoutingClient {
+    members: BTreeSet<NodeId>,
+    clients: BTreeMap<NodeId, NodeClient>,
+}
+
+impl RoutingClient {
+    /// Returns `count` clients that share one connection to each node.
+    async fn connect(nodes: &Nodes, count: usize) -> Result<Vec<Self>> {
+        let ids = nodes.nodes.iter().map(|node| node.id.parse());
+        let ids = ids.collect::<Result<Vec<NodeId>, _>>()?;
+        // They take the nodes in turn.
+        let mut clients = nodes.clients(count * ids.len(), Mode::Safe, true).await?.into_iter();
+        let next = |_| Self {
+            members: ids.iter().copied().collect(),
+            clients: ids.iter().copied().zip(&mut clients).collect(),
+        };
+        Ok((0..count).map(next).collect())
+    }
+}
+
+impl load::Client for RoutingClient {
+    async fn call(&mut self, request: load::Request) -> Result<()> {
+        let first = replicas(&ObjectId::parse(&request.key)?, &self.members, 1).pop();
+        let client = first.and_then(|node| self.clients.get_mut(&node));
+        client.context("the object has no replica")?.call(request).await
     }
 }
 
