@@ -203,7 +203,12 @@ impl Libp2pSwarm {
         mut addresses: Vec<Multiaddr>,
         bootstrap: Option<usize>,
     ) {
-        let to = |peer| DialOpts::peer_id(peer).condition(PeerCondition::DisconnectedAndNotDialing);
+        // A pending dial may be to the node's former address, so a bootstrap address does not yield to it.
+        let condition = match bootstrap {
+            Some(_) => PeerCondition::Disconnected,
+            None => PeerCondition::DisconnectedAndNotDialing,
+        };
+        let to = |peer| DialOpts::peer_id(peer).condition(condition);
         let options = match peer {
             Some(peer) if addresses.is_empty() => to(peer).build(),
             Some(peer) => to(peer).addresses(addresses).allocate_new_port().build(),
