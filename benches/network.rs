@@ -1,7 +1,8 @@
 //! `cargo bench --bench network`: the cost of crossing groups. Measures creates, remote reads and
-//! remote writes in networks of 1, 3 and 9 groups of three. The network of one group is the
+//! remote writes in networks of 1, 3 and 9 groups of three, and what the groups gain. The network of one group is the
 //! baseline. benches/README.md explains the rows.
 
+mod capacity;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
 #[allow(dead_code, reason = "each bench uses its own part")]
@@ -11,6 +12,10 @@ use std::{fs, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use capacity::{
+    Capacity,
+    scale_out::{self, ScaleOut},
+};
 use clap::Parser;
 use peers::{
     load::{self, Client as _, Kind, Plan, Request},
@@ -34,6 +39,8 @@ const CLIENTS: usize = 16;
 /// Creates run this many times as long as other rows, so that the wait for the end of their
 /// publication is a small part of the measurement.
 const CREATE_DURATION_FACTOR: u32 = 3;
+/// CPU time is counted in ticks of 10 ms, and the routed rows divide it among the nodes.
+const ROUTED_DURATION_FACTOR: u32 = 3;
 /// Target for the CPU time of a safe create in three groups, relative to one group, with equally many clients per group.
 const CREATE_CPU_RATIO_MAX: f64 = 3.0;
 const CREATE_ROW: &str = "safe-create-16-per-group";
@@ -154,6 +161,8 @@ struct Report {
     cores: usize,
     rows: Vec<RowResult>,
     targets: Vec<Target>,
+    capacity: Vec<Capacity>,
+    scale_out: Option<ScaleOut>,
     failures: Vec<String>,
 }
 
@@ -174,21 +183,43 @@ fn main() -> ExitCode {
 async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
     let rows: Vec<_> = rows().into_iter().filter(|row| only.matches(&row.name)).collect();
-    ensure!(!rows.is_empty(), only.no_match());
+    let has_capacity = capacity::ROWS.iter().any(|name| only.matches(name));
+    ensure!(!rows.is_empty() || has_capacity || only.matches(scale_out::NAME), only.no_match());
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
         cores: std::thread::available_parallelism().map_or(0, usize::from),
         rows: Vec::new(),
         targets: Vec::new(),
+        capacity: Vec::new(),
+        scale_out: None,
         failures: Vec::new(),
     };
     let dir = flags.common.make_dir()?;
-    for groups in GROUPS {
+    for groups in GROUPS.into_iter().filter(|_| !rows.is_empty()) {
         let name = format!("groups-{groups}");
         let dir = subdir(dir.path(), &name)?;
         if let Err(error) = measure_network(groups, &rows, &flags, &dir, &mut report.rows).await {
             record_failure(&mut report.failures, &name, &error);
+        }
+    }
+    for groups in GROUPS.into_iter().filter(|_| has_capacity) {
+        let name = format!("routed-{groups}");
+        let (dir, rounds) = (
+            subdir(dir.path(), &name)?,
+            (flags.rounds(), ROUTED_DURATION_FACTOR * flags.duration()),
+        );
+        match capacity::measure(groups, &dir, rounds, |row| only.matches(row)).await {
+            Ok(rows) => report.capacity.extend(rows),
+            Err(error) => record_failure(&mut report.failures, &name, &error),
+        }
+    }
+    if only.matches(scale_out::NAME) {
+        let (dir, objects) =
+            (subdir(dir.path(), scale_out::NAME)?, flags.common.objects(100_000, 10_000));
+        match scale_out::measure(&dir, objects).await {
+            Ok(result) => report.scale_out = Some(result),
+            Err(error) => record_failure(&mut report.failures, scale_out::NAME, &error),
         }
     }
     report.rows.sort_by_key(|result| rows.iter().position(|row| row.name == result.name));
@@ -204,8 +235,7 @@ async fn measure_network(
     dir: &Path,
     results: &mut Vec<RowResult>,
 ) -> Result<()> {
-    eprintln!("starting {} nodes ...", groups * GROUP_SIZE);
-    let network = start(groups, dir).await?;
+    let network = start(groups, Nodes::empty(GROUP_SIZE, dir)?).await?;
     // The first node's group is the home of the objects that the last node reads and writes.
     let remote = &network.nodes.last().context("no node")?.storage;
     let connect =
@@ -277,8 +307,8 @@ async fn measure(network: &Nodes, clients: Vec<NodeClient>, plan: &Plan) -> Resu
 }
 
 /// Starts the nodes one by one, so that each group is full before the next is founded.
-async fn start(groups: usize, dir: &Path) -> Result<Nodes> {
-    let mut network = Nodes::empty(GROUP_SIZE, dir)?;
+async fn start(groups: usize, mut network: Nodes) -> Result<Nodes> {
+    eprintln!("starting {} nodes ...", groups * GROUP_SIZE);
     for _ in 0..groups * GROUP_SIZE {
         network.add()?;
     }
@@ -390,6 +420,10 @@ fn render_text(report: &Report) -> String {
         }));
         text += &format!("\n{}", table(&cells));
     }
+    if !report.capacity.is_empty() {
+        text += &capacity::render(&report.capacity);
+    }
+    text.extend(report.scale_out.as_ref().map(scale_out::render));
     for failure in &report.failures {
         text += &format!("\ndid not run: {failure}\n");
     }

@@ -7,6 +7,7 @@
 
 node:
   name: ""                      # display name, shown next to the node's id
+  zone: ""                      # failure domain; a group spreads its replicas and voters over its zones
   maxPeers: 5                   # maximum members of a group
   dataDir: ""                   # empty = the first nomad-data/node-N that no running process has locked
   listen: 127.0.0.1             # address that all listeners bind; 0.0.0.0 = all IPv4 interfaces
@@ -16,8 +17,10 @@ node:
     storage: 0
     overlay: 0
   group:
+    name: ""                    # label: nodes with the same one form a group, and join no other
+    pinned: auto                # whether balancing leaves the group alone: true | false | auto (= if it has a position)
     migration: false            # migrate the node to the group whose cell contains its position
-    voronoiGrouping: false      # join the group of the nearest super-peer
+    voronoiGrouping: false      # join the nearest group even from the middle of the world
   storage:
     replicationFactor: 3        # replicas per object in its group
     storageMode: fast           # default write mode: fast | safe
@@ -46,6 +49,10 @@ node:
 
 network:
   name: nomad
+  balance: positions            # which objects a new network spreads over its groups: off | positions | all
+  balanceAfter: 15s             # how long the load must be uneven before a new plan is made
+  balanceObjects: 5000          # nothing is planned until a group has this many objects,
+  balanceOperations: 500        # or this many writes and moves per second
 
 schedule:
   healthCheck: 20s

@@ -88,6 +88,8 @@ pub struct Nodes {
     /// The network key in PEM, if the group is secure.
     network_key: Option<String>,
     credentials: Credentials,
+    /// Environment variables, which override the others.
+    settings: &'static [(&'static str, &'static str)],
     /// The running nodes.
     pub nodes: Vec<Node>,
 }
@@ -150,8 +152,17 @@ impl Nodes {
             delay: Duration::ZERO,
             network_key: None,
             credentials: Credentials::default(),
+            settings: &[],
             nodes: Vec::new(),
         })
+    }
+
+    pub fn with_settings(self, settings: &'static [(&'static str, &'static str)]) -> Self {
+        Self { settings, ..self }
+    }
+
+    pub fn first_rest(&self) -> Result<&str> {
+        Ok(&self.nodes.first().context("no node")?.rest)
     }
 
     async fn with_members(mut self, count: usize) -> Result<Self> {
@@ -177,6 +188,7 @@ impl Nodes {
         command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");
         command.envs(self.network_key.iter().map(|key| ("SECURITY_NETWORKKEY", key)));
+        command.envs(self.settings.iter().copied());
         if !self.delay.is_zero() {
             let port = free_port()?;
             let advertised = format!("127.0.0.1:{}", delayed_port(port, self.delay)?);

@@ -33,6 +33,7 @@ ROOTS = [
 OPERATOR_ROOTS = [
     "ActorTree",
     "AdoptionPage",
+    "Balance",
     "ConflictList",
     "Groups",
     "LogLevel",

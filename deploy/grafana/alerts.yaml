@@ -26,6 +26,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the group of {{ $labels.instance }} cannot tolerate a member failure"
+      - alert: NomadZoneCritical
+        expr: nomad_group_critical_zones > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the group of {{ $labels.instance }} would not survive the loss of a zone; `nomad status` names it"
       - alert: NomadUnderReplicated
         expr: nomad_under_replicated_objects > 0
         for: 30m

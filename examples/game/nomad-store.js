@@ -797,6 +797,11 @@ var Nodes = class {
   leave(failed) {
     if (this.current === failed) this.current = this.all[(this.all.indexOf(failed) + 1) % this.all.length] ?? failed;
   }
+  /** Returns the known node at a discovered address. */
+  find(address) {
+    const origin = originOf(address, this.#scheme);
+    return this.all.find((known) => known === origin && known.startsWith(`${this.#scheme}//`));
+  }
   /** Replaces the discovered nodes. A node lists its own group first. */
   update({ groups }) {
     const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? []).filter((origin) => new URL(origin).protocol === this.#scheme);
@@ -816,6 +821,7 @@ function responseOf(result, requestId) {
   const headers = {
     "etag": version ?? void 0,
     "retry-after": "1",
+    "nomad-home": result.home ?? void 0,
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0,
@@ -824,7 +830,6 @@ function responseOf(result, requestId) {
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }
 var Pipeline = class {
-  #origin;
   #token;
   #scope;
   #socket;
@@ -836,7 +841,6 @@ var Pipeline = class {
   /** Set once it takes no more operations: when the next one may be opened. */
   #replaceAt;
   constructor(platform, scope, origin, token, openTimeoutMs) {
-    this.#origin = origin;
     this.#token = token;
     this.#socket = platform.openSocket(`${origin.replace(/^http/, "ws")}/nomad/v1/pipeline`, ["nomad.pipeline.v1", ...token ? [`bearer.${token}`] : []], {
       onOpen: () => {
@@ -851,9 +855,9 @@ var Pipeline = class {
     void this.#scope.sleep(openTimeoutMs).then(() => this.#isOpen || this.#end());
     void this.#closeWhenIdle();
   }
-  /** Whether no other pipeline should be opened for this node and token. */
-  isCurrent(origin, token) {
-    return origin === this.#origin && token === this.#token && (this.#replaceAt?.remainingMs ?? Infinity) > 0;
+  /** Whether no other pipeline should be opened for its node and this token. */
+  isCurrent(token) {
+    return token === this.#token && (this.#replaceAt?.remainingMs ?? Infinity) > 0;
   }
   takes(id, canWait) {
     return (this.#isOpen || canWait) && !this.#replaceAt && !this.#ids.has(id) && this.#waiting.size < WAITING_MAX2;
@@ -933,6 +937,68 @@ var Pipeline = class {
   }
 };
 
+// src/router.ts
+var UNROUTED_CALLS = 100;
+var HOMES_MAX = 1e5;
+var PROBE_INTERVAL_MS = 1e4;
+function hashOf(id) {
+  let hash = 0;
+  for (let index = 0; index < id.length; index++) hash = Math.imul(hash ^ id.charCodeAt(index), 16777619);
+  return hash >>> 8;
+}
+var Router = class {
+  /** That of the node which listed them comes first. */
+  #groups = [];
+  /** The home of each id. When the first map is full, it replaces the second. */
+  #homes = [/* @__PURE__ */ new Map(), /* @__PURE__ */ new Map()];
+  #unrouted = UNROUTED_CALLS;
+  /** By node: true if it has responded to a probe and has not failed since, or else when to probe it. */
+  #states = /* @__PURE__ */ new Map();
+  #probe;
+  /** `probe` returns whether a node responds, and knows a group. */
+  constructor(probe) {
+    this.#probe = probe;
+  }
+  /** `find` returns the known node at an address. */
+  setGroups({ groups }, find) {
+    this.#groups = groups.map(({ name, site, plan, nodes, reachable }) => ({ name, site: plan?.site ?? site, members: reachable ? nodes.flatMap(({ rest }) => find(rest) ?? []) : [] }));
+    const listed = new Set(this.#groups.flatMap(({ members }) => members));
+    for (const origin of this.#states.keys()) if (!listed.has(origin)) this.#states.delete(origin);
+  }
+  /** Returns the node for a call, if that need not be the one in use. */
+  choose(subject, mode) {
+    if (mode === "fast" && typeof subject !== "object") this.#unrouted = Infinity;
+    if (this.#unrouted-- > 0 || subject === void 0) return void 0;
+    const group = this.#groupOf(subject), number = typeof subject === "string" ? hashOf(subject) : Math.floor(Math.random() * 2 ** 24);
+    const origin = group?.members[number % group.members.length];
+    if (!group || origin === void 0) return void 0;
+    const state = this.#states.get(origin);
+    if (state === true) return origin;
+    if (!state || state.remainingMs <= 0) {
+      this.#states.set(origin, new Deadline(PROBE_INTERVAL_MS));
+      void this.#probe(origin, group.name).then((responds) => responds && this.#states.set(origin, true));
+    }
+    return void 0;
+  }
+  #groupOf(subject) {
+    if (typeof subject === "string") {
+      const home = this.#homes[0].get(subject) ?? this.#homes[1].get(subject);
+      return this.#groups.find(({ name }) => name === home) ?? this.#groups[0];
+    }
+    const distance = ({ site }) => Math.hypot(site.x - subject.x, site.y - subject.y);
+    return this.#groups.filter(({ members }) => members.length > 0).sort((a, b) => distance(a) - distance(b))[0];
+  }
+  /** Records the home that a response names. */
+  learn(subject, home) {
+    if (typeof subject !== "string" || !home || this.#groups.length === 0 || this.#unrouted === Infinity) return;
+    const [recent] = this.#homes;
+    if (recent.set(subject, home).size >= HOMES_MAX / 2) this.#homes = [/* @__PURE__ */ new Map(), recent];
+  }
+  recordFailure(origin) {
+    if (this.#states.get(origin) === true) this.#states.set(origin, new Deadline(PROBE_INTERVAL_MS));
+  }
+};
+
 // src/transport.ts
 var DISCOVERY_INTERVAL_MS = 6e4;
 var DISCOVERY_RETRY_MS = 1e3;
@@ -964,7 +1030,9 @@ var Transport = class {
   #discovery;
   #hasDiscovered = false;
   #usesPipeline;
-  #pipeline;
+  /** The pipeline in use at each node. */
+  #pipelines = /* @__PURE__ */ new Map();
+  #router = new Router((origin, group) => this.#probe(origin, group));
   #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   #lastKeys = /* @__PURE__ */ new Map();
@@ -1009,12 +1077,18 @@ var Transport = class {
     const windowMs = { untilDeadline: Infinity, withinWindow: this.#resendWindowMs, never: 0 }[call.resend ?? "never"];
     let window;
     let mayRenew = true, lastRefusal;
+    const subject = call.subject ?? (call.isApplied ? void 0 : call.id);
+    const decode = (response, wasUncertain) => {
+      this.#router.learn(subject, response.header("nomad-home"));
+      return call.decode(response, wasUncertain);
+    };
     for (let attempts = 1; ; attempts++) {
-      const token = await this.token(deadline), origin = this.nodes.current, windowFromNow = new Deadline(windowMs);
+      const token = await this.token(deadline), windowFromNow = new Deadline(windowMs);
+      const origin = (attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : void 0) ?? this.nodes.current;
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       if (window && call.resend === "withinWindow") headers["Nomad-Resend"] = [Math.ceil(performance.now() - startedAt), previousKey ?? []].flat().join();
-      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== void 0, pipelined);
+      const outcome = await this.attempt(origin, token, { ...call, headers, decode }, deadline, window !== void 0, pipelined);
       if ("value" in outcome) {
         if (requestId && call.resend !== "never" && call.isApplied?.(outcome.value) !== false) this.#rememberKey(call.id, requestId);
         return outcome.value;
@@ -1022,7 +1096,10 @@ var Transport = class {
       const { end, error, retryAfterMs = 0 } = outcome;
       if (error.code !== void 0 && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
-      if (end !== "decided" && error.status !== 429) this.nodes.leave(origin);
+      if (end !== "decided" && error.status !== 429) {
+        this.nodes.leave(origin);
+        this.#router.recordFailure(origin);
+      }
       const isRenewed = error instanceof Unauthenticated && this.credential.invalidate(token) && mayRenew;
       mayRenew &&= !isRenewed;
       const isFinal = end === "decided" ? !isRenewed : error.status === 500 && !call.resend;
@@ -1081,14 +1158,25 @@ var Transport = class {
       });
       return exchange;
     }
-    try {
-      if (!this.#pipeline?.isCurrent(origin, token)) this.#pipeline = new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2);
-    } catch {
-      return asRequest();
-    }
-    if (!this.#pipeline.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
+    const pipeline = this.#pipelineAt(origin, token);
+    if (!pipeline?.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
     pipelined.form = "operation";
-    return this.#pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
+    return pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
+  }
+  #pipelineAt(origin, token) {
+    if (this.#pipelines.get(origin)?.isCurrent(token)) return this.#pipelines.get(origin);
+    for (const [other, pipeline] of this.#pipelines) if (!pipeline.isCurrent(token)) this.#pipelines.delete(other);
+    try {
+      this.#pipelines.set(origin, new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2));
+    } catch {
+    }
+    return this.#pipelines.get(origin);
+  }
+  /** Only a node of the same network knows the group. */
+  async #probe(origin, group) {
+    const deadline = new Deadline(this.attemptTimeoutMs), token = await this.token(deadline);
+    const call = { method: "GET", path: `/nomad/v1/groups/${encodeURIComponent(group)}`, decode: () => true };
+    return !(token instanceof NotDone) && "value" in await this.attempt(origin, token, call, deadline);
   }
   /** Starts a discovery if one is due. Waits only for the first list, and for half of the call's time at most. */
   async discover(deadline) {
@@ -1100,7 +1188,11 @@ var Transport = class {
     if (this.#lastKeys.set(id, requestId).size > LAST_KEYS_MAX) this.#lastKeys.delete(this.#lastKeys.keys().next().value);
   }
   async #readNodes() {
-    const decode = (response) => this.nodes.update(parseJson(response));
+    const decode = (response) => {
+      const groups = parseJson(response);
+      this.nodes.update(groups);
+      if (this.platform.routes) this.#router.setGroups(groups, (address) => this.nodes.find(address));
+    };
     const deadline = this.deadline({});
     let intervalMs = DISCOVERY_RETRY_MS;
     for (let left = this.nodes.all.length; left > 0 && deadline.remainingMs > 0; left--) {
@@ -1588,7 +1680,7 @@ var BaseClient = class {
   async *nearby(centre, options = {}) {
     checkOptions("nearby", options);
     const origin = typeof centre === "string" ? { around: checkId(centre) } : { x: toPoint(centre).x, y: toPoint(centre).y };
-    const request = { method: "GET", path: "/nomad/v1/nearby", headers: { "Nomad-Mode": this.#modeOf(options) } };
+    const request = { method: "GET", path: "/nomad/v1/nearby", subject: typeof centre === "string" ? void 0 : toPoint(centre), headers: { "Nomad-Mode": this.#modeOf(options) } };
     yield* this.#hits(request, { ...origin, radius: options.radius }, options);
   }
   /** Iterates over the objects in an area, by id. */
@@ -1641,7 +1733,7 @@ var BaseClient = class {
   }
   #get(id, mode, deadline) {
     const decode = (response) => objectOfResponse(id, response);
-    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(void 0));
+    return this.#transport.call({ method: "GET", path: objectPath(id), subject: id, headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(void 0));
   }
   #put(id, value, options, expiry2, deadline) {
     const mode = this.#modeOf(options, conditionOf(options) !== void 0), { bytes, contentType } = encodeValue(value, options.contentType);
@@ -1664,7 +1756,9 @@ var BaseClient = class {
     }, this.#transport.deadline(options));
   }
   #withinRequest(area, options) {
-    return jsonRequest("POST", "/nomad/v1/within", queryArea(area), { "Nomad-Mode": this.#modeOf(options) });
+    const asked = queryArea(area), [x, y] = asked.bbox ?? asked.polygon?.[0] ?? [asked.circle?.x, asked.circle?.y];
+    const subject = typeof x === "number" && typeof y === "number" ? { x, y } : void 0;
+    return { ...jsonRequest("POST", "/nomad/v1/within", asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
   }
   async *#pages(request, query, options) {
     let cursor;

@@ -17,7 +17,7 @@ use super::{
     publisher::PublisherHandle,
     replica_writer::ShardRouter,
     rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
-    settler::CellsProvider,
+    settler::SelectorProvider,
     shared::{primary_replica::is_primary, published_copies::read_copies},
 };
 use crate::rpc::group_client::LINK;
@@ -149,7 +149,7 @@ pub struct HomesArgs {
     pub holders: Arc<dyn Holders>,
     pub publisher: PublisherHandle,
     pub overlay: Arc<dyn Overlay>,
-    pub cells: CellsProvider,
+    pub selector: SelectorProvider,
     pub network: NetworkHandle,
     pub save_fork_loser: SaveForkLoser,
     pub save_adoption: SaveAdoption,
@@ -206,7 +206,7 @@ impl Waiter {
 struct CoordinatorEnv {
     own: Arc<GroupTable>,
     network: Arc<NetworkStatus>,
-    cells: CellsProvider,
+    selector: SelectorProvider,
     unpublished: Arc<[HomeClaim]>,
 }
 
@@ -235,9 +235,8 @@ impl HomeEnv for CoordinatorEnv {
         self.own.draining_into.as_deref().map(GroupName::from)
     }
 
-    fn cell_owner(&self, position: Position) -> Option<GroupName> {
-        let cells = (self.cells)();
-        cells.better_owner(&self.own.name, position, 0.0).map(|site| site.group.as_str().into())
+    fn host_for(&self, id: &ObjectId, position: Option<Position>) -> Option<GroupName> {
+        (self.selector)().host(&self.own.name, id, position)
     }
 
     fn unlisted_claims(&self) -> Vec<HomeClaim> {
@@ -412,9 +411,10 @@ impl HomesActor {
     fn step(&mut self, cx: &HomesCx<'_>, event: HomeEvent) {
         self.refresh_unpublished(cx.system.clock.monotonic());
         let Some(own) = self.table.clone() else { return };
-        let (cells, unpublished) =
-            (Arc::clone(&self.args.cells), Arc::clone(&self.unpublished.entries));
-        let env = CoordinatorEnv { own, network: self.args.network.status(), cells, unpublished };
+        let (selector, unpublished) =
+            (Arc::clone(&self.args.selector), Arc::clone(&self.unpublished.entries));
+        let env =
+            CoordinatorEnv { own, network: self.args.network.status(), selector, unpublished };
         let effects = self.driver.step(cx, event, &env);
         for effect in effects {
             self.execute(cx, effect);

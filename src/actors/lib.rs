@@ -13,6 +13,7 @@
 //! `rpc` and `shared` hold common code that is not an actor. The read and write paths run on the
 //! caller's task and are in the `service` crate.
 
+pub mod balancer;
 pub mod expiry;
 pub mod feed;
 pub mod group_table;

@@ -136,6 +136,12 @@ impl Drop for LivePositionsActor {
     }
 }
 
+/// Puts moves into the index, and counts them as work.
+fn apply(store: &dyn ObjectStore, moves: &[LiveMove], now: UnixMs) {
+    store.live_index().put(moves, now);
+    store.work().record(moves.iter().map(|it| &it.id));
+}
+
 struct StoreEnv<'a>(&'a dyn ObjectStore, UnixMs);
 
 impl LiveEnv for StoreEnv<'_> {
@@ -217,7 +223,7 @@ impl LivePositionsActor {
         let LivePositionsArgs { store, feed, homes, .. } = &self.args;
         match effect {
             LiveEffect::Report(moves) => {
-                store.live_index().put(&moves, cx.system.clock.wall());
+                apply(&**store, &moves, cx.system.clock.wall());
                 feed.report_moves(cx.me.name(), moves);
             }
             LiveEffect::Send { home: None, moves } => self.send_to_replicas(&moves),
@@ -295,7 +301,7 @@ impl PeerHandler for LiveRpcHandler {
 
     fn handle_notification(&self, from: NodeId, _: TraceContext, body: Bytes) {
         match codec::decode(ENCODING, &body) {
-            Ok(moves) => self.store.live_index().put(&self.valid(moves), self.clock.wall()),
+            Ok(moves) => apply(&*self.store, &self.valid(moves), self.clock.wall()),
             Err(reason) => tracing::debug!(%from, reason, "cannot decode a member's live moves"),
         }
     }

@@ -1,8 +1,8 @@
-//! The `settler` actor: rebalances objects by position.
+//! The `settler` actor: rebalances objects.
 //!
-//! Drives [`Settler`], which decides when an object is transferred to the group of its cell. The
-//! actor scans the objects' positions, starts the transfers, and reports the extent of this node's
-//! objects to `membership`.
+//! Drives [`Settler`], which decides when an object is transferred to the group that it belongs to. The
+//! actor scans the objects, starts the transfers, publishes the census, and reports the extent of this
+//! node's objects to `membership`.
 
 use std::sync::Arc;
 
@@ -10,21 +10,33 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::shared::{group_view::GroupView, primary_replica::is_primary};
+use super::shared::group_view::GroupView;
 use nomad_core::{
+    balance::{Census, HomeSelector},
     home::{
         GroupName,
-        settler::{Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions, SettlerStats},
+        settler::{
+            ScannedObject, Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions,
+            SettlerStats,
+        },
     },
-    model::{object::ObjectId, time::UnixMs},
-    spatial::{Positions, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery},
-    world::{Cells, Extent, Position},
+    model::{
+        object::{ObjectId, Tier},
+        time::UnixMs,
+    },
+    register::{SHARDS, shard_of},
+    world::Extent,
 };
-use nomad_ports::ObjectStore;
+use nomad_ports::{ObjectStore, object_store::RegisterHead};
 use nomad_runtime::{
     ActorContext, HandlerResult, Outcome, StatusCell, Traceable, Worker, actor_message,
     driver::{Driver, DriverEvent, DriverMessage},
 };
+
+/// Registers read per page.
+const PAGE_SIZE: usize = 1_024;
+/// The most bytes of values that are read for the sizes in one census.
+const SIZED_BYTES_MAX: u64 = 16 << 20;
 
 /// The settler receives only its own completions and ticks.
 #[derive(Debug)]
@@ -58,8 +70,11 @@ actor_message!(SettlerMsg, completion: SettlerEvent);
 /// Transfers an object to another group. Returns whether it succeeded.
 pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// Returns the groups' cells as this node knows them.
-pub type CellsProvider = Arc<dyn Fn() -> Arc<Cells> + Send + Sync>;
+/// Returns the rule that gives each object a group, as this node knows it.
+pub type SelectorProvider = Arc<dyn Fn() -> Arc<HomeSelector> + Send + Sync>;
+
+/// The last census of this node's replicas.
+pub type CensusCell = StatusCell<Arc<Census>>;
 
 /// The extent of the group's objects on this node; `None` if unknown.
 pub type GroupExtent = Option<(GroupName, Extent)>;
@@ -72,7 +87,8 @@ pub struct SettlerArgs {
     pub options: SettlerOptions,
     pub store: Arc<dyn ObjectStore>,
     pub view: GroupView,
-    pub cells: CellsProvider,
+    pub selector: SelectorProvider,
+    pub census: Arc<CensusCell>,
     pub transfer: TransferFn,
     /// Publishes the extent of this node's objects.
     pub extent_watch: Arc<watch::Sender<GroupExtent>>,
@@ -80,26 +96,40 @@ pub struct SettlerArgs {
 }
 
 impl SettlerArgs {
-    /// Reads one page of positions of the objects for which this node is the primary.
-    fn scan_positions(
-        &self,
-        after: Option<ObjectId>,
-        now: UnixMs,
-    ) -> (Vec<(ObjectId, Position)>, Option<ObjectId>) {
-        let query = SpatialQuery {
-            from: None,
-            area: None,
-            prefix: String::new(),
-            heights: (None, None),
-            after: after.map(|id| Rank::new(0.0, id)),
-            limit: SPATIAL_PAGE_MAX,
+    /// Reads one page of the objects of which this node is a replica.
+    fn scan(&self, mut after: Option<ObjectId>, now: UnixMs) -> SettlerEvent {
+        let (view, mut heads) = (self.view.load(), Vec::new());
+        for shard in after.as_ref().map_or(0, shard_of)..SHARDS {
+            // The directory may have as many entries as the group has objects.
+            let from = after.take().unwrap_or_else(ObjectId::network_state_end);
+            heads = self.store.registers(shard, Some(&from), PAGE_SIZE).unwrap_or_default();
+            if !heads.is_empty() {
+                break;
+            }
+        }
+        let next = heads.last().map(|head| head.id.clone());
+        let scanned = |RegisterHead { id, position, is_pinned, is_live, expires_at, .. }| {
+            let exists =
+                is_live && !ObjectId::is_hidden(&id) && expires_at.is_none_or(|at| at > now.secs());
+            let replicas = view.group().filter(|_| exists)?.configuration().layout().replicas(&id);
+            let rank = replicas.iter().position(|node| *node == view.this.node)?;
+            Some(ScannedObject { id, position, is_pinned, is_primary: rank == 0 })
         };
-        // Right after startup the spatial index is not loaded yet, and the scan finds nothing.
-        let SpatialPage { items, next } =
-            self.store.spatial_query(&query, now, Positions::Persisted).unwrap_or_default();
-        let view = self.view.load();
-        let own = items.into_iter().filter(|positioned| is_primary(&view, &positioned.id));
-        (own.map(|positioned| (positioned.id, positioned.at)).collect(), next.map(|rank| rank.id))
+        SettlerEvent::Scanned { objects: heads.into_iter().filter_map(scanned).collect(), next }
+    }
+
+    /// Reads the sizes of the sampled objects. Those beyond the limit get the mean of the others.
+    fn publish(&self, mut census: Census, now: UnixMs) {
+        let (mut read_bytes, mut read) = (0, 0);
+        for (id, sampled) in &mut census.sample {
+            if read_bytes >= SIZED_BYTES_MAX {
+                sampled.size_bytes = read_bytes / read;
+            } else if let Ok(Some(object)) = self.store.get(Tier::Group, id, now) {
+                sampled.size_bytes = object.value.len() as u64;
+                (read_bytes, read) = (read_bytes + sampled.size_bytes, read + 1);
+            }
+        }
+        self.census.set(Arc::new(census));
     }
 }
 
@@ -141,7 +171,10 @@ impl SettlerActor {
         let view = self.args.view.load();
         let group = view.group().filter(|table| table.configuration().is_federated());
         let group = group.map(|table| GroupName::from(table.name.as_str()));
-        let env = SettlerEnv { group, cells: (self.args.cells)() };
+        // This also keeps the meter's periods short.
+        self.args.store.work().recent(cx.system.clock.monotonic());
+        let revision = self.args.store.stats().register_writes + view.epoch();
+        let env = SettlerEnv { group, selector: (self.args.selector)(), revision };
         for effect in self.driver.step(cx, event, &env) {
             self.execute(cx, effect);
         }
@@ -152,11 +185,17 @@ impl SettlerActor {
         match effect {
             SettlerEffect::Scan { after } => {
                 let (args, now) = (self.args.clone(), cx.system.clock.wall());
-                let scan = move || Ok(args.scan_positions(after, now));
-                self.driver.spawn_blocking(cx, scan, |scanned| {
-                    let (positioned, next) = scanned.unwrap_or_default();
-                    SettlerEvent::Scanned { positions: positioned, next }
-                });
+                self.driver.spawn_blocking(
+                    cx,
+                    move || Ok(args.scan(after, now)),
+                    |scanned| {
+                        scanned.unwrap_or(SettlerEvent::Scanned { objects: Vec::new(), next: None })
+                    },
+                );
+            }
+            SettlerEffect::ReportCensus(census) => {
+                let (args, now) = (self.args.clone(), cx.system.clock.wall());
+                cx.tasks.spawn_blocking(move || args.publish(*census, now));
             }
             SettlerEffect::Measure => {
                 let (store, world) = (Arc::clone(&self.args.store), self.args.view.load().world);
@@ -169,7 +208,7 @@ impl SettlerActor {
                 self.args.extent_watch.send_replace(Some((group, extent)));
             }
             SettlerEffect::Transfer { id, to } => {
-                debug!(%id, %to, "transferring an object to the group of its cell");
+                debug!(%id, %to, "transferring an object to the group that it belongs to");
                 let transferred = (self.args.transfer)(id.clone(), Arc::clone(&to));
                 self.driver.spawn(cx, async move { Ok(transferred.await) }, move |transferred| {
                     let (id, to) = (id.clone(), Arc::clone(&to));
@@ -191,7 +230,7 @@ mod tests {
             view::{Founder, View},
         },
         home::HomeEpoch,
-        world::{Site, World},
+        world::{Cells, Position, Site, World},
     };
     use nomad_storage::MemoryStore;
     use tokio::sync::mpsc;
@@ -214,14 +253,16 @@ mod tests {
         let (scanned, mut scans) = mpsc::channel(64);
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
         let world = World::plane(10.0, 10.0);
-        let cells = Arc::new(Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]));
+        let cells = Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]);
+        let selector = Arc::new(HomeSelector::from(cells));
         let args = SettlerArgs {
             options: SettlerOptions::new(0.1, 5_000_000, 200),
             store: Arc::new(MemoryStore::new(Arc::clone(&system.clock))),
             view: ViewCell::new(view),
-            cells: Arc::new(move || {
+            census: Arc::default(),
+            selector: Arc::new(move || {
                 let _ = scanned.try_send(());
-                Arc::clone(&cells)
+                Arc::clone(&selector)
             }),
             transfer: Arc::new(|_: ObjectId, _: GroupName| std::future::ready(true).boxed()),
             extent_watch: Arc::default(),

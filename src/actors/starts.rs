@@ -146,7 +146,10 @@ impl SharedBootRegistry {
             .collect();
         // Worst case: an object's replica set includes as many missing members as possible.
         let others = replicas.saturating_sub(1);
-        let acked = others.saturating_sub(missing.len());
+        let is_missing = |node: &NodeId| *node != view.this.node && !boot_acks.contains(node);
+        let worst =
+            table.configuration().layouts().map(|it| it.most_replicas_among(is_missing)).max();
+        let acked = others.saturating_sub(worst.unwrap_or(0));
         (acked < acks_needed(replicas, others)).then(|| {
             format!(
                 "its state may be stale, so it waits for other members to acknowledge its restart: {}",

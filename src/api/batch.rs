@@ -11,6 +11,7 @@ use super::{
 };
 use nomad_core::{
     group::StorageMode,
+    home::GroupName,
     model::{
         change::{Change, Condition, Content, Written},
         object::{Object, ObjectId, Version},
@@ -49,6 +50,8 @@ pub struct OperationResult {
     pub number: Option<i64>,
     pub error: Option<ApiError>,
     pub durability: DurabilityGuarantee,
+    /// Set for an operation of a pipeline that has succeeded, if there are several groups.
+    pub home: Option<GroupName>,
 }
 
 /// Builds a conditional put: `version` replaces only that version, `is_new` only creates. The two
@@ -139,9 +142,10 @@ pub async fn run_one(
     item: BatchItem,
     mode: Option<StorageMode>,
 ) -> OperationResult {
-    let is_conditional = is_conditional(&item.1);
-    let result = to_result(call.batch_of_one(item, mode).await, is_conditional);
+    let (id, is_conditional) = (item.0.clone(), is_conditional(&item.1));
+    let mut result = to_result(call.batch_of_one(item, mode).await, is_conditional);
     call.record_denial(&result.error);
+    result.home = result.error.is_none().then(|| call.likely_home(&id)).flatten();
     result
 }
 
@@ -190,7 +194,7 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
         }
         BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
     };
-    OperationResult { status, version, object, number, error: None, durability }
+    OperationResult { status, version, object, number, error: None, durability, home: None }
 }
 
 pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
@@ -200,5 +204,13 @@ pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResu
 
 /// Returns a result that has only a status.
 pub fn bare(status: StatusCode, durability: DurabilityGuarantee) -> OperationResult {
-    OperationResult { status, version: None, object: None, number: None, error: None, durability }
+    OperationResult {
+        status,
+        version: None,
+        object: None,
+        number: None,
+        error: None,
+        durability,
+        home: None,
+    }
 }

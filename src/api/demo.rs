@@ -1,7 +1,10 @@
-//! What the nodes of `nomad dev --demo` share, so that the map can kill and restart them.
+//! What the nodes of `nomad dev --demo` share, so that the map can kill, restart and add nodes, and
+//! gather the walkers.
 //!
 //! A request only changes a node's state to `Stopping` or `Starting`. The command that runs the
 //! nodes watches the states, does the work, and sets `Killed` or `Running`.
+
+use std::sync::atomic::AtomicBool;
 
 use serde::Serialize;
 use tokio::sync::watch;
@@ -9,10 +12,15 @@ use tokio::sync::watch;
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::world::Position;
 
+/// The number of members of each of the demo's groups.
+pub const GROUP_SIZE: usize = 3;
+
 /// The state of a demo.
 #[derive(Debug)]
 pub struct Demo {
     pub nodes: watch::Sender<Vec<DemoNode>>,
+    /// Whether the walkers form a crowd.
+    pub has_crowd: AtomicBool,
     pub files: &'static [DemoFile],
 }
 
@@ -44,6 +52,8 @@ pub struct DemoNode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DemoState {
+    /// Not started yet. Such a node is not listed.
+    Reserved,
     Running,
     Stopping,
     Killed,
@@ -62,7 +72,7 @@ impl Demo {
                 Err("is the last running node; restart another one first")
             }
             DemoState::Running => Ok(DemoState::Stopping),
-            DemoState::Stopping | DemoState::Killed => Ok(state),
+            DemoState::Reserved | DemoState::Stopping | DemoState::Killed => Ok(state),
             DemoState::Starting => Err("is still starting; retry in a moment"),
         })
     }
@@ -74,9 +84,22 @@ impl Demo {
     pub(crate) fn restart(&self, name: &str) -> Result<(), ApiError> {
         self.transition(name, |state, _| match state {
             DemoState::Killed => Ok(DemoState::Starting),
-            DemoState::Starting | DemoState::Running => Ok(state),
+            DemoState::Reserved | DemoState::Starting | DemoState::Running => Ok(state),
             DemoState::Stopping => Err("is still being killed; retry in a moment"),
         })
+    }
+
+    /// Requests the start of the next group's nodes.
+    ///
+    /// # Errors
+    /// Fails if all nodes have been started.
+    pub(crate) fn add_group(&self) -> Result<(), ApiError> {
+        let is_added = self.nodes.send_if_modified(|nodes| {
+            let reserved = nodes.iter_mut().filter(|node| node.state == DemoState::Reserved);
+            reserved.take(GROUP_SIZE).map(|node| node.state = DemoState::Starting).count() > 0
+        });
+        let full = || ApiError::new(ErrorCode::FailedPrecondition, "the demo has all its groups");
+        is_added.then_some(()).ok_or_else(full)
     }
 
     /// Sets a node's state to `next(state, number of running nodes)`, atomically.

@@ -11,6 +11,7 @@
 pub mod access;
 mod area;
 pub mod backend;
+mod balance;
 mod batch;
 mod cursor;
 pub mod demo;

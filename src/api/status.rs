@@ -76,6 +76,7 @@ impl Backend {
             },
             permanent: view.permanent,
             group: view.group().map(|table| table.name.clone()),
+            group_label: view.group().and_then(|table| table.label()).map(str::to_owned),
             awaited_group: view.waits_for.as_ref().map(|wait| wait.group.clone()),
             open: view.is_federated(),
             epoch: view.epoch(),
@@ -87,6 +88,7 @@ impl Backend {
             members: self.members(&view, is_leaving, &network.names),
             change: view.group().and_then(|table| ChangeStatus::of(table)),
             tolerates: view.tolerates(),
+            survives_zone_loss: view.critical_zones().map(|zones| zones.is_empty()),
             capacity: view.group().map_or(self.config.node.max_peers as u32, |t| t.capacity),
             world: WorldSides::of(view.world),
             position: PositionStatus::of(view.this.position),
@@ -143,7 +145,7 @@ impl Backend {
         let Some(table) = view.group() else { return Vec::new() };
         let name = |node: &NodeId| match *node == view.this.node {
             true => self.config.node.name.clone(),
-            false => names.get(node).cloned(),
+            false => names.get(node).or(table.profile_of(node).name.as_ref()).cloned(),
         };
         let of = |entry: &MemberEntry| MemberStatus {
             name: name(&entry.member.node),
@@ -187,7 +189,14 @@ fn warnings(view: &View, groups: &[NetworkGroup]) -> Vec<String> {
              `nomad adopt {name}`"
         )
     });
-    small.into_iter().chain(unreachable).collect()
+    let zones = view.critical_zones().filter(|zones| !zones.is_empty()).map(|zones| {
+        format!(
+            "the group would not survive the loss of the zone {}; spread its members over at least \
+             three zones",
+            zones.join(" or ")
+        )
+    });
+    small.into_iter().chain(zones).chain(unreachable).collect()
 }
 
 /// The readiness reason of a stopping node.
@@ -210,6 +219,8 @@ pub struct NodeStatus {
     pub permanent: bool,
     /// The name of its group; null while it has none.
     pub group: Option<String>,
+    /// The label of its group, `node.group.name`.
+    pub group_label: Option<String>,
     /// The group that it is waiting to join; null if there is none.
     pub awaited_group: Option<String>,
     /// Whether the group is federated: it knows other groups, any of which may be an object's home.
@@ -234,6 +245,9 @@ pub struct NodeStatus {
     /// Failures tolerated: how many arbitrary members the group can lose now and still have a
     /// majority of its voters and of every object's replicas.
     pub tolerates: u32,
+    /// Whether the group would still have those majorities after the loss of any one zone; null if no
+    /// member has a zone.
+    pub survives_zone_loss: Option<bool>,
     /// Maximum number of members.
     pub capacity: u32,
     /// The world's kind and dimensions.
@@ -273,8 +287,8 @@ pub struct NodeStatus {
     pub known_groups: u64,
     /// Its own group, then the network's others by name, except those that have ended.
     pub groups: Vec<NetworkGroup>,
-    /// Conditions that an operator should correct: a group with fewer members than replicas, and
-    /// groups that do not respond.
+    /// Conditions that an operator should correct: a group with fewer members than replicas, or
+    /// that would not survive the loss of a zone, and groups that do not respond.
     pub warnings: Vec<String>,
     /// The program's version.
     pub version: &'static str,
@@ -317,6 +331,8 @@ pub struct MemberStatus {
     pub node_id: String,
     /// The display name that it reported; null if unset.
     pub name: Option<String>,
+    /// Its zone, `node.zone`; null if unset, and until all members run a release that has zones.
+    pub zone: Option<String>,
     /// `peer` or `super-peer`.
     pub role: &'static str,
     /// `alive`, `suspect`, `dead` or `leaving`.
@@ -354,6 +370,7 @@ impl MemberStatus {
         Self {
             node_id: node.to_string(),
             name: None,
+            zone: table.profile_of(&node).zone.as_deref().map(str::to_owned),
             role: if view.super_peer == Some(node) { "super-peer" } else { "peer" },
             state: if is_leaving { "leaving" } else { observation.liveness.as_str() },
             voter: view.voters.contains(&node),

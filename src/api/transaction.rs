@@ -114,14 +114,8 @@ fn result(
     is_check: bool,
     durability: DurabilityGuarantee,
 ) -> OperationResult {
-    let bare = |status, version| OperationResult {
-        status,
-        version,
-        object: None,
-        number: None,
-        error: None,
-        durability,
-    };
+    let bare =
+        |status, version| OperationResult { version, ..crate::batch::bare(status, durability) };
     let output = match output {
         OperationOutput::Checked(version) if is_check => {
             return bare(StatusCode::NO_CONTENT, version);

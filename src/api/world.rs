@@ -5,11 +5,16 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{backend::Call, groups::NetworkGroup, status::PositionStatus};
+use crate::{
+    backend::Call,
+    balance::{LoadStatus, PlanStatus, label_of},
+    groups::NetworkGroup,
+    status::PositionStatus,
+};
 use nomad_core::{
-    group::view::MemberPosition,
+    group::{profile::MemberProfile, view::MemberPosition},
     model::node_id::NodeId,
-    world::{Cells, Position, World},
+    world::{Cells, World},
 };
 use nomad_service::GroupReports;
 
@@ -73,14 +78,18 @@ impl WorldSides {
 pub struct CellStatus {
     /// The group's name.
     pub group: String,
+    /// Its label, `node.group.name`.
+    pub label: Option<String>,
     /// The id of its super-peer; null during an election, or if it is unknown.
     pub super_peer: Option<String>,
     /// Number of members.
     pub members: u32,
     /// Maximum number of members; 0 if unknown.
     pub capacity: u32,
-    /// The group's site.
+    /// The site of the cell: the planned one, or else the group's own.
     pub site: PositionStatus,
+    pub plan: Option<PlanStatus>,
+    pub load: Option<LoadStatus>,
     /// The vertices of the cell, anticlockwise; empty if the group receives no new objects, or if
     /// another has the same site and sorts first by name.
     pub corners: Vec<PositionStatus>,
@@ -98,6 +107,8 @@ pub struct PlacedNode {
     pub node_id: String,
     /// Its display name; null if unset or unknown to this node.
     pub name: Option<String>,
+    /// Its zone, `node.zone`.
+    pub zone: Option<String>,
     /// `peer` or `super-peer`.
     pub role: &'static str,
     /// `alive`, `suspect`, `dead` or `leaving`.
@@ -110,16 +121,17 @@ pub struct PlacedNode {
 
 /// Builds the world map, querying the nearest groups for their members.
 pub async fn world_status(call: &mut Call) -> WorldStatus {
-    let GroupReports { network, reports } = call.group_reports().await;
+    let known = call.group_reports().await;
+    let (GroupReports { network, reports }, loads) = (&known, LoadStatus::of_reports(call, &known));
     let backend = call.backend();
     let (view, world) = (backend.service.view.load_full(), backend.service.map.known());
     let mut names = (backend.network.state)().names;
     names.extend(backend.config.node.name.clone().map(|name| (view.this.node, name)));
-    let groups = NetworkGroup::all(&view, &network);
-    let site = |group: &str| -> Option<Position> {
-        let info = network.table.as_ref().and_then(|table| table.entry(group)?.info.as_ref());
-        let own = view.group().filter(|own| own.name == group);
-        info.map(|info| info.site).or(own.map(|own| own.site))
+    let groups = NetworkGroup::all(&view, network);
+    let site = |group: &str| -> Option<PositionStatus> {
+        let own =
+            view.group().filter(|own| own.name == group).map(|own| PositionStatus::of(own.site));
+        PlanStatus::of(group, network).map(|plan| plan.site).or(own)
     };
     let shown = |group: &NetworkGroup| {
         let name = group.name.as_str();
@@ -129,14 +141,22 @@ pub async fn world_status(call: &mut Call) -> WorldStatus {
         let corners = cell.iter().flat_map(|cell| &cell.corners);
         let nodes = report.map(|report| {
             let members = report.members.iter();
-            members.map(|it| PlacedNode::of(&it.status, name, &world.cells, &names)).collect()
+            members
+                .map(|it| {
+                    let profile = report.details.profiles.get(&it.status.node);
+                    PlacedNode::of(&it.status, profile, name, world.selector.cells(), &names)
+                })
+                .collect()
         });
         Some(CellStatus {
             group: name.to_owned(),
             super_peer: super_peer.map(|node| node.to_string()),
             members: report.map_or(group.member_count, |report| report.member_count()),
             capacity: report.map(|it| it.capacity).or(advert.map(|it| it.capacity)).unwrap_or(0),
-            site: PositionStatus::of(site(name)?),
+            site: site(name)?,
+            label: label_of(name, &known),
+            plan: PlanStatus::of(name, network),
+            load: loads.get(name).copied(),
             corners: corners.copied().map(PositionStatus::of).collect(),
             neighbours: cell.map(|cell| cell.neighbours.clone()).unwrap_or_default(),
             nodes,
@@ -150,7 +170,7 @@ pub async fn world_status(call: &mut Call) -> WorldStatus {
         Some(LostGroupStatus {
             silent_ms: now.0.saturating_sub(group.unreachable_since?),
             group: group.name.clone(),
-            site: PositionStatus::of(site(&group.name)?),
+            site: site(&group.name)?,
         })
     };
     WorldStatus {
@@ -166,6 +186,7 @@ pub async fn world_status(call: &mut Call) -> WorldStatus {
 impl PlacedNode {
     fn of(
         member: &MemberPosition,
+        profile: Option<&MemberProfile>,
         group: &str,
         cells: &Cells,
         names: &BTreeMap<NodeId, String>,
@@ -174,7 +195,8 @@ impl PlacedNode {
         let cell = cells.better_owner(group, member.position, 0.0).map(|site| site.group.clone());
         Self {
             node_id: member.node.to_string(),
-            name: names.get(&member.node).cloned(),
+            name: names.get(&member.node).or(profile.and_then(|it| it.name.as_ref())).cloned(),
+            zone: profile.and_then(|it| it.zone.as_deref().map(str::to_owned)),
             role: if member.leads { "super-peer" } else { "peer" },
             state: if member.is_leaving { "leaving" } else { member.liveness.as_str() },
             position: PositionStatus::of(member.position),

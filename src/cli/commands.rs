@@ -8,12 +8,12 @@ use tokio::runtime::Builder;
 use super::{
     actors, adopt,
     args::{ConnectionArgs, ShowArgs},
-    bench,
+    balance, bench,
     client::ApiClient,
     configuration, cwd, debug, delete, dev, edits,
     error::CliError,
     files, get, groups, leave, list, location, log_level, lost, manual, move_to, nearby,
-    node_address, output, put, repair, runtime, security, snapshot, start, status, trace,
+    node_address, output, put, remove, repair, runtime, security, snapshot, start, status, trace,
     transaction, watch, world,
 };
 
@@ -128,9 +128,12 @@ commands! {
         /// Show a node's position, group and store
         #[command(after_help = status::STATUS_HELP)]
         Status(status::StatusArgs) => print(status::run, show.connection),
-        /// List the groups of the network: state, directory slots, members, and whether they answer
+        /// List the groups of the network: state, load, members, and whether they answer
         #[command(after_help = groups::GROUPS_HELP)]
         Groups(ShowArgs) => print(groups::run, connection),
+        /// Show or steer how objects are spread over the groups
+        #[command(after_help = balance::BALANCE_HELP)]
+        Balance(balance::BalanceArgs) => print(balance::run, show.connection),
         /// Show each group's cell and the nodes in it
         #[command(after_help = world::WORLD_HELP)]
         World(ShowArgs) => print(world::run, connection),
@@ -150,9 +153,12 @@ commands! {
         /// Show or set a node's log level
         #[command(after_help = log_level::LOG_LEVEL_HELP)]
         LogLevel(log_level::LogLevelArgs) => print(log_level::run, connection),
-        /// Remove a node from its group
+        /// Make a running node leave its group
         #[command(after_help = leave::LEAVE_HELP)]
         Leave(leave::LeaveArgs) => print(leave::run, connection),
+        /// Remove a dead member from its group
+        #[command(after_help = remove::REMOVE_HELP)]
+        Remove(remove::RemoveArgs) => print(remove::run, connection),
         /// Declare groups permanently lost, so that other groups take over their objects
         #[command(after_help = adopt::ADOPT_HELP)]
         Adopt(adopt::AdoptArgs) => print(adopt::run, connection),

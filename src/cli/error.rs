@@ -101,6 +101,10 @@ pub(super) enum CliError {
     /// The user did not confirm that the group is lost.
     #[error("the group was not declared lost: not confirmed; --yes skips the confirmation")]
     NotAdopted,
+    #[error("no group has a member {name:?}; nomad groups lists them")]
+    NoSuchNode { name: String },
+    #[error("several nodes are named {name:?}; give the id that nomad groups shows")]
+    AmbiguousNode { name: String },
     /// There is no such entry in the lost-and-found.
     #[error("there is no {key:?} in the lost-and-found; nomad lost list shows what is there")]
     NotFound { key: String },

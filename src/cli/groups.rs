@@ -1,7 +1,8 @@
-//! `nomad groups`: the groups of the network, with their states, slots and members.
+//! `nomad groups`: the groups of the network, with their states, slots, loads and members.
 
 use super::{
     args::ShowArgs,
+    balance::{LOAD_HEADINGS, load_cells, title},
     client::{ApiClient, CliRequest},
     error::CliError,
     format::{columns, one_line, time},
@@ -13,6 +14,7 @@ Examples:
   nomad groups
   nomad groups --output json | jq '.groups[] | select(.unreachableSince) | .name'
 
+Objects, bytes and operations are estimates; nomad balance --help explains load and share.
 A group stays listed, whether it answers or not, until it has ended. While one does not answer, safe
 creates of the ids in its directory slots fail: bring it back, or see nomad adopt.";
 
@@ -28,14 +30,14 @@ fn page(Groups { network, version, root, groups, .. }: &Groups) -> String {
         (None, Some(_)) => "a standalone group".to_owned(),
         (_, None) => "this node has no network table yet".to_owned(),
     };
-    format!("{}\n\n{}", one_line(&heading), table(groups))
+    format!("{}\n\n{}{}", one_line(&heading), table(groups), members(groups))
 }
 
-/// Lays out the groups, with one row for each member whose addresses are known.
+/// Lays out the groups, with their loads if any is known.
 pub(super) fn table(groups: &[GroupSummary]) -> String {
-    let has_nodes = groups.iter().any(|group| !group.nodes.is_empty());
+    let has_loads = groups.iter().any(|group| group.load.is_some());
     let mut headings = vec!["group", "state", "slots", "members", "answers"];
-    headings.extend(["REST", "gRPC", "node"].into_iter().filter(|_| has_nodes));
+    headings.extend(LOAD_HEADINGS.into_iter().filter(|_| has_loads));
     let mut rows = vec![headings.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>()];
     for group in groups {
         let responds = match (group.reachable, group.unreachable_since) {
@@ -44,16 +46,33 @@ pub(super) fn table(groups: &[GroupSummary]) -> String {
             (false, None) => "-".to_owned(),
         };
         let (slots, count) = (group.slots.to_string(), group.member_count.to_string());
-        let mut head = [one_line(&group.name), one_line(&group.state), slots, count, responds];
-        if group.nodes.is_empty() {
-            rows.push(head.to_vec());
-        }
-        for MemberAddress { node, rest, grpc } in &group.nodes {
-            let member = [rest, grpc, node].map(|text| one_line(text));
-            rows.push(std::mem::take(&mut head).into_iter().chain(member).collect());
-        }
+        let name = title(&group.name, group.label.as_deref());
+        let cells = [name, one_line(&group.state), slots, count, responds].into_iter();
+        let load = load_cells(group.load.as_ref(), group.plan.as_ref());
+        rows.push(cells.chain(load).take(headings.len()).collect());
     }
     columns(&rows, headings.len()).concat()
+}
+
+/// Lays out the members whose addresses are known, and warns of zones that a group cannot lose.
+fn members(groups: &[GroupSummary]) -> String {
+    const HEADINGS: [&str; 6] = ["group", "name", "zone", "REST", "gRPC", "node"];
+    let (mut rows, mut warnings) = (vec![HEADINGS.map(str::to_owned)], String::new());
+    for group in groups {
+        for MemberAddress { node, name, zone, rest, grpc } in &group.nodes {
+            let [name, zone] = [name, zone].map(|text| text.as_deref().unwrap_or("-"));
+            rows.push([&group.name, name, zone, rest, grpc, node].map(one_line));
+        }
+        if let Some(zones) = group.critical_zones.as_ref().filter(|zones| !zones.is_empty()) {
+            let (name, zones) = (one_line(&group.name), one_line(&zones.join(" or ")));
+            warnings += &format!("\n{name} would not survive the loss of the zone {zones}\n");
+        }
+    }
+    if rows.len() == 1 {
+        String::new()
+    } else {
+        format!("\n{}{warnings}", columns(&rows, HEADINGS.len()).concat())
+    }
 }
 
 #[cfg(test)]
@@ -65,7 +84,9 @@ mod tests {
         let node = |name: &str| serde_json::json!({ "node": name, "rest": "h:1", "grpc": "h:2" });
         let document = serde_json::json!({ "network": "00ab", "version": 7, "root": "a", "groups": [
             { "name": "a", "state": "active", "slots": 8192, "memberCount": 2, "reachable": true,
-              "nodes": [node("n1"), node("n2")] },
+              "label": "eu", "criticalZones": ["z1"], "plan": { "share": 0.5 },
+              "load": { "objects": 70, "bytes": 0, "operations": 9, "ratio": 1.2 },
+              "nodes": [node("n1"), { "node": "n2", "name": "two", "zone": "z1", "rest": "h:3", "grpc": "h:4" }] },
             { "name": "b", "state": "active", "slots": 8192, "memberCount": 3, "reachable": false,
               "unreachableSince": 7000, "nodes": [node("n3")] },
             { "name": "c", "state": "lost", "reachable": false },
@@ -73,11 +94,17 @@ mod tests {
         let expected = "\
 network 00ab, table version 7, root a
 
-group  state   slots  members  answers                             REST  gRPC  node
-a      active  8192   2        yes                                 h:1   h:2   n1
-                                                                   h:1   h:2   n2
-b      active  8192   3        not since 1970-01-01T00:00:07.000Z  h:1   h:2   n3
-c      lost    0      0        -
+group   state   slots  members  answers                             objects  bytes  ops/s  load  share
+a (eu)  active  8192   2        yes                                 70       0 B    9      1.20  0.50
+b       active  8192   3        not since 1970-01-01T00:00:07.000Z  -        -      -      -     -
+c       lost    0      0        -                                   -        -      -      -     -
+
+group  name  zone  REST  gRPC  node
+a      -     -     h:1   h:2   n1
+a      two   z1    h:3   h:4   n2
+b      -     -     h:1   h:2   n3
+
+a would not survive the loss of the zone z1
 ";
         assert_eq!(page(&serde_json::from_value(document).unwrap()), expected);
     }

@@ -112,13 +112,22 @@ fn page(status: &Status, lost: &ConflictList) -> String {
         (None, None) => "none".to_owned(),
         (None, Some(group)) => format!("none, waiting to join {group}"),
         (Some(group), _) => format!(
-            "{group}, epoch {}, term {}, {super_peer}, {count} of {} members",
-            status.epoch, status.term, status.capacity
+            "{}, epoch {}, term {}, {super_peer}, {count} of {} members",
+            crate::balance::title(group, status.group_label.as_deref()),
+            status.epoch,
+            status.term,
+            status.capacity
         ),
     };
     row("group", group);
     if status.group.is_some() {
         row("majority", majority(status));
+    }
+    if let Some(survives) = status.survives_zone_loss {
+        let zones: Vec<_> =
+            status.members.iter().map(|it| it.zone.as_deref().unwrap_or("-")).collect();
+        let verdict = if survives { "survives" } else { "does not survive" };
+        row("zones", format!("{}; the group {verdict} the loss of any one", zones.join(", ")));
     }
     if let Some(change) = &status.change {
         let list = |label: &str, nodes: &[String]| match nodes {

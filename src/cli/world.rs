@@ -116,7 +116,7 @@ pub(super) fn point(PositionStatus { x, y }: &PositionStatus) -> String {
 }
 
 /// Shows at most four decimals, for a table.
-fn rounded(at: &PositionStatus) -> String {
+pub(super) fn rounded(at: &PositionStatus) -> String {
     let round = |number: f64| (number * 1e4).round() / 1e4;
     point(&PositionStatus { x: round(at.x), y: round(at.y) })
 }

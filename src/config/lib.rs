@@ -35,9 +35,9 @@ pub use error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestio
 pub use keys::{ConfigKey, key_table_markdown};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
-    BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig, LogFormat,
-    NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig, SpatialConfig,
-    TraceConfig,
+    BalanceMode, BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig,
+    LogFormat, NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig,
+    SpatialConfig, TraceConfig,
 };
 pub use node::{
     ConditionalMode, GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{node::NodeConfig, section::sections, security::SecurityConfig, unit};
-pub use nomad_core::home::publisher::OverlayMode;
+pub use nomad_core::{balance::BalanceMode, home::publisher::OverlayMode};
 
 sections! {
     /// The configuration of a node. Each field is a section of the file.
@@ -51,6 +51,15 @@ sections! {
     pub struct NetworkConfig {
         /// Nodes talk only to nodes of the same network name: 1 to 64 of `a-z A-Z 0-9 . _ -`.
         pub name: String = "nomad".to_owned(),
+        /// Which objects are spread over the groups, in a network that this node founds.
+        pub balance: BalanceMode = BalanceMode::Positions,
+        /// How long the load must be uneven before a new plan is made, 10 ms to 1 day.
+        #[serde(with = "unit::duration")]
+        pub balance_after: Duration = Duration::from_secs(15),
+        /// Nothing is planned until a group has this many objects, 1 to 1,000,000,000.
+        pub balance_objects: u64 = 5_000,
+        /// Or this many writes and moves per second, 1 to 1,000,000,000.
+        pub balance_operations: u64 = 500,
     }
 
     /// Section `schedule`: intervals, 10 ms to 30 days.
@@ -281,6 +290,16 @@ sections! {
         pub endpoint: Option<String>,
         /// Fraction of the traces started on this node that are exported, 0.0 to 1.0.
         pub sample_ratio: f64 = 1.0,
+    }
+}
+
+impl NetworkConfig {
+    #[doc(hidden)]
+    pub fn balance_floor(&self) -> nomad_core::balance::BalanceFloor {
+        nomad_core::balance::BalanceFloor {
+            objects: self.balance_objects,
+            operations: self.balance_operations,
+        }
     }
 }
 

@@ -23,6 +23,9 @@ sections! {
         /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
         #[serde(with = "unit::text")]
         pub name: Option<String>,
+        /// The node's failure domain: 1 to 64 of `a-z A-Z 0-9 . _ -`.
+        #[serde(with = "unit::text")]
+        pub zone: Option<String>,
         /// Maximum members of a group, 1 to 1024.
         pub max_peers: usize = 5,
         /// Directory for the node's identity and objects; `None` = the first `nomad-data/node-N` that
@@ -62,6 +65,12 @@ sections! {
     /// Section `node.group`.
     #[derive(Eq)]
     pub struct GroupingConfig {
+        /// A label: nodes with the same one form a group, and join no other. 1 to 64 of `a-z A-Z 0-9 . _ -`.
+        #[serde(with = "unit::text")]
+        pub name: Option<String>,
+        /// Whether balancing leaves the group alone; `None` = if its site is not the world's centre.
+        #[serde(with = "unit::switch")]
+        pub pinned: Option<bool>,
         /// Whether nodes migrate to the group of their cell.
         pub migration: bool,
         /// Whether to join the group of the nearest super-peer; otherwise the first with a free slot.

@@ -3,7 +3,7 @@
 
 use std::{ffi::OsStr, time::Duration};
 
-use serde::{Deserialize, Deserializer, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub use bytesize::{GIB, KIB, MIB};
 pub use nomad_core::model::durability::Durability;
@@ -142,6 +142,35 @@ pub(super) mod text {
     {
         let text = String::deserialize(deserializer)?;
         Ok(if text.is_empty() { None } else { Some(T::from(text)) })
+    }
+}
+
+/// A boolean that may be `auto`.
+pub(super) mod switch {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Switch {
+        Set(bool),
+        Auto(String),
+    }
+
+    pub fn serialize<S: Serializer>(
+        value: &Option<bool>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        value.map_or_else(|| Switch::Auto("auto".to_owned()), Switch::Set).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<bool>, D::Error> {
+        match Switch::deserialize(deserializer)? {
+            Switch::Set(on) => Ok(Some(on)),
+            Switch::Auto(text) if text == "auto" => Ok(None),
+            Switch::Auto(text) => text.parse().map(Some).map_err(serde::de::Error::custom),
+        }
     }
 }
 

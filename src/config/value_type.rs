@@ -212,7 +212,13 @@ fn read_size(value: &ValueKind) -> Result<u64, ValueError> {
 }
 
 fn read_choice(value: &ValueKind, choices: &[&str]) -> Result<ValueKind, ValueError> {
-    let ValueKind::String(text) = value else { return Err(ValueError::NotAllowed) };
+    let text = match value {
+        ValueKind::String(text) => text.as_str(),
+        // YAML reads these two choices as booleans.
+        ValueKind::Boolean(true) => "true",
+        ValueKind::Boolean(false) => "false",
+        _ => return Err(ValueError::NotAllowed),
+    };
     let choice = choices.iter().find(|choice| choice.eq_ignore_ascii_case(text.trim()));
     choice.map(|choice| ValueKind::from(*choice)).ok_or(ValueError::NotAllowed)
 }

@@ -5,6 +5,7 @@
 //! workspace.
 
 pub mod access;
+pub mod balance;
 pub mod boot;
 pub mod feed;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::{advertise::advertised_address, identity::Identity, sockets::NodeSock
 use nomad_config::Config;
 use nomad_consensus::RaftTimes;
 use nomad_core::{
-    group::{Member, Settings, view::Founder},
+    group::{Member, Settings, profile::MemberProfile, view::Founder},
     membership::MembershipConfig,
     model::address::HostPort,
 };
@@ -63,6 +63,12 @@ pub fn membership_config(
     let us = |duration: Duration| duration.as_micros() as u64;
     MembershipConfig {
         voters: config.group.voters as u32,
+        profile: MemberProfile {
+            name: config.node.name.clone(),
+            zone: config.node.zone.as_deref().map(Into::into),
+            label: config.node.group.name.clone(),
+            pinned: config.node.group.pinned,
+        },
         voronoi_grouping: config.node.group.voronoi_grouping,
         has_sources: sources != OverlaySources::Nothing,
         discovery_window_us: us(config.bootstrap.discovery_window),

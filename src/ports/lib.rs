@@ -21,6 +21,7 @@ pub mod revocations;
 pub mod shared_task;
 pub mod swarm;
 pub mod task_yield;
+mod work_meter;
 
 pub use blocking::spawn_blocking;
 pub use boot_registry::BootTracker;
@@ -38,3 +39,4 @@ pub use register_client::RegisterClient;
 pub use revocations::{RevocationList, RevocationSender};
 pub use shared_task::{SharedTask, TaskSpawner};
 pub use task_yield::TaskYield;
+pub use work_meter::WorkMeter;

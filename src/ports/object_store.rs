@@ -7,7 +7,10 @@ use std::fmt;
 
 use thiserror::Error;
 
-use super::holders::{CheckpointJob, CleanupJob, HolderJob};
+use super::{
+    WorkMeter,
+    holders::{CheckpointJob, CleanupJob, HolderJob},
+};
 use nomad_core::{
     boot::BootChanges,
     home::HomeEpoch,
@@ -21,7 +24,7 @@ use nomad_core::{
     },
     register::{Ballot, GroupVersionVector, Register, RegisterWrites, ShardState, Value, shard_of},
     spatial::{Density, Positions, SpatialQuery, SpatialResponse},
-    world::{Extent, World},
+    world::{Extent, Position, World},
 };
 pub use nomad_core::{
     read::listing::{ListingPage, ListingQuery},
@@ -164,7 +167,7 @@ pub struct OutboxJob {
 }
 
 /// A register's metadata, without the object's value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct RegisterHead {
     pub id: ObjectId,
     pub promised: Ballot,
@@ -173,6 +176,9 @@ pub struct RegisterHead {
     pub version: Option<Version>,
     /// The version of the object's position.
     pub position_version: Option<Version>,
+    pub position: Option<Position>,
+    /// See [`Ownership::is_pinned`](nomad_core::home::Ownership::is_pinned).
+    pub is_pinned: bool,
     /// Whether the accepted value is an object.
     pub is_live: bool,
     /// The expiry time, rounded up to a whole second.
@@ -489,6 +495,12 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Returns the live positions of the locally stored objects.
     fn live_index(&self) -> &dyn LiveIndex;
+
+    /// Returns the meter of the writes to existing objects. Live moves are recorded in it too.
+    fn work(&self) -> &WorkMeter;
+
+    /// Returns the free space on the store's disk, less `node.storage.minFreeBytes`, if it is known.
+    fn free_bytes(&self) -> Option<u64>;
 
     /// Returns the extent of the locally stored objects; `None` while the index is loading.
     fn extent(&self, world: World) -> Option<Extent>;

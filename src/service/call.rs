@@ -22,6 +22,7 @@ use nomad_core::{
         RetrievalMode, SettingChange, Settings, StorageMode,
         control::{ControlError, ControlRequest},
     },
+    home::GroupName,
     ledger::{ENTRIES_MAX, LedgerPage},
     model::{
         change::{Change, ContentError, WriteRefusal, Written},
@@ -329,6 +330,16 @@ impl ServiceCall {
         (self.scope, self.provenance) = (scope, provenance);
         self.hide_home(id);
         written
+    }
+
+    /// Returns the group in which this node last found an object, as a hint for clients. `None` in a
+    /// standalone group, or if the caller may not know.
+    pub fn likely_home(&self, id: &ObjectId) -> Option<GroupName> {
+        let view = self.service.view.load();
+        let may_locate = self.access.as_ref().is_none_or(|access| access.may_locate(id));
+        let own = view.group().filter(|_| view.is_federated() && may_locate)?;
+        let cached = self.service.writes.homes.location_cache.home(id);
+        Some(cached.unwrap_or_else(|| own.name.as_str().into()))
     }
 
     /// Returns the number of replicas in an object's home. A fast write does not wait for its home,

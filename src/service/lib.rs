@@ -11,6 +11,7 @@
 
 mod access;
 mod adoption_report;
+mod balance;
 mod batch;
 mod call;
 mod conflicts;
@@ -44,6 +45,7 @@ mod writes;
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
+    balance::BalanceReport,
     batch::{BATCH_MAX, BatchOperation, BatchOutput, BatchResult},
     call::{Frontend, ServiceCall},
     conflicts::{ConflictCounts, ConflictPage},

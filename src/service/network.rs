@@ -91,8 +91,16 @@ impl ReadPath {
                 GroupReadResponse::Replicas(self.replicas(cx, &id).await)
             }
             GroupReadRequest::Report => {
-                let report = GroupReport::of(&self.view.load());
+                let report = GroupReport::of(&self.view.load(), None);
                 GroupReadResponse::Report(report.ok_or(ReplicationError::NotReady)?)
+            }
+            GroupReadRequest::Details => {
+                let mut report = self.report().await.ok_or(ReplicationError::NotReady)?;
+                let details = Box::new(std::mem::take(&mut report.details));
+                GroupReadResponse::Details(report, details)
+            }
+            GroupReadRequest::Load { samples } => {
+                GroupReadResponse::Load(self.load(samples as usize).await.map(Box::new))
             }
             GroupReadRequest::List(query) => {
                 GroupReadResponse::Page(self.list(from, cx, Tier::Group, visible(query)).await?)

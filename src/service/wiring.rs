@@ -251,7 +251,8 @@ impl Storage {
         children.extend(shard_specs);
         children.extend([transactions_spec, outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
-        let reads = ReadPath::new(system.clone(), reader, local, of_group);
+        let mut reads = ReadPath::new(system.clone(), reader, local, of_group);
+        reads.ledger = Arc::clone(&stats.ledger);
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),

@@ -47,7 +47,7 @@ use nomad_core::{
     world::{Extent, World},
 };
 use nomad_ports::{
-    LocationStore, ObjectStore,
+    LocationStore, ObjectStore, WorkMeter,
     holders::LocationUsage,
     object_store::{
         BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
@@ -99,6 +99,7 @@ pub(super) struct StoreShared {
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
     pub locks: LockIndex,
+    pub work: WorkMeter,
     /// See [`ObjectStore::last_departure`].
     pub departed_at_ms: AtomicU64,
     pub queue_depth: QueueDepth,
@@ -138,6 +139,7 @@ impl FjallStore {
             corruption: CorruptionTracker::default(),
             spatial_index: SpatialIndex::default(),
             locks: found.locks,
+            work: WorkMeter::default(),
             departed_at_ms: AtomicU64::new(0),
             queue_depth: QueueDepth::default(),
             boots: OnceLock::new(),
@@ -352,6 +354,14 @@ impl ObjectStore for FjallStore {
 
     fn live_index(&self) -> &dyn LiveIndex {
         &self.shared.spatial_index
+    }
+
+    fn work(&self) -> &WorkMeter {
+        &self.shared.work
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.shared.free_bytes()?.saturating_sub(self.shared.options.min_free_bytes))
     }
 
     fn extent(&self, world: World) -> Option<Extent> {

@@ -114,4 +114,5 @@ fn update_indexes(shared: &StoreShared, staged: &mut StagedBatch) {
     shared.spatial_index.apply(mem::take(&mut staged.position_changes));
     // After the spatial index, so that a query finds an object's lock or its new position.
     shared.locks.apply(mem::take(&mut staged.lock_changes));
+    shared.work.record(&staged.updated);
 }

@@ -36,7 +36,7 @@ use nomad_core::{
     world::{Extent, World},
 };
 use nomad_ports::{
-    Clock, LocationStore, ObjectStore,
+    Clock, LocationStore, ObjectStore, WorkMeter,
     holders::LocationUsage,
     object_store::{
         BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
@@ -50,6 +50,7 @@ pub struct MemoryStore {
     state: Mutex<State>,
     /// Shared with `state`, which updates it.
     spatial_index: Arc<SpatialIndex>,
+    work: WorkMeter,
     corrupt: CorruptionTracker,
     /// Set if jobs are committed later, as blocking work.
     this: Option<Weak<Self>>,
@@ -113,7 +114,8 @@ impl MemoryStore {
             health: StoreHealth::Up,
             latest: found.latest,
         });
-        Ok(Self { clock, state, spatial_index, corrupt: CorruptionTracker::default(), this: None })
+        let (work, corrupt) = (WorkMeter::default(), CorruptionTracker::default());
+        Ok(Self { clock, state, spatial_index, work, corrupt, this: None })
     }
 
     /// Returns what a power cut would leave.
@@ -128,6 +130,7 @@ impl MemoryStore {
         let boots = boots.filter(|_| !staged.is_empty());
         let piggybacked = boots.map(|source| (boots::add(&mut staged.ops, &*source), source));
         state.apply(&mut staged);
+        self.work.record(&staged.updated);
         // Unlock first: a completion callback may submit again.
         drop(state);
         if let Some((revision, source)) = piggybacked {
@@ -352,6 +355,14 @@ impl ObjectStore for MemoryStore {
     ) -> SpatialResponse {
         let now = self.state().latest(now);
         self.spatial_index.page(query, now, positions)
+    }
+
+    fn work(&self) -> &WorkMeter {
+        &self.work
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        None
     }
 
     fn live_index(&self) -> &dyn LiveIndex {

@@ -131,3 +131,21 @@ test("a group whose nodes are all killed is hatched until they are back", async 
   await shows(page, "#status", "live");
   await shows(page, "#summary", "300 objects in view");
 });
+
+test("a crowd is divided among the groups, and an added group gets its part", async (t) => {
+  const page = await openMap(t);
+  /** Waits until this many groups have about equal parts of the walkers, and one of them spills. */
+  const evensOut = (count) => page.waitForFunction((groups) => {
+    const lines = [...document.querySelectorAll("#groups .load")].map((line) => line.textContent.match(/(\d+) objects.*share (\d+)/));
+    const isEven = (line) => line && line[1] <= 1.4 * 300 / groups && line[1] >= 0.3 * 300 / groups;
+    return lines.length === groups && lines.every(isEven) && lines.some((line) => line[2] < 100);
+  }, count, { timeout: 120_000 });
+  await page.click("#crowd");
+  await shows(page, "#crowd", "Disperse the crowd");
+  const isGathered = async () => (await call("GET", `${demo.origin}/nomad/v1/nearby?x=3.8&y=2&radius=1&limit=1000`)).items.length > 290;
+  while (!await isGathered()) await page.waitForTimeout(500);
+  await evensOut(3);
+  await page.click("#add-group");
+  await shows(page, "#summary", "12 nodes, 4 groups");
+  await evensOut(4);
+});

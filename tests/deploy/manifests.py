@@ -65,6 +65,7 @@ def check_chart():
     check("helm/default", chart())
     check("helm/open", chart('networkKeySecret=""', 'zoneSpread="DoNotSchedule"', 'storage.className="fast"'))
     check("helm/earth", chart('env={"NODE_WORLD_KIND": "earth"}', 'groups=[{"name": "1", "replicas": 5, "position": [-74, 40.7]}]', "backup.enabled=false"))
+    check("helm/numbered", chart("groupCount=3"))
     named = by_kind([it for it in yaml.safe_load_all(chart('env={"SECURITY_HOSTNAMES": "game.example"}')) if it], "StatefulSet")
     for nodes in named.values():
         variables = {it["name"]: it.get("value") for it in nodes["spec"]["template"]["spec"]["containers"][0]["env"]}

@@ -110,6 +110,7 @@ class Pod:
         """Makes the container, with a new address."""
         address = f"{SUBNET}.{next(self.set.addresses)}"
         fields = {"status.podIP": address, "metadata.namespace": "default", "metadata.name": self.name}
+        fields["metadata.labels['topology.kubernetes.io/zone']"] = ""
         known = {}
         settings = []
         for variable in self.set.container["env"]:

@@ -21,6 +21,7 @@ pub fn group_info(x: f64) -> GroupInfo {
         storage: "b:3".into(),
     };
     GroupInfo {
+        profile: Default::default(),
         site: Position { x, y: 0.0 },
         world: World::plane(10.0, 10.0),
         members: vec![contact.node],

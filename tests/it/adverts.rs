@@ -39,6 +39,7 @@ fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
         seq: 0,
         world: nomad_core::world::World::plane(10.0, 10.0),
         extent: None,
+        profile: Default::default(),
     }
 }
 

@@ -93,7 +93,12 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
 fn forged_configurations(version: u8, shard: u8, view: &View, from: NodeId) -> Vec<u8> {
     let members: BTreeSet<NodeId> = view.ids().iter().map(|id| id.parse().unwrap()).collect();
     let (epoch, sole_member) = (view.epoch, BTreeSet::from([from]));
-    let old = Some(OldConfiguration { members, replication_factor: 3, lost: BTreeSet::new() });
+    let old = Some(OldConfiguration {
+        members,
+        replication_factor: 3,
+        lost: BTreeSet::new(),
+        zones: Default::default(),
+    });
     let next = |epoch, old| Configuration {
         epoch,
         members: sole_member.clone(),
@@ -101,6 +106,7 @@ fn forged_configurations(version: u8, shard: u8, view: &View, from: NodeId) -> V
         old,
         federated: None,
         table_floor: None,
+        zones: Default::default(),
     };
     let forged_configurations = (8_u32, vec![next(epoch + 1, old), next(epoch + 2, None)]);
     postcard::to_extend(&(&view.group, epoch + 2, forged_configurations), vec![version, shard])

@@ -18,6 +18,7 @@ mod api_rest_objects;
 mod bad_input;
 mod bad_input_grpc;
 mod bad_input_limits;
+mod balance;
 mod bench;
 mod bench_statistics;
 mod bit_flips;

@@ -62,6 +62,8 @@ struct State {
     /// The boot marker that the last process left. A power cut removes it.
     marker: Option<BootMarker>,
     id: Option<NodeId>,
+    /// Replaces that of the configuration.
+    zone: Option<String>,
     process: Option<Process>,
 }
 
@@ -100,11 +102,13 @@ impl Machine {
         let process = self.network.start_process(self.host);
         let marker = MemoryMarker { left: self.state.lock().marker, sequences: Arc::default() };
         let store = Arc::<Mutex<Weak<MemoryStore>>>::default();
-        let options = StartOptions {
+        let mut options = StartOptions {
             permanent: self.is_permanent,
             clock: Arc::new(MachineClock::new(self)),
             ..StartOptions::new(self.config.clone())
         };
+        let node = &mut options.config.node;
+        node.zone = self.state.lock().zone.clone().or(node.zone.take());
         let (network, ports) = (self.network.clone(), self.ports(process, &marker, &store));
         let started = spawn_on(self.host, async move {
             let node = Node::start_with(options, ports).await.unwrap();
@@ -141,6 +145,11 @@ impl Machine {
             files_max: 65_536,
             network: Some(Box::new(Interface { network, process, random })),
         }
+    }
+
+    /// Sets `node.zone` for the next start.
+    pub fn set_zone(&self, zone: &str) {
+        self.state.lock().zone = Some(zone.to_owned());
     }
 
     /// Kills the node's process, as SIGKILL does.
@@ -247,6 +256,12 @@ impl Machine {
     pub fn has_value(&self, id: &str) -> bool {
         let register = || self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap();
         register().is_some_and(|register| register.value.version().is_some())
+    }
+
+    /// Returns whether the node has a replica of an object that lives in its group.
+    pub fn has_object(&self, id: &str) -> bool {
+        let register = || self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap();
+        register().is_some_and(|register| register.value.object().is_some())
     }
 
     /// Returns whether one of the node's replicas is locked by a transaction.

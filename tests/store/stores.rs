@@ -269,6 +269,7 @@ pub fn state(counter_limit: u64) -> ShardState {
         old: None,
         federated: None,
         table_floor: None,
+        zones: Default::default(),
     };
     let group = "group of the test".into();
     ShardState {

@@ -46,6 +46,15 @@ impl Area {
         Self::Around { id: id.into(), radius }
     }
 
+    /// Returns a point of the area, if one is at hand.
+    pub(crate) fn point(&self) -> Option<Position> {
+        match self {
+            Self::Box { min: point, .. } | Self::Circle { centre: point, .. } => Some(*point),
+            Self::Polygon(corners) => corners.first().copied(),
+            Self::GeoJson(_) | Self::Fence(_) | Self::Around { .. } => None,
+        }
+    }
+
     pub(crate) fn for_query(self) -> Result<wire::AskedArea, Error> {
         let mut area = wire::AskedArea::default();
         match self {

@@ -121,9 +121,14 @@ impl Client {
         let mut pipelined = operation.and_then(|it| Pipelined::of(*it));
         let mut attempts = Attempts::new(self, resend, deadline);
         let previous_key = attempts.key.and_then(|_| self.0.last_keys.lock().get(id).copied());
-        let (mut first_sent, mut is_batch) = (None, false);
+        let (mut first_sent, mut is_batch, router) = (None, false, &self.0.nodes.router);
         loop {
-            let attempt = attempts.begin().await?;
+            let mut attempt = attempts.begin().await?;
+            if first_sent.is_none()
+                && let Some(node) = router.choose(&request, &attempt)
+            {
+                attempt.node = node;
+            }
             request = request.authorization(attempt.authorization.clone());
             let age_ms = (now() - *first_sent.get_or_insert_with(now)).as_millis();
             if attempts.is_uncertain() && resend == Resend::WithinWindow {
@@ -134,7 +139,7 @@ impl Client {
                 && let Some(result) =
                     attempt.node.pipeline.execute(&attempt, &operation, attempts.key).await
             {
-                (request, is_batch) = (operation.into_retry(), true);
+                (request, is_batch) = (operation.into_retry().about(request.subject), true);
                 result.and_then(response_of)
             } else {
                 if let Some(key) = attempts.key {
@@ -145,6 +150,7 @@ impl Client {
                 let response = attempt.node.transport.send(&request, limit).await;
                 if is_batch { response.and_then(|it| response_of(it.json()?)) } else { response }
             };
+            router.learn(&request, response.as_ref().ok().and_then(|it| it.header("nomad-home")));
             let failure = match response.and_then(|it| decode(it, attempts.is_uncertain())) {
                 Ok(result) => {
                     return Ok((result, attempts.key.filter(|_| resend != Resend::Never)));

@@ -53,6 +53,7 @@ mod pipeline;
 mod pipelined;
 mod positions;
 mod query;
+mod router;
 mod session;
 mod socket;
 mod token;

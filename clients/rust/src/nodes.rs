@@ -11,6 +11,7 @@ use crate::{
     Error,
     clock::{after, now, until},
     pipeline::PipelineSlot,
+    router::{Reachability, Router},
     transport::{Connector, Failure, Request, Tls, Transport},
     wire::Groups,
 };
@@ -61,6 +62,7 @@ pub(crate) struct Node {
     address: Address,
     pub transport: Transport,
     pub pipeline: PipelineSlot,
+    pub reachability: Reachability,
 }
 
 pub(crate) struct Nodes {
@@ -70,6 +72,7 @@ pub(crate) struct Nodes {
     ring: Mutex<VecDeque<Arc<Node>>>,
     /// When the next discovery is due. Locked during one.
     discovery_due: tokio::sync::Mutex<Instant>,
+    pub router: Router,
 }
 
 impl Nodes {
@@ -77,7 +80,8 @@ impl Nodes {
         if given.is_empty() {
             return Err(Error::invalid("there is no address; give at least one"));
         }
-        let nodes = Self { given, tls, ring: Mutex::default(), discovery_due: now().into() };
+        let (ring, router) = (Mutex::default(), Router::new());
+        let nodes = Self { given, tls, ring, discovery_due: now().into(), router };
         nodes.replace(Vec::new());
         Ok(nodes)
     }
@@ -88,6 +92,7 @@ impl Nodes {
 
     /// Goes to the next node, unless another call has already left this one.
     pub fn leave(&self, node: &Node) {
+        node.reachability.record_failure();
         let mut ring = self.ring.lock();
         if ring.front().is_some_and(|current| current.address == node.address) {
             ring.rotate_left(1);
@@ -128,6 +133,11 @@ impl Nodes {
             .filter_map(|member| Address::parse(&member.rest, is_tls).ok())
             .filter(|address| address.is_tls == is_tls && !self.given.contains(address));
         self.replace(addresses.take(DISCOVERED_MAX).collect());
+        let ring = self.ring.lock().clone();
+        self.router.set_groups(&groups.groups, |text| {
+            let address = Address::parse(text, is_tls).ok().filter(|it| it.is_tls == is_tls)?;
+            ring.iter().find(|node| node.address == address).cloned()
+        });
     }
 
     /// Retains the connections, and the node in use if it is still listed.
@@ -151,6 +161,7 @@ impl Nodes {
             address: address.clone(),
             transport: Transport::new(connector, ""),
             pipeline: PipelineSlot::default(),
+            reachability: Reachability::default(),
         }
     }
 }

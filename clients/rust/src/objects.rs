@@ -15,6 +15,7 @@ use crate::{
     op::{
         self, AnyOperation, Condition, Delete, Increment, Operation, Patch, Put, Touch, ttl_secs,
     },
+    router::Subject,
     transport::{Backoff, Failure, Request, Response, encode},
     wire,
 };
@@ -141,7 +142,8 @@ fn request(method: Method, id: &str, resource: &str) -> Result<Request, Error> {
     if matches!(id, "" | "." | "..") {
         return Err(Error::invalid(format!("the id {id:?} cannot be in a URL; choose another")));
     }
-    Ok(Request::new(method, format!("/nomad/v1/objects/{}{resource}", encode(id))))
+    let request = Request::new(method, format!("/nomad/v1/objects/{}{resource}", encode(id)));
+    Ok(request.about(Some(Subject::Object(id.to_owned()))))
 }
 
 fn with_ttl(request: Request, ttl: Option<Duration>) -> Result<Request, Error> {

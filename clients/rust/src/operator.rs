@@ -90,6 +90,40 @@ pub struct Away {
     pub full: bool,
 }
 
+/// The plan by which objects are spread over the groups, and its progress.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Balance {
+    /// The live groups, by name.
+    pub groups: Vec<BalancedGroup>,
+    /// Objects that get too many operations for any plan to spread them.
+    pub hot: Vec<HotObject>,
+    /// Which objects are spread: `off`, `positions` or `all`.
+    pub mode: String,
+    /// Whether the plan stays as it is, and no object is transferred for it.
+    pub paused: bool,
+    /// What the state means, and what to do about it.
+    pub reason: String,
+    /// `even`, `uneven`, `below-floor`, `measuring`, `changing`, `unreachable`, `too-few-groups`,
+    /// `too-many-groups`, `paused`, `off`, `upgrading` or `standalone`.
+    pub state: String,
+}
+
+/// A group's part of the plan, and its load.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BalancedGroup {
+    /// Its label, `node.group.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<GroupLoad>,
+    /// The group's name.
+    pub name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
+}
+
 /// A group's Voronoi cell: all points nearer to its site than to any other.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -101,6 +135,11 @@ pub struct Cell {
     pub corners: Vec<PositionStatus>,
     /// The group's name.
     pub group: String,
+    /// Its label, `node.group.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<GroupLoad>,
     /// Number of members.
     pub members: u32,
     /// The groups whose cells share an edge with this one.
@@ -108,7 +147,9 @@ pub struct Cell {
     /// Its members; null if none of them responds. Only the 128 nearest groups are queried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<PlacedNode>>,
-    /// The group's site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
+    /// The site of the cell: the planned one, or else the group's own.
     pub site: PositionStatus,
     /// The id of its super-peer; null during an election, or if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -166,14 +207,54 @@ pub struct ConflictList {
     pub next: Option<String>,
 }
 
+/// A group's load, as one member estimates it from its own replicas. It is a few seconds old, and
+/// more in a group with very many objects.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupLoad {
+    /// The total size of their values.
+    pub bytes: u64,
+    /// The objects that are still to be transferred to another group.
+    pub misplaced: u64,
+    /// The number of its objects.
+    pub objects: u64,
+    /// Writes and moves of existing objects, per second.
+    pub operations: u64,
+    /// Its bytes or its operations, whichever is more, as a multiple of its fair part. Null for a
+    /// group that is not balanced, or unless all balanced groups have reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratio: Option<f64>,
+}
+
+/// How a group gets its objects.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupPlan {
+    /// Whether balancing leaves it alone: its site follows its super-peer, and its share is 1.
+    pub pinned: bool,
+    /// The fraction of all ids that it takes. The other objects in its cell go to the next groups.
+    pub share: f64,
+    /// The site of its cell.
+    pub site: PositionStatus,
+}
+
 /// A group. The fields that it shares with `NetworkGroup` are described there.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupSummary {
     /// Maximum number of members; 0 if unknown.
     pub capacity: u32,
+    /// The zones whose loss would stop its safe operations; null if it has no zones, or did not
+    /// respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub critical_zones: Option<Vec<String>>,
     /// The epoch of its configuration; 0 if unknown.
     pub epoch: u64,
+    /// Its label, `node.group.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<GroupLoad>,
     /// Number of members.
     pub member_count: u32,
     /// The same as `memberCount`.
@@ -183,6 +264,8 @@ pub struct GroupSummary {
     /// All its members if it responded; otherwise up to three that the table names. Only the 128
     /// nearest groups are asked.
     pub nodes: Vec<MemberAddress>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
     /// False if it does not respond, has ended or is lost.
     pub reachable: bool,
     /// Its site: the position of its super-peer.
@@ -244,6 +327,18 @@ pub struct HomeItem {
     pub epoch: String,
     /// The group's name.
     pub group: String,
+}
+
+/// An object that alone gets half of a group's fair part of the operations.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HotObject {
+    /// Its home.
+    pub group: String,
+    /// The object's id.
+    pub id: String,
+    /// Its writes and moves per second.
+    pub operations: u64,
 }
 
 /// A transaction's lock on an object.
@@ -348,10 +443,16 @@ pub struct LostObjects {
 pub struct MemberAddress {
     /// Its gRPC storage listener, as `host:port`.
     pub grpc: String,
+    /// Its display name, `node.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// The member's id.
     pub node: String,
     /// Its REST listener, as `host:port`.
     pub rest: String,
+    /// Its zone, `node.zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// One member of a group.
@@ -381,6 +482,9 @@ pub struct MemberStatus {
     pub storage: String,
     /// Whether it votes on the group table.
     pub voter: bool,
+    /// Its zone, `node.zone`; null if unset, and until all members run a release that has zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// The metadata of an object.
@@ -476,6 +580,9 @@ pub struct PlacedNode {
     pub role: String,
     /// `alive`, `suspect`, `dead` or `leaving`.
     pub state: String,
+    /// Its zone, `node.zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// A point in the world.
@@ -674,6 +781,9 @@ pub struct Status {
     /// The name of its group; null while it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The label of its group, `node.group.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_label: Option<String>,
     /// Its own group, then the network's others by name, except those that have ended.
     pub groups: Vec<GroupSummary>,
     /// Number of other groups advertised recently.
@@ -731,6 +841,10 @@ pub struct Status {
     /// The id of the group's super-peer; null during an election and without a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub super_peer: Option<String>,
+    /// Whether the group would still have those majorities after the loss of any one zone; null if
+    /// no member has a zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survives_zone_loss: Option<bool>,
     /// The Raft term of the group's super-peer, which increases with every election.
     pub term: u64,
     /// Failures tolerated: how many arbitrary members the group can lose now and still have a
@@ -743,8 +857,8 @@ pub struct Status {
     pub uptime_seconds: u64,
     /// The program's version.
     pub version: String,
-    /// Conditions that an operator should correct: a group with fewer members than replicas, and
-    /// groups that do not respond.
+    /// Conditions that an operator should correct: a group with fewer members than replicas, or
+    /// that would not survive the loss of a zone, and groups that do not respond.
     pub warnings: Vec<String>,
     /// The watches and live positions of this node's clients.
     pub watches: WatchStatus,

@@ -11,6 +11,7 @@ use http::Method;
 
 use crate::{
     Area, Call, Client, Entry, Error, Mode, Position, Target,
+    router::Subject,
     transport::{Failure, Refusal, Request, Response},
     wire::{HitPage, ObjectItem, ObjectPage},
 };
@@ -56,18 +57,23 @@ impl Client {
 
     /// Finds the objects near a point, nearest first.
     pub fn nearby(&self, point: impl Into<Position>) -> Query<Nearby> {
-        let Position { x, y, .. } = point.into();
-        self.nearby_query([("x", Some(format!("{x:?}"))), ("y", Some(format!("{y:?}")))])
+        let point @ Position { x, y, .. } = point.into();
+        let origin = [("x", Some(format!("{x:?}"))), ("y", Some(format!("{y:?}")))];
+        self.nearby_query(origin, Some(point))
     }
 
     /// Finds the objects near another one, nearest first, without that one.
     pub fn nearby_object(&self, id: impl Into<String>) -> Query<Nearby> {
-        self.nearby_query([("around", Some(id.into()))])
+        self.nearby_query([("around", Some(id.into()))], None)
     }
 
-    fn nearby_query<const N: usize>(&self, origin: [(&str, Option<String>); N]) -> Query<Nearby> {
+    fn nearby_query<const N: usize>(
+        &self,
+        origin: [(&str, Option<String>); N],
+        point: Option<Position>,
+    ) -> Query<Nearby> {
         let request = Request::new(Method::GET, "/nomad/v1/nearby?partial=refuse").query(origin);
-        Query::new(self, Nearby { radius: None }, Ok(request))
+        Query::new(self, Nearby { radius: None }, Ok(request.about(point.map(Subject::Point))))
     }
 
     /// Finds the objects in an area, by id.
@@ -99,7 +105,8 @@ impl Client {
 }
 
 fn within_request(area: Area) -> Result<Request, Error> {
-    Ok(Request::new(Method::POST, "/nomad/v1/within?partial=refuse").json(&area.for_query()?))
+    let request = Request::new(Method::POST, "/nomad/v1/within?partial=refuse");
+    Ok(request.about(area.point().map(Subject::Point)).json(&area.for_query()?))
 }
 
 /// Decodes a page, which must not lack a group.

@@ -102,14 +102,54 @@ pub struct GameObject {
     pub version: String,
 }
 
+/// A group's load, as one member estimates it from its own replicas. It is a few seconds old, and
+/// more in a group with very many objects.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupLoad {
+    /// The total size of their values.
+    pub bytes: u64,
+    /// The objects that are still to be transferred to another group.
+    pub misplaced: u64,
+    /// The number of its objects.
+    pub objects: u64,
+    /// Writes and moves of existing objects, per second.
+    pub operations: u64,
+    /// Its bytes or its operations, whichever is more, as a multiple of its fair part. Null for a
+    /// group that is not balanced, or unless all balanced groups have reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratio: Option<f64>,
+}
+
+/// How a group gets its objects.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupPlan {
+    /// Whether balancing leaves it alone: its site follows its super-peer, and its share is 1.
+    pub pinned: bool,
+    /// The fraction of all ids that it takes. The other objects in its cell go to the next groups.
+    pub share: f64,
+    /// The site of its cell.
+    pub site: PositionStatus,
+}
+
 /// A group. The fields that it shares with `NetworkGroup` are described there.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSummary {
     /// Maximum number of members; 0 if unknown.
     pub capacity: u32,
+    /// The zones whose loss would stop its safe operations; null if it has no zones, or did not
+    /// respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub critical_zones: Option<Vec<String>>,
     /// The epoch of its configuration; 0 if unknown.
     pub epoch: u64,
+    /// Its label, `node.group.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<GroupLoad>,
     /// Number of members.
     pub member_count: u32,
     /// The same as `memberCount`.
@@ -119,6 +159,8 @@ pub struct GroupSummary {
     /// All its members if it responded; otherwise up to three that the table names. Only the 128
     /// nearest groups are asked.
     pub nodes: Vec<MemberAddress>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
     /// False if it does not respond, has ended or is lost.
     pub reachable: bool,
     /// Its site: the position of its super-peer.
@@ -175,10 +217,16 @@ pub struct Incremented {
 pub struct MemberAddress {
     /// Its gRPC storage listener, as `host:port`.
     pub grpc: String,
+    /// Its display name, `node.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// The member's id.
     pub node: String,
     /// Its REST listener, as `host:port`.
     pub rest: String,
+    /// Its zone, `node.zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// An increment. Its integers have 64 bits, and may also be given as strings of digits.
@@ -358,6 +406,9 @@ pub struct OperationResult {
     /// The offending field of the operation, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
+    /// In a pipeline, the group that is probably the object's home, if there are several groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
     /// The number after an increment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<i64>,

@@ -206,7 +206,7 @@ export class BaseClient {
   async *nearby(centre: Position | string, options: NearbyOptions = {}): AsyncGenerator<Hit, void> {
     checkOptions("nearby", options);
     const origin = typeof centre === "string" ? { around: checkId(centre) } : { x: toPoint(centre).x, y: toPoint(centre).y };
-    const request = { method: "GET", path: "/nomad/v1/nearby", headers: { "Nomad-Mode": this.#modeOf(options) } };
+    const request = { method: "GET", path: "/nomad/v1/nearby", subject: typeof centre === "string" ? undefined : toPoint(centre), headers: { "Nomad-Mode": this.#modeOf(options) } };
     yield* this.#hits(request, { ...origin, radius: options.radius }, options);
   }
 
@@ -270,7 +270,7 @@ export class BaseClient {
 
   #get(id: string, mode: Mode, deadline: Deadline): Promise<StoredObject | undefined> {
     const decode = (response: HttpResponse) => objectOfResponse(id, response);
-    return this.#transport.call({ method: "GET", path: objectPath(id), headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(undefined));
+    return this.#transport.call({ method: "GET", path: objectPath(id), subject: id, headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(undefined));
   }
 
   #put(id: string, value: Value, options: PutOptions & ModeOptions, expiry: Headers, deadline: Deadline): Promise<string> {
@@ -298,7 +298,9 @@ export class BaseClient {
   }
 
   #withinRequest(area: Area, options: ModeOptions): Request {
-    return jsonRequest("POST", "/nomad/v1/within", queryArea(area), { "Nomad-Mode": this.#modeOf(options) });
+    const asked = queryArea(area), [x, y] = asked.bbox ?? asked.polygon?.[0] ?? [asked.circle?.x, asked.circle?.y];
+    const subject = typeof x === "number" && typeof y === "number" ? { x, y } : undefined;
+    return { ...jsonRequest("POST", "/nomad/v1/within", asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
   }
 
   async *#pages<Page extends { next?: string | null; warnings?: string[] }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {

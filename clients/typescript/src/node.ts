@@ -17,6 +17,7 @@ export * from "./exports.js";
 const POOL = { keepAlive: true, maxSockets: 256, timeout: 30_000 };
 
 class NodePlatform implements Platform {
+  readonly routes = true;
   readonly #ca: string | undefined;
   readonly #plain = new http.Agent(POOL);
   readonly #secure: https.Agent;

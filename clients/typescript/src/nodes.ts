@@ -42,6 +42,12 @@ export class Nodes {
     if (this.current === failed) this.current = this.all[(this.all.indexOf(failed) + 1) % this.all.length] ?? failed;
   }
 
+  /** Returns the known node at a discovered address. */
+  find(address: string): string | undefined {
+    const origin = originOf(address, this.#scheme);
+    return this.all.find((known) => known === origin && known.startsWith(`${this.#scheme}//`));
+  }
+
   /** Replaces the discovered nodes. A node lists its own group first. */
   update({ groups }: components["schemas"]["Groups"]): void {
     const listed = groups.flatMap(({ nodes }) => nodes).flatMap(({ rest }) => originOf(rest, this.#scheme) ?? [])

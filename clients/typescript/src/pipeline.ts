@@ -29,6 +29,7 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
   const headers: Record<string, string | undefined> = {
     "etag": version ?? undefined,
     "retry-after": "1",
+    "nomad-home": result.home ?? undefined,
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : undefined,
@@ -38,7 +39,6 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
 }
 
 export class Pipeline {
-  readonly #origin: string;
   readonly #token: string;
   readonly #scope: Scope;
   readonly #socket: Socket;
@@ -51,7 +51,6 @@ export class Pipeline {
   #replaceAt: Deadline | undefined;
 
   constructor(platform: Platform, scope: Scope, origin: string, token: string, openTimeoutMs: number) {
-    this.#origin = origin;
     this.#token = token;
     this.#socket = platform.openSocket(`${origin.replace(/^http/, "ws")}/nomad/v1/pipeline`, ["nomad.pipeline.v1", ...token ? [`bearer.${token}`] : []], {
       onOpen: () => {
@@ -67,9 +66,9 @@ export class Pipeline {
     void this.#closeWhenIdle();
   }
 
-  /** Whether no other pipeline should be opened for this node and token. */
-  isCurrent(origin: string, token: string): boolean {
-    return origin === this.#origin && token === this.#token && (this.#replaceAt?.remainingMs ?? Infinity) > 0;
+  /** Whether no other pipeline should be opened for its node and this token. */
+  isCurrent(token: string): boolean {
+    return token === this.#token && (this.#replaceAt?.remainingMs ?? Infinity) > 0;
   }
 
   takes(id: string, canWait: boolean): boolean {

@@ -9,6 +9,7 @@ import { Nodes } from "./nodes.js";
 import { type Operation, pipelinedOperation } from "./operations.js";
 import { OPERATION_CHARS_MAX, OTHER_CALLS_MIN, Pipeline, responseOf } from "./pipeline.js";
 import type { Exchange, HttpRequest, HttpResponse, Platform } from "./platform.js";
+import { Router, type Subject } from "./router.js";
 import { Deadline, Scope, backoffMs } from "./scope.js";
 import { type CallOptions, type Settings, checkDuration } from "./settings.js";
 import { toBytes, toText } from "./values.js";
@@ -31,6 +32,8 @@ export interface Call<T> {
   resend?: Resend;
   /** The object that a write changes, or the first of several. */
   id?: string;
+  /** What the call is about, if that is not `id`. */
+  subject?: Subject;
   /** The same call in the form that a pipeline takes. */
   operation?: Operation;
   /** Whether all of a write has succeeded; by default, it has if its response says so. */
@@ -83,7 +86,9 @@ export class Transport {
   #discovery: Promise<void> | undefined;
   #hasDiscovered = false;
   readonly #usesPipeline: boolean;
-  #pipeline: Pipeline | undefined;
+  /** The pipeline in use at each node. */
+  readonly #pipelines = new Map<string, Pipeline>();
+  readonly #router = new Router((origin, group) => this.#probe(origin, group));
   #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   readonly #lastKeys = new Map<string | undefined, string>();
@@ -135,13 +140,19 @@ export class Transport {
     /** Set by the first uncertain attempt of a write. */
     let window: Deadline | undefined;
     let mayRenew = true, lastRefusal: NotDone | undefined;
+    const subject = call.subject ?? (call.isApplied ? undefined : call.id);
+    const decode: Call<T>["decode"] = (response, wasUncertain) => {
+      this.#router.learn(subject, response.header("nomad-home"));
+      return call.decode(response, wasUncertain);
+    };
     for (let attempts = 1; ; attempts++) {
-      const token = await this.token(deadline), origin = this.nodes.current, windowFromNow = new Deadline(windowMs);
+      const token = await this.token(deadline), windowFromNow = new Deadline(windowMs);
+      const origin = (attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : undefined) ?? this.nodes.current;
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       // The object can then tell whether it may have forgotten the key. A version makes that needless.
       if (window && call.resend === "withinWindow") headers["Nomad-Resend"] = [Math.ceil(performance.now() - startedAt), previousKey ?? []].flat().join();
-      const outcome = await this.attempt(origin, token, { ...call, headers }, deadline, window !== undefined, pipelined);
+      const outcome = await this.attempt(origin, token, { ...call, headers, decode }, deadline, window !== undefined, pipelined);
       if ("value" in outcome) {
         if (requestId && call.resend !== "never" && call.isApplied?.(outcome.value) !== false) this.#rememberKey(call.id, requestId);
         return outcome.value;
@@ -150,7 +161,10 @@ export class Transport {
       const { end, error, retryAfterMs = 0 } = outcome;
       if (error.code !== undefined && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
-      if (end !== "decided" && error.status !== 429) this.nodes.leave(origin);
+      if (end !== "decided" && error.status !== 429) {
+        this.nodes.leave(origin);
+        this.#router.recordFailure(origin);
+      }
       const isRenewed: boolean = error instanceof Unauthenticated && this.credential.invalidate(token) && mayRenew;
       mayRenew &&= !isRenewed;
       const isFinal = end === "decided" ? !isRenewed : error.status === 500 && !call.resend;
@@ -216,15 +230,28 @@ export class Transport {
       });
       return exchange;
     }
+    const pipeline = this.#pipelineAt(origin, token);
+    if (!pipeline?.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
+    pipelined.form = "operation";
+    return pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
+  }
+
+  #pipelineAt(origin: string, token: string): Pipeline | undefined {
+    if (this.#pipelines.get(origin)?.isCurrent(token)) return this.#pipelines.get(origin);
+    for (const [other, pipeline] of this.#pipelines) if (!pipeline.isCurrent(token)) this.#pipelines.delete(other);
     try {
-      if (!this.#pipeline?.isCurrent(origin, token)) this.#pipeline = new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2);
+      this.#pipelines.set(origin, new Pipeline(this.platform, this.scope, origin, token, this.attemptTimeoutMs / 2));
     } catch {
       // The page may not open WebSockets, or the token cannot be a subprotocol.
-      return asRequest();
     }
-    if (!this.#pipeline.takes(pipelined.id, timeoutMs >= this.attemptTimeoutMs)) return asRequest();
-    pipelined.form = "operation";
-    return this.#pipeline.execute(pipelined.id, pipelined.text, mode, requestId, asRequest);
+    return this.#pipelines.get(origin);
+  }
+
+  /** Only a node of the same network knows the group. */
+  async #probe(origin: string, group: string): Promise<boolean> {
+    const deadline = new Deadline(this.attemptTimeoutMs), token = await this.token(deadline);
+    const call = { method: "GET", path: `/nomad/v1/groups/${encodeURIComponent(group)}`, decode: () => true };
+    return !(token instanceof NotDone) && "value" in await this.attempt(origin, token, call, deadline);
   }
 
   /** Starts a discovery if one is due. Waits only for the first list, and for half of the call's time at most. */
@@ -239,7 +266,11 @@ export class Transport {
   }
 
   async #readNodes(): Promise<void> {
-    const decode = (response: HttpResponse) => this.nodes.update(parseJson<components["schemas"]["Groups"]>(response));
+    const decode = (response: HttpResponse) => {
+      const groups = parseJson<components["schemas"]["Groups"]>(response);
+      this.nodes.update(groups);
+      if (this.platform.routes) this.#router.setGroups(groups, (address) => this.nodes.find(address));
+    };
     const deadline = this.deadline({});
     let intervalMs = DISCOVERY_RETRY_MS;
     for (let left = this.nodes.all.length; left > 0 && deadline.remainingMs > 0; left--) {

@@ -131,6 +131,9 @@ export interface components {
             corners: components["schemas"]["PositionStatus"][];
             /** @description The group's name. */
             group: string;
+            /** @description Its label, `node.group.name`. */
+            label?: string | null;
+            load?: components["schemas"]["GroupLoad"] | null;
             /**
              * Format: int32
              * @description Number of members.
@@ -140,7 +143,8 @@ export interface components {
             neighbours: string[];
             /** @description Its members; null if none of them responds. Only the 128 nearest groups are queried. */
             nodes?: components["schemas"]["PlacedNode"][] | null;
-            /** @description The group's site. */
+            plan?: components["schemas"]["GroupPlan"] | null;
+            /** @description The site of the cell: the planned one, or else the group's own. */
             site: components["schemas"]["PositionStatus"];
             /** @description The id of its super-peer; null during an election, or if it is unknown. */
             superPeer?: string | null;
@@ -189,6 +193,50 @@ export interface components {
             /** @description The version of the last change; the `ETag` of the resource API. */
             version: string;
         };
+        /**
+         * @description A group's load, as one member estimates it from its own replicas. It is a few seconds old, and
+         *     more in a group with very many objects.
+         */
+        GroupLoad: {
+            /**
+             * Format: int64
+             * @description The total size of their values.
+             */
+            bytes: number;
+            /**
+             * Format: int64
+             * @description The objects that are still to be transferred to another group.
+             */
+            misplaced: number;
+            /**
+             * Format: int64
+             * @description The number of its objects.
+             */
+            objects: number;
+            /**
+             * Format: int64
+             * @description Writes and moves of existing objects, per second.
+             */
+            operations: number;
+            /**
+             * Format: double
+             * @description Its bytes or its operations, whichever is more, as a multiple of its fair part. Null for a
+             *     group that is not balanced, or unless all balanced groups have reported.
+             */
+            ratio?: number | null;
+        };
+        /** @description How a group gets its objects. */
+        GroupPlan: {
+            /** @description Whether balancing leaves it alone: its site follows its super-peer, and its share is 1. */
+            pinned: boolean;
+            /**
+             * Format: double
+             * @description The fraction of all ids that it takes. The other objects in its cell go to the next groups.
+             */
+            share: number;
+            /** @description The site of its cell. */
+            site: components["schemas"]["PositionStatus"];
+        };
         /** @description A group. The fields that it shares with `NetworkGroup` are described there. */
         GroupSummary: {
             /**
@@ -196,11 +244,16 @@ export interface components {
              * @description Maximum number of members; 0 if unknown.
              */
             capacity: number;
+            /** @description The zones whose loss would stop its safe operations; null if it has no zones, or did not respond. */
+            criticalZones?: string[] | null;
             /**
              * Format: int64
              * @description The epoch of its configuration; 0 if unknown.
              */
             epoch: number;
+            /** @description Its label, `node.group.name`. */
+            label?: string | null;
+            load?: components["schemas"]["GroupLoad"] | null;
             /**
              * Format: int32
              * @description Number of members.
@@ -218,6 +271,7 @@ export interface components {
              *     nearest groups are asked.
              */
             nodes: components["schemas"]["MemberAddress"][];
+            plan?: components["schemas"]["GroupPlan"] | null;
             /** @description False if it does not respond, has ended or is lost. */
             reachable: boolean;
             /** @description Its site: the position of its super-peer. */
@@ -306,10 +360,14 @@ export interface components {
         MemberAddress: {
             /** @description Its gRPC storage listener, as `host:port`. */
             grpc: string;
+            /** @description Its display name, `node.name`. */
+            name?: string | null;
             /** @description The member's id. */
             node: string;
             /** @description Its REST listener, as `host:port`. */
             rest: string;
+            /** @description Its zone, `node.zone`. */
+            zone?: string | null;
         };
         /** @description A group's state in the network. */
         NetworkGroup: {
@@ -562,6 +620,8 @@ export interface components {
             role: string;
             /** @description `alive`, `suspect`, `dead` or `leaving`. */
             state: string;
+            /** @description Its zone, `node.zone`. */
+            zone?: string | null;
         };
         /** @description A point in the world. */
         Point: {
@@ -647,6 +707,8 @@ export interface components {
             durability: string;
             /** @description The offending field of the operation, if any. */
             field?: string | null;
+            /** @description In a pipeline, the group that is probably the object's home, if there are several groups. */
+            home?: string | null;
             /**
              * Format: int64
              * @description The number after an increment.

@@ -6,10 +6,15 @@
 image: nomad:latest
 
 # One StatefulSet each, named RELEASE-NAME. A group's cell is the part of the world that is nearest to its position.
-# A position is [x, y], or on the Earth [longitude, latitude].
+# A position is [x, y], or on the Earth [longitude, latitude]. A group without one is balanced.
 groups:
   - {name: west, replicas: 3, position: [2.5, 5]}
   - {name: east, replicas: 3, position: [7.5, 5]}
+
+# Above 0, this many groups of groupSize pods replace the list above. They have no positions, and the load spreads over them.
+# They are named g0, g1 and so on. Before you lower the number, remove the last groups as the manual describes.
+groupCount: 0
+groupSize: 3
 
 # The most pods that a group can be scaled to. A group takes it when it is founded.
 maxPeers: 16

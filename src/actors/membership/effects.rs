@@ -91,6 +91,13 @@ fn log_report(report: &MembershipReport) {
                 "`node.world` differs from the group's world, which takes precedence; correct it"
             );
         }
+        MembershipReport::LabelMismatch { group, node } => {
+            warn!(
+                group,
+                node,
+                "`node.group.name` differs from the group's label; restart the other members with it, or run `nomad leave` and restart this node"
+            );
+        }
         MembershipReport::NeighborWorldMismatch { group, theirs, own } => {
             warn!(
                 group, %theirs, %own,

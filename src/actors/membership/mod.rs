@@ -290,7 +290,10 @@ impl Worker for MembershipActor {
                     return Ok(Outcome::Refused("too many pending requests"));
                 };
                 self.pending_requests.insert(request_id, reply);
-                if matches!(request, MembershipRequest::Join { .. }) {
+                if matches!(
+                    request,
+                    MembershipRequest::Join { .. } | MembershipRequest::Confirm { .. }
+                ) {
                     // The request may have overtaken the event of its link.
                     self.sync_wire_version(cx, from);
                 }

@@ -7,7 +7,7 @@ use nomad_core::{
     group::{credentials::GroupCredentials, view::View},
     home::{GroupName, holder_message::Signed},
     model::time::MonotonicUs,
-    network::table::{CONTACTS_MAX, GroupInfo, MemberAddresses},
+    network::table::{CONTACTS_MAX, GroupInfo, ListedProfile, MemberAddresses},
     network_node::{
         event::{GroupFacts, NetworkEnv},
         update::TableDigest,
@@ -90,6 +90,11 @@ fn facts(view: &View) -> Option<GroupFacts> {
             is_permanent: table.is_permanent(),
             is_draining: table.draining_into.is_some(),
             forced: table.forced,
+            profile: ListedProfile {
+                label: table.label().map(str::to_owned),
+                is_pinned: table.is_pinned(),
+                zones: configuration.zones.clone(),
+            },
         },
         leader: view.super_peer,
         has_majority: view.has_majority,

@@ -17,6 +17,7 @@ use nomad_core::{
     model::time::UnixMs,
     network::{
         NetworkId,
+        command::NetworkCommand,
         status::{NetworkError, NetworkStatus},
         table::NetworkTable,
     },
@@ -174,6 +175,19 @@ impl NetworkHandle {
         groups: Vec<GroupName>,
     ) -> Result<Arc<NetworkTable>, NetworkError> {
         let make = |reply| NetworkTableMsg::DeclareLost { groups, reply };
+        self.actor.ask(&self.from, cx, make).await.unwrap_or(Err(NetworkError::OutcomeUnknown))
+    }
+
+    /// Has the root apply a command about balancing, and returns the table that shows it.
+    ///
+    /// # Errors
+    /// The root does not respond or refuses it, or the network is not upgraded.
+    pub async fn commit(
+        &self,
+        cx: RequestContext,
+        command: NetworkCommand,
+    ) -> Result<Arc<NetworkTable>, NetworkError> {
+        let make = |reply| NetworkTableMsg::Commit { command: Box::new(command), reply };
         self.actor.ask(&self.from, cx, make).await.unwrap_or(Err(NetworkError::OutcomeUnknown))
     }
 

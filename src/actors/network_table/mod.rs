@@ -26,9 +26,10 @@ use crate::{
     },
 };
 use nomad_core::{
+    balance::BalanceMode,
     home::{GroupName, group_message::GroupRequest, remote_groups::Contact},
     model::time::{MonotonicUs, UnixMs},
-    network::{status::NetworkError, table::NetworkTable},
+    network::{command::NetworkCommand, status::NetworkError, table::NetworkTable},
     network_node::{
         NetworkNode, NetworkOptions,
         event::{NetworkEffect, NetworkEvent},
@@ -56,6 +57,8 @@ pub enum NetworkTableMsg {
     Confirm { reply: TableReply },
     /// Ask: declares groups lost.
     DeclareLost { groups: Vec<GroupName>, reply: TableReply },
+    /// Ask: changes the plan or the settings of balancing.
+    Commit { command: Box<NetworkCommand>, reply: TableReply },
     /// Ask: a request from another group or member.
     PeerRequest { from: Peer, request: Box<NetworkRequest>, reply: Reply<NetworkResponse> },
     /// Tell: a group does not respond, or has another table.
@@ -85,7 +88,7 @@ impl Traceable for NetworkTableMsg {
     }
 }
 
-actor_message!(NetworkTableMsg, completion: NetworkEvent, asks: Confirm | DeclareLost | PeerRequest);
+actor_message!(NetworkTableMsg, completion: NetworkEvent, asks: Confirm | DeclareLost | Commit | PeerRequest);
 
 #[derive(Clone)]
 pub struct NetworkTableArgs {
@@ -101,6 +104,8 @@ pub struct NetworkTableArgs {
     pub router: ShardRouter,
     pub homes: Address<HomesMsg>,
     pub membership: Address<MembershipMsg>,
+    /// `network.balance`.
+    pub balance: BalanceMode,
     /// Returns the number of the group's objects that this node knows of.
     pub object_count: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -149,15 +154,22 @@ impl Worker for NetworkTableActor {
         self.last_op += 1;
         let op = self.last_op;
         let event = match message {
-            NetworkTableMsg::Confirm { reply } | NetworkTableMsg::DeclareLost { reply, .. }
+            NetworkTableMsg::Confirm { reply }
+            | NetworkTableMsg::DeclareLost { reply, .. }
+            | NetworkTableMsg::Commit { reply, .. }
                 if self.env.is_none() =>
             {
                 let refused = Outcome::Refused("the group is not federated");
                 return Ok(reply.end(Err(NetworkError::NotJoined), refused));
             }
-            NetworkTableMsg::PeerRequest { reply, .. } if self.env.is_none() => {
-                // A group that is about to found a network must learn that this one has none.
-                let response = NetworkResponse::Synced(TableSync::default());
+            NetworkTableMsg::PeerRequest { request, reply, .. } if self.env.is_none() => {
+                // A group that is about to found a network must learn that this one has none, and its version.
+                let response = match (*request, self.args.own.view.load().group()) {
+                    (NetworkRequest::WireVersion, Some(own)) => {
+                        NetworkResponse::WireVersion(own.wire_version())
+                    }
+                    _ => NetworkResponse::Synced(TableSync::default()),
+                };
                 return Ok(reply.end(response, Outcome::Refused("the group is not federated")));
             }
             NetworkTableMsg::Confirm { reply } => {
@@ -167,6 +179,10 @@ impl Worker for NetworkTableActor {
             NetworkTableMsg::DeclareLost { groups, reply } => {
                 self.callers.insert(op, reply);
                 NetworkEvent::DeclareLost { op, groups }
+            }
+            NetworkTableMsg::Commit { command, reply } => {
+                self.callers.insert(op, reply);
+                NetworkEvent::Commit { op, command }
             }
             NetworkTableMsg::PeerRequest { from, request, reply } => {
                 self.peers.insert(op, reply);
@@ -207,7 +223,10 @@ impl NetworkTableActor {
             reply.send(Err(NetworkError::OutcomeUnknown));
         }
         self.args.tables.clear_unreachable();
-        let options = group.map(|group| NetworkOptions::new(group.into(), view.this.node));
+        let options = group.map(|group| NetworkOptions {
+            balance: self.args.balance,
+            ..NetworkOptions::new(group.into(), view.this.node)
+        });
         let machine = options.map(|options| NetworkNode::new(options, self.args.tables.signed()));
         self.driver.reset(cx, machine);
     }

@@ -186,6 +186,8 @@ pub struct PublisherArgs {
     pub registers: Arc<dyn RegisterClient>,
     /// The group, and its credentials for signing.
     pub own: LocalGroup,
+    /// Tells the zones of other groups' members.
+    pub tables: Arc<crate::network_table::TableStore>,
     pub mode: OverlayMode,
     /// Size of the largest value that is published within a batch.
     pub inline_bytes: u64,

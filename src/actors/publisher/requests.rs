@@ -1,13 +1,16 @@
 //! The publisher's requests: one signed batch to each holder.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::{PublisherArgs, batch::Results, is_member};
 use nomad_core::{
-    group::credentials::GroupCredentials,
+    group::{credentials::GroupCredentials, view::View},
     home::{
         holder_message::{
             CopyOutcome, HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject,
@@ -26,6 +29,8 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same while a transfer waits, and for how long such requests then avoid a silent node.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 const AVOID_US: u64 = 30_000_000;
+/// The number of copies that are to be outside a zone on which the home depends (home rule 15).
+const ZONE_COPIES: usize = 2;
 /// Approximate size of a batch's certificate and signature.
 const SIGNATURE_BYTES: usize = 200;
 
@@ -104,6 +109,7 @@ impl PublisherArgs {
         let (view, avoided) = (self.own.view.load_full(), self.status.silent.avoided_by(sender));
         let (mut results, mut tallies) = (Results::new(), BTreeMap::new());
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
+        let (at_risk, mut extra) = (self.nodes_at_risk(&view), BTreeSet::new());
         for Publication { record, up_to_date, other_home } in publications {
             let ClosestNodes { nodes, is_guess } = self.holders.closest(&record.id).await;
             let mut holders: Vec<_> =
@@ -111,7 +117,13 @@ impl PublisherArgs {
             if !holders.iter().all(|node| avoided.contains(node)) {
                 holders.retain(|node| !avoided.contains(node));
             }
-            holders.truncate(HOLDERS);
+            let farther = holders.split_off(HOLDERS.min(holders.len()));
+            let lacking = ZONE_COPIES
+                .saturating_sub(holders.iter().filter(|it| !at_risk.contains(it)).count());
+            for node in farther.into_iter().filter(|it| !at_risk.contains(it)).take(lacking) {
+                by_holder.entry(node).or_default().push(record.clone());
+                extra.insert((node, record.id.clone()));
+            }
             if holders.is_empty() {
                 results.push((record.id, PublishResult::Failed));
                 continue;
@@ -126,9 +138,13 @@ impl PublisherArgs {
         }
         let sends = by_holder.iter().map(|(node, records)| self.send_to(sender, *node, records));
         let (responses, mut bytes) = (join_all(sends).await, 0);
-        for (records, (outcomes, sent_bytes)) in by_holder.values().zip(responses) {
+        for ((node, records), (outcomes, sent_bytes)) in by_holder.iter().zip(responses) {
             bytes += sent_bytes as u64;
-            for (record, outcome) in records.iter().zip(outcomes) {
+            // An adoption may not ask the extra nodes, so their copies do not complete a publication.
+            let outcomes = records.iter().zip(outcomes);
+            for (record, outcome) in
+                outcomes.filter(|(it, _)| !extra.contains(&(*node, it.id.clone())))
+            {
                 tallies.get_mut(&record.id).into_iter().for_each(|(tally, _)| tally.add(&outcome));
             }
         }
@@ -142,6 +158,18 @@ impl PublisherArgs {
             results.push((id, result));
         }
         (results, bytes)
+    }
+
+    /// Returns the nodes that are known to share a zone whose loss would cost this group its majority.
+    fn nodes_at_risk(&self, view: &View) -> BTreeSet<NodeId> {
+        let Some(zones) = view.critical_zones().filter(|zones| !zones.is_empty()) else {
+            return BTreeSet::new();
+        };
+        let network = self.tables.status();
+        let listed = network.table.iter().flat_map(|table| table.live_groups());
+        let nodes =
+            listed.filter_map(|(_, entry)| entry.info.as_ref()).flat_map(|it| &it.profile.zones);
+        nodes.filter(|(_, zone)| zones.contains(zone)).map(|(node, _)| *node).collect()
     }
 
     /// Sends copies to one holder. Returns their outcomes, or none, and the bytes sent.

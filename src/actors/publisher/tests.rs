@@ -251,6 +251,11 @@ impl Harness {
             inline_bytes: 10,
             bandwidth: 1 << 20,
             status: Arc::clone(&status_cell),
+            tables: crate::network_table::TableStore::new(
+                None,
+                Default::default(),
+                Box::new(|_| Ok(())),
+            ),
         };
         let (publisher, spec) = worker::<PublisherActor>(&system, "publisher", "network", args);
         let handle = PublisherHandle::new(publisher, view);

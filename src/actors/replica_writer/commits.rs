@@ -21,6 +21,8 @@ pub enum CommitKind {
     Ticket(Ticket),
     /// The installation of a configuration.
     Reconfiguration(Box<Configuration>),
+    /// The removal of some registers of which this node is no longer a replica.
+    Purge,
     /// The removal of all registers of a former membership.
     Wipe,
     /// Writes nothing. Once it has ended, so have the commits of the actor's earlier generations.

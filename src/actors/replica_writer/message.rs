@@ -83,6 +83,8 @@ pub enum WriterCompletion {
     Planned(Box<ReconfigurationPlan>),
     /// The objects to rescan in this epoch.
     Listed(u64, Vec<ObjectId>),
+    /// The registers of which this node is no longer a replica.
+    ListedToPurge(Vec<ObjectId>),
     /// This many objects of a former group were put into the outbox.
     Salvaged(usize),
     /// One of the above has failed.
@@ -108,6 +110,7 @@ impl Traceable for WriterCompletion {
         match self {
             Self::Planned(_) => "Planned",
             Self::Listed(..) => "Listed",
+            Self::ListedToPurge(_) => "ListedToPurge",
             Self::Salvaged(_) => "Salvaged",
             Self::Failed { kind, .. } => kind,
         }
@@ -115,7 +118,8 @@ impl Traceable for WriterCompletion {
 
     fn detail(&self) -> String {
         match self {
-            Self::Planned(plan) => format!("{} to purge", plan.purge.len()),
+            Self::Planned(plan) => format!("epoch {}", plan.state.configuration.epoch),
+            Self::ListedToPurge(ids) => format!("{} to purge", ids.len()),
             Self::Listed(_, ids) => format!("{} to rescan", ids.len()),
             Self::Salvaged(count) => format!("{count} objects"),
             Self::Failed { error, .. } => error.to_string(),
@@ -128,8 +132,6 @@ impl Traceable for WriterCompletion {
 pub struct ReconfigurationPlan {
     /// The shard state to persist.
     pub(super) state: ShardState,
-    /// Registers of which this node is no longer a replica.
-    pub(super) purge: Vec<ObjectId>,
     /// The number of rescanned objects that lost the majority of their old replicas, and the first
     /// few ids (rule 14).
     pub(super) forced: (u64, Vec<ObjectId>),

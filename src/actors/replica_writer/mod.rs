@@ -11,6 +11,7 @@ pub(crate) mod codec;
 mod commits;
 mod frames;
 mod message;
+mod purge;
 mod reconfiguration;
 mod rescan_progress;
 mod router;

@@ -55,9 +55,11 @@ impl Shard {
             WriterState::Active(active) if *active == membership => {
                 self.sync_lease(cx, &view);
                 self.sync_wire_version(cx, &view);
-                let installed_epoch =
-                    self.driver.machine().as_ref().and_then(Registers::epoch).unwrap_or(0);
-                let chain = configurations_after(table, installed_epoch);
+                let installed = self.driver.machine().as_ref().and_then(Registers::installed);
+                let chain = match installed {
+                    Some(it) => self.installable(it, configurations_after(table, it.epoch)),
+                    None => latest_configuration(table),
+                };
                 if !chain.is_empty() {
                     self.step(cx, RegisterEvent::Configured { chain });
                     self.begin_deferred(cx);
@@ -239,7 +241,7 @@ impl Shard {
             group: membership.group.as_str().into(),
             incarnation: membership.incarnation,
         };
-        let installed_epoch = state.as_ref().map(|state| state.configuration.epoch);
+        let installed = state.as_ref().map(|state| state.configuration.clone());
         let latest = Some(self.args.store.latest_version());
         let options = RegisterOptions { wire_version: table.wire_version(), ..Default::default() };
         let machine = Registers::new(owner, state, latest, options);
@@ -248,10 +250,12 @@ impl Shard {
         self.args.stats.start_generation(self.number);
         self.sync_boot_acks(cx);
         self.sync_lease(cx, &self.args.view.load_full());
-        let chain = installed_epoch.map_or_else(
-            || latest_configuration(table),
-            |installed_epoch| configurations_after(table, installed_epoch),
-        );
+        // A restart may have interrupted it.
+        installed.iter().for_each(|installed| self.begin_purge(cx, installed.clone()));
+        let chain = match &installed {
+            Some(it) => self.installable(it, configurations_after(table, it.epoch)),
+            None => latest_configuration(table),
+        };
         self.step(cx, RegisterEvent::Configured { chain });
         self.begin_deferred(cx);
     }
@@ -275,7 +279,7 @@ impl Shard {
     }
 
     pub(super) fn on_planned(&mut self, cx: &WriterCx<'_>, planned: Box<ReconfigurationPlan>) {
-        let ReconfigurationPlan { state, purge, forced: (forced, first) } = *planned;
+        let ReconfigurationPlan { state, forced: (forced, first) } = *planned;
         if forced > 0 {
             let objects = first.iter().map(ObjectId::as_str).collect::<Vec<_>>().join(" ");
             warn!(
@@ -287,9 +291,8 @@ impl Shard {
             );
             self.args.stats.add_forced(self.number, forced);
         }
-        let writes = purge.into_iter().map(|id| (id, None)).collect();
         let commit = CommitKind::Reconfiguration(Box::new(state.configuration.clone()));
-        self.persist(cx, commit, Some(state), writes);
+        self.persist(cx, commit, Some(state), RegisterWrites::new());
     }
 
     pub(super) fn on_configuration_installed(
@@ -310,6 +313,8 @@ impl Shard {
                     WriterCompletion::Listed(epoch, rescan_order(this, ids, &configuration))
                 }));
             });
+        } else if is_current {
+            self.begin_purge(cx, configuration);
         }
         // Further configurations may have been committed in the meantime.
         self.on_view_changed(cx);
@@ -330,7 +335,7 @@ fn latest_configuration(table: &GroupTable) -> Vec<Configuration> {
     vec![table.configuration().clone()]
 }
 
-/// The shard serves no request meanwhile, so its registers are read only if that is necessary.
+/// The shard serves no request meanwhile, so its registers are read only for a forced change.
 fn plan_reconfiguration(
     store: &dyn ObjectStore,
     shard: u8,
@@ -338,23 +343,18 @@ fn plan_reconfiguration(
     state: ShardState,
 ) -> Result<ReconfigurationPlan, StoreError> {
     let configuration = &state.configuration;
-    let Configuration { members, replication_factor, .. } = configuration;
-    let holds_all = members.contains(&this) && members.len() <= *replication_factor as usize;
-    let (mut purge, mut forced) = (Vec::new(), Vec::new());
+    let mut forced = Vec::new();
     if configuration.is_forced() {
         forced = ids_with(RegisterFate::Rescanned, store, shard, this, configuration)?;
         forced.retain(|id| is_forced(id, configuration));
     }
-    if !configuration.is_joint() && !holds_all {
-        purge = ids_with(RegisterFate::Gone, store, shard, this, configuration)?;
-    }
     let count = forced.len() as u64;
     forced.truncate(LOGGED_IDS_MAX);
-    Ok(ReconfigurationPlan { state, purge, forced: (count, forced) })
+    Ok(ReconfigurationPlan { state, forced: (count, forced) })
 }
 
 /// Lists the registers of a shard on which a configuration has this effect.
-fn ids_with(
+pub(super) fn ids_with(
     wanted: RegisterFate,
     store: &dyn ObjectStore,
     shard: u8,

@@ -254,7 +254,12 @@ mod tests {
         let mut table = GroupTable::found("g".to_owned(), entry, founder.settings, 5);
         let both = BTreeSet::from([this.node, other.node]);
         for (epoch, lost) in [(2, BTreeSet::new()), (3, BTreeSet::from([this.node]))] {
-            let old = OldConfiguration { members: both.clone(), replication_factor: 2, lost };
+            let old = OldConfiguration {
+                members: both.clone(),
+                replication_factor: 2,
+                lost,
+                zones: Default::default(),
+            };
             let members = BTreeSet::from([other.node]);
             let old = Some(old);
             let next = Configuration { old, ..Configuration::stable(epoch, members, 2) };

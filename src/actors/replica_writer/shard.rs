@@ -15,6 +15,7 @@ use super::{
     ReplicaWriterArgs, ReplicaWriterMsg, WriterCx,
     commits::{CommitKind, PendingCommit},
     message::WriterCompletion,
+    purge::Purge,
 };
 use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg};
 use nomad_core::{
@@ -110,6 +111,7 @@ pub(super) struct Shard {
     pub needs_barrier: bool,
     /// A configuration to install once `writes_in_flight` is 0.
     pub pending_configuration: Option<ShardState>,
+    pub purge: Purge,
     /// Empty between steps.
     effects: Vec<RegisterEffect>,
     pub output: Vec<ShardOutput>,
@@ -136,6 +138,7 @@ impl Shard {
             writes_in_flight: 0,
             needs_barrier: true,
             pending_configuration: None,
+            purge: Purge::None,
             effects: Vec::new(),
             output: Vec::new(),
         }
@@ -163,6 +166,9 @@ impl Shard {
             }
             Ok(DriverEvent::Completed(WriterCompletion::Listed(epoch, ids))) => {
                 self.step(cx, RegisterEvent::RescanListed { epoch, ids })
+            }
+            Ok(DriverEvent::Completed(WriterCompletion::ListedToPurge(ids))) => {
+                self.continue_purge(cx, ids)
             }
             Ok(DriverEvent::Completed(WriterCompletion::Salvaged(count))) => {
                 self.on_salvaged(cx, count)
@@ -363,6 +369,7 @@ impl Shard {
             (CommitKind::Reconfiguration(configuration), Ok(())) => {
                 self.on_configuration_installed(cx, *configuration);
             }
+            (CommitKind::Purge, Ok(())) => self.continue_purge(cx, Vec::new()),
             (CommitKind::Wipe, Ok(())) => self.on_wiped(cx),
             (_, Err(error)) => self.on_store_failed(cx, &error),
         }
@@ -383,7 +390,7 @@ impl Shard {
         self.fail_all(not_applied);
         self.driver.reset(cx, None);
         self.state = WriterState::Idle;
-        self.pending_configuration = None;
+        (self.pending_configuration, self.purge) = (None, Purge::None);
     }
 
     fn fail_all(&mut self, not_applied: &RegisterOutcome) {

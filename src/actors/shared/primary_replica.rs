@@ -5,7 +5,7 @@
 use nomad_core::{
     group::view::View,
     model::object::ObjectId,
-    register::{SHARDS, replicas, shard_of},
+    register::{SHARDS, shard_of},
 };
 use nomad_ports::{
     ObjectStore,
@@ -18,10 +18,7 @@ const PAGE_SIZE: usize = 256;
 /// Returns whether this node does the background work for an object of its group.
 pub fn is_primary(view: &View, id: &ObjectId) -> bool {
     let Some(table) = view.group().filter(|_| !id.is_hidden()) else { return false };
-    let is_first = || {
-        let now = table.configuration();
-        replicas(id, &now.members, now.replication_factor).first() == Some(&view.this.node)
-    };
+    let is_first = || table.configuration().layout().replicas(id).first() == Some(&view.this.node);
     table.draining_into.is_some() || is_first()
 }
 

@@ -41,7 +41,7 @@ pub(super) fn encode_results(
 }
 
 pub(super) fn to_proto(result: OperationResult) -> BatchResult {
-    let OperationResult { status, version, object, number, error, durability } = result;
+    let OperationResult { status, version, object, number, error, durability, home: _ } = result;
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),
         None => ("", String::new(), ""),

@@ -198,8 +198,9 @@ fn corner(at: &PositionStatus) -> Corner {
 }
 
 fn cell(cell: CellStatus) -> Cell {
-    let CellStatus { group, super_peer, members, capacity, site, corners, neighbours, nodes } =
-        cell;
+    let CellStatus {
+        group, super_peer, members, capacity, site, corners, neighbours, nodes, ..
+    } = cell;
     let node = |node: PlacedNode| Node {
         node_id: node.node_id,
         name: node.name.unwrap_or_default(),

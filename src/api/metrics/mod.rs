@@ -3,6 +3,7 @@
 
 pub mod group;
 pub mod homes;
+pub mod load;
 pub mod network;
 pub mod overlay;
 mod scrape;

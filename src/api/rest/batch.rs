@@ -135,6 +135,9 @@ pub struct ShownResult<'a> {
     number_text: Option<AsText<i64>>,
     /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
+    /// In a pipeline, the group that is probably the object's home, if there are several groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    home: Option<&'a str>,
     /// The error code, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'static str>,
@@ -151,7 +154,7 @@ pub struct ShownResult<'a> {
 
 impl<'a> ShownResult<'a> {
     pub fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
-        let OperationResult { status, version, object, number, error, durability } = result;
+        let OperationResult { status, version, object, number, error, durability, home } = result;
         Self {
             status: status.as_u16(),
             version: version.map(AsText),
@@ -159,6 +162,7 @@ impl<'a> ShownResult<'a> {
             number: *number,
             number_text: number.map(AsText),
             durability: durability.text(),
+            home: home.as_deref(),
             code: error.as_ref().map(|error| error.code.as_str()),
             detail: error.as_ref().map(|error| &*error.detail),
             field: error.as_ref().and_then(|error| error.field),

@@ -1,7 +1,9 @@
 //! Endpoints that only the nodes of `nomad dev --demo` serve: its nodes, their kill and restart,
-//! and the game. They are no part of the API, so the OpenAPI document leaves them out.
+//! new groups, the crowd and the game. They are no part of the API, so the OpenAPI document leaves them out.
 
-use http::StatusCode;
+use std::sync::atomic::Ordering;
+
+use http::{Method, StatusCode};
 use serde_json::json;
 use warp::reply::Response;
 
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::{
     backend::Call,
-    demo::Demo,
+    demo::{Demo, DemoState},
     error::{ApiError, ErrorCode},
 };
 
@@ -27,7 +29,13 @@ fn demo_of(request: &RestRequest) -> Result<&Demo, ApiError> {
 }
 
 fn list(status: StatusCode, demo: &Demo) -> Response {
-    response::json(status, &json!({ "nodes": *demo.nodes.borrow() }))
+    let mut nodes = demo.nodes.borrow().clone();
+    let reserved = nodes.extract_if(.., |node| node.state == DemoState::Reserved).count();
+    let has_crowd = demo.has_crowd.load(Ordering::Relaxed);
+    response::json(
+        status,
+        &json!({ "nodes": nodes, "canAddGroup": reserved > 0, "hasCrowd": has_crowd }),
+    )
 }
 
 /// Lists the demo's nodes.
@@ -43,6 +51,20 @@ pub async fn kill(_: &mut Call, request: &RestRequest) -> RestResult {
 /// Begins to restart a node, and lists the nodes.
 pub async fn restart(_: &mut Call, request: &RestRequest) -> RestResult {
     change(request, Demo::restart)
+}
+
+/// Begins to start another group, and lists the nodes.
+pub async fn add_group(_: &mut Call, request: &RestRequest) -> RestResult {
+    let demo = demo_of(request)?;
+    demo.add_group()?;
+    Ok(list(StatusCode::ACCEPTED, demo))
+}
+
+/// Gathers the walkers on `POST`, and lets them disperse on `DELETE`. Lists the nodes.
+pub async fn set_crowd(_: &mut Call, request: &RestRequest) -> RestResult {
+    let demo = demo_of(request)?;
+    demo.has_crowd.store(request.method() == Method::POST, Ordering::Relaxed);
+    Ok(list(StatusCode::ACCEPTED, demo))
 }
 
 fn change(request: &RestRequest, action: fn(&Demo, &str) -> Result<(), ApiError>) -> RestResult {

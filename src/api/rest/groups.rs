@@ -12,12 +12,13 @@ use super::{
 };
 use crate::{
     backend::Call,
+    balance::{LoadStatus, PlanStatus, label_of},
     error::{ApiError, ErrorCode},
     groups::NetworkGroup,
     status::PositionStatus,
 };
 use nomad_core::{
-    group::{advert::GroupAdvert, view::View},
+    group::{advert::GroupAdvert, profile::MemberProfile, view::View},
     model::node_id::NodeId,
 };
 use nomad_service::GroupReports;
@@ -47,6 +48,8 @@ pub struct Groups {
 pub struct GroupSummary {
     /// The group's name.
     name: String,
+    /// Its label, `node.group.name`.
+    label: Option<String>,
     /// `importing`, `active`, `draining`, `ended`, `lost` or `unlisted`.
     state: &'static str,
     /// The number of directory slots that it owns.
@@ -66,6 +69,10 @@ pub struct GroupSummary {
     epoch: u64,
     /// Its site: the position of its super-peer.
     site: PositionStatus,
+    plan: Option<PlanStatus>,
+    load: Option<LoadStatus>,
+    /// The zones whose loss would stop its safe operations; null if it has no zones, or did not respond.
+    critical_zones: Option<Vec<String>>,
     /// False if it does not respond, has ended or is lost.
     reachable: bool,
     /// Since when it has not responded to this node, in Unix milliseconds.
@@ -77,6 +84,10 @@ pub struct GroupSummary {
 pub struct MemberAddress {
     /// The member's id.
     node: String,
+    /// Its display name, `node.name`.
+    name: Option<String>,
+    /// Its zone, `node.zone`.
+    zone: Option<String>,
     /// Its REST listener, as `host:port`.
     rest: String,
     /// Its gRPC storage listener, as `host:port`.
@@ -84,8 +95,14 @@ pub struct MemberAddress {
 }
 
 impl MemberAddress {
-    fn new(node: NodeId, rest: &str, grpc: &str) -> Self {
-        Self { node: node.to_string(), rest: rest.to_owned(), grpc: grpc.to_owned() }
+    fn new(node: NodeId, rest: &str, grpc: &str, profile: Option<&MemberProfile>) -> Self {
+        Self {
+            node: node.to_string(),
+            name: profile.and_then(|it| it.name.clone()),
+            zone: profile.and_then(|it| it.zone.as_deref().map(str::to_owned)),
+            rest: rest.to_owned(),
+            grpc: grpc.to_owned(),
+        }
     }
 }
 
@@ -96,6 +113,7 @@ impl GroupSummary {
         view: &View,
         known: &GroupReports,
         advert: Option<&GroupAdvert>,
+        load: Option<LoadStatus>,
     ) -> Self {
         let NetworkGroup { name, state, slots, member_count, reachable, unreachable_since } = group;
         let entry = known.network.table.as_ref().and_then(|table| table.entry(&name));
@@ -105,8 +123,10 @@ impl GroupSummary {
         let (super_peer, member_count, capacity, epoch, nodes) = match known.reports.get(&*name) {
             Some(report) => {
                 let members = report.members.iter();
-                let nodes =
-                    members.map(|it| MemberAddress::new(it.status.node, &it.rest, &it.storage));
+                let nodes = members.map(|it| {
+                    let profile = report.details.profiles.get(&it.status.node);
+                    MemberAddress::new(it.status.node, &it.rest, &it.storage, profile)
+                });
                 let nodes = nodes.collect();
                 (report.super_peer(), report.member_count(), report.capacity, report.epoch, nodes)
             }
@@ -118,11 +138,18 @@ impl GroupSummary {
                     advertised_count.unwrap_or(member_count),
                     advert.map_or(0, |advert| advert.capacity),
                     advert.map_or(0, |advert| advert.epoch),
-                    contacts.map(|it| MemberAddress::new(it.node, &it.rest, &it.storage)).collect(),
+                    contacts
+                        .map(|it| MemberAddress::new(it.node, &it.rest, &it.storage, None))
+                        .collect(),
                 )
             }
         };
+        let critical = known.reports.get(&*name).and_then(|it| it.details.critical_zones.as_ref());
         Self {
+            label: label_of(&name, known),
+            plan: PlanStatus::of(&name, &known.network),
+            load,
+            critical_zones: critical.map(|zones| zones.iter().map(ToString::to_string).collect()),
             name,
             state,
             slots,
@@ -156,9 +183,11 @@ impl Groups {
         groups.extend(unlisted.chain(ended).map(|name| NetworkGroup::of(name, &view, network)));
         groups.retain(|group| only.is_none_or(|name| group.name == name));
         let adverts: BTreeMap<_, _> = adverts.iter().map(|it| (it.group.as_str(), it)).collect();
+        let loads = LoadStatus::of_reports(call, &known);
         let summary = |group: NetworkGroup| {
-            let advert = adverts.get(group.name.as_str()).copied();
-            GroupSummary::of(group, &view, &known, advert)
+            let (advert, load) =
+                (adverts.get(&*group.name).copied(), loads.get(&*group.name).copied());
+            GroupSummary::of(group, &view, &known, advert, load)
         };
         let root = table.map(|table| &**table.root()).or(own.filter(|_| !view.is_federated()));
         let standalone = view.group().filter(|_| !view.is_federated()).map(|it| it.wire_version());
@@ -177,7 +206,8 @@ impl Groups {
 
 /// Lists the groups of the network, with their states, directory slots and members.
 ///
-/// A group stays listed, whether it responds or not, until it has ended.
+/// A group stays listed, whether it responds or not, until it has ended. The loads are null unless the
+/// caller may read all objects.
 #[utoipa::path(
     get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
     responses((status = 200, description = "The groups", body = Groups))

@@ -44,11 +44,12 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
         |line: &&str| !(line.is_empty() || line.starts_with("//") || line.starts_with("import "));
     let lines = code.lines().map(str::trim).filter(is_code);
     let script: Vec<_> = lines.map(|line| line.trim_start_matches("export ")).collect();
+    // No text in the modules contains one of these.
+    let spaced = [" === ", " !== ", " => ", " && ", " ?? ", " = ", ";\n", "{\n"];
+    let script = spaced.iter().fold(script.join("\n"), |code, it| code.replace(it, it.trim()));
     let style =
         include_str!("map/style.css").replace(" { ", "{").replace("; ", ";").replace(": ", ":");
-    include_str!("map/index.html")
-        .replacen("{script}", &script.join("\n"), 1)
-        .replacen("{style}", &style, 1)
+    include_str!("map/index.html").replacen("{script}", &script, 1).replacen("{style}", &style, 1)
 });
 
 /// Serves the entry page to a browser, and redirects any other client to the Swagger UI.

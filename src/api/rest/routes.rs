@@ -7,8 +7,8 @@ use futures::FutureExt as _;
 use utoipa::OpenApi;
 
 use super::{
-    actors, adopt, adoption_report, batch, compat, conflicts, demo, edits, groups, leave, listing,
-    location, log_level,
+    actors, adopt, adoption_report, balance, batch, compat, conflicts, demo, edits, groups,
+    listing, location, log_level, members,
     nearby::{self, FilterQuery},
     objects, openapi, pipeline, positions, repair,
     route::{
@@ -155,7 +155,12 @@ routes! {
     "/nomad/v1/groups/{group}/adoption".query(&[adoption_report::PageQuery::NAMES]) {
         GET: Admin => adoption_report::adoption,
     }
-    "/nomad/v1/leave" { POST: AdminChange => leave::leave }
+    "/nomad/v1/balance".body(Small) {
+        GET: Admin => balance::get,
+        PUT: AdminChange => balance::set,
+    }
+    "/nomad/v1/leave" { POST: AdminChange => members::leave }
+    "/nomad/v1/members/{node}" { DELETE: AdminChange => members::remove }
     "/nomad/v1/log-level".body(Small) {
         GET: Admin => log_level::get,
         PUT: AdminChange => log_level::set,
@@ -208,6 +213,11 @@ routes! {
     "/nomad/demo/nodes" { GET: Credential => demo::nodes as untraced }
     "/nomad/demo/nodes/{name}/kill" { POST: AdminChange => demo::kill }
     "/nomad/demo/nodes/{name}/restart" { POST: AdminChange => demo::restart }
+    "/nomad/demo/groups" { POST: AdminChange => demo::add_group }
+    "/nomad/demo/crowd" {
+        POST: AdminChange => demo::set_crowd,
+        DELETE: AdminChange => demo::set_crowd,
+    }
 }
 
 routes! {

@@ -19,6 +19,10 @@ pub(super) const STEP_INTERVAL: Duration = Duration::from_millis(100);
 const STEP_LENGTH: f64 = 0.0012;
 /// The largest turn per step, in radians.
 const TURN_MAX: f64 = 0.15;
+/// The centre and the radius of the crowd, and the multiple of their speed at which walkers join it.
+const CROWD_CENTRE: (f64, f64) = (0.38, 0.2);
+const CROWD_RADIUS: f64 = 0.06;
+const HURRY_FACTOR: f64 = 6.0;
 const CREATES_IN_FLIGHT_MAX: usize = 32;
 
 /// An object on a random walk. Its coordinates are fractions of the region's size.
@@ -35,11 +39,15 @@ impl Walker {
         Some(Self { id, heading: rng.random_range(0.0..TAU), x: rng.random(), y: rng.random() })
     }
 
-    /// Takes one step, or turns round at the border.
-    fn step(&mut self, rng: &mut SmallRng) {
-        self.heading += rng.random_range(-TURN_MAX..TURN_MAX);
-        let x = self.x + STEP_LENGTH * self.heading.cos();
-        let y = self.y + STEP_LENGTH * self.heading.sin();
+    /// Takes one step, towards the crowd if it is outside one, or turns round at the border.
+    fn step(&mut self, has_crowd: bool, rng: &mut SmallRng) {
+        let (dx, dy) = (CROWD_CENTRE.0 - self.x, CROWD_CENTRE.1 - self.y);
+        let is_joining = has_crowd && dx.hypot(dy) > CROWD_RADIUS;
+        let (heading, speed) =
+            if is_joining { (dy.atan2(dx), HURRY_FACTOR) } else { (self.heading, 1.0) };
+        self.heading = heading + rng.random_range(-TURN_MAX..TURN_MAX);
+        let x = self.x + speed * STEP_LENGTH * self.heading.cos();
+        let y = self.y + speed * STEP_LENGTH * self.heading.sin();
         if (0.0..=1.0).contains(&x) && (0.0..=1.0).contains(&y) {
             (self.x, self.y) = (x, y);
         } else {
@@ -99,9 +107,9 @@ impl Crowd {
     }
 
     /// Moves every walker by one step.
-    pub(super) fn step(&mut self) {
+    pub(super) fn step(&mut self, has_crowd: bool) {
         for walker in &mut self.walkers {
-            walker.step(&mut self.rng);
+            walker.step(has_crowd, &mut self.rng);
         }
     }
 
@@ -125,7 +133,7 @@ mod tests {
         for _ in 0..2_000 {
             for walker in &mut walkers {
                 let site = walker.nearest_site(region);
-                walker.step(&mut rng);
+                walker.step(false, &mut rng);
                 assert!((0.0..=1.0).contains(&walker.x) && (0.0..=1.0).contains(&walker.y));
                 crossings += usize::from(walker.nearest_site(region) != site);
             }

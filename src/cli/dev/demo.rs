@@ -1,12 +1,12 @@
 //! `nomad dev --demo`: three groups of three nodes, which move the walkers and which the map can
-//! kill and restart.
+//! kill and restart. It can also add two groups.
 
 use std::{
     cell::Cell,
     convert::Infallible,
     net::{Ipv4Addr, TcpListener},
     path::Path,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -23,19 +23,23 @@ use super::{
     region::Region,
 };
 use crate::format::print_status;
-use nomad_api::demo::{Demo, DemoFile, DemoNode, DemoState};
-use nomad_config::{Config, PortsConfig, Position};
+use nomad_api::demo::{Demo, DemoFile, DemoNode, DemoState, GROUP_SIZE};
+use nomad_config::{BalanceMode, Config, PortsConfig, Position};
 use nomad_core::world::Geometry;
 use nomad_node::{Node, NodeAddresses};
 
 /// The groups' sites, as fractions of the region's width and height.
 pub(super) const SITES: [(f64, f64); 3] = [(0.25, 0.28), (0.75, 0.28), (0.5, 0.75)];
 pub(super) const GROUPS: usize = SITES.len();
-const GROUP_SIZE: usize = 3;
 pub(super) const NODES: usize = GROUPS * GROUP_SIZE;
+/// The sites of the groups that can be added.
+const ADDED_SITES: [(f64, f64); 2] = [(0.16, 0.68), (0.84, 0.68)];
+const NODES_MAX: usize = NODES + ADDED_SITES.len() * GROUP_SIZE;
 /// The preferred ports of the first node. The other nodes follow.
 const FIRST_REST_PORT: u16 = 8080;
 const FIRST_STORAGE_PORT: u16 = 5001;
+const BALANCE_OBJECTS: u64 = 50;
+const BALANCE_AFTER: Duration = Duration::from_secs(3);
 /// How long a node's next moves wait for a walker whose home does not respond.
 const MOVES_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -67,11 +71,14 @@ static GAME: [DemoFile; 3] = [
 /// and so each node must allow the pages of the others.
 pub(super) fn prepare(config: &mut Config) -> Vec<PortsConfig> {
     config.node.max_peers = GROUP_SIZE;
-    config.node.group.voronoi_grouping = true;
+    (config.node.group.voronoi_grouping, config.node.group.pinned) = (true, Some(false));
+    // A visitor should see the load even out within seconds.
+    (config.network.balance, config.network.balance_objects) = (BalanceMode::All, BALANCE_OBJECTS);
+    (config.network.balance_after, config.spatial.settle_after) = (BALANCE_AFTER, BALANCE_AFTER);
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     // All stay bound until the end of this function, so that no port is chosen twice.
     let free: Vec<_> =
-        (FIRST_REST_PORT..).take(NODES).map(|port| bind(port).or_else(|_| bind(0))).collect();
+        (FIRST_REST_PORT..).take(NODES_MAX).map(|port| bind(port).or_else(|_| bind(0))).collect();
     let rest_ports =
         free.iter().map(|socket| Some(socket.as_ref().ok()?.local_addr().ok()?.port()));
     let origins = |port| ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));
@@ -84,11 +91,29 @@ pub(super) fn prepare(config: &mut Config) -> Vec<PortsConfig> {
     ports.collect()
 }
 
-/// Returns a node's position. The first [`GROUPS`] nodes are at the sites, and the others beside
-/// them in turn.
+/// Returns the number of nodes to start: also those that an earlier run has added.
+pub(super) fn node_count(dir: &Path) -> usize {
+    let mut counts = (NODES..NODES_MAX).step_by(GROUP_SIZE);
+    counts.find(|index| !dir.join(format!("node-{index}")).exists()).unwrap_or(NODES_MAX)
+}
+
+/// Returns a node's site, and its number among the nodes there. The nodes of the first groups alternate.
+fn site_and_number(index: usize) -> ((f64, f64), usize) {
+    let (site, number) = match index.checked_sub(NODES) {
+        None => (SITES.get(index % GROUPS), index / GROUPS),
+        Some(added) => (ADDED_SITES.get(added / GROUP_SIZE), added % GROUP_SIZE),
+    };
+    (site.copied().unwrap_or_default(), number)
+}
+
+pub(super) fn is_super_peer(index: usize) -> bool {
+    site_and_number(index).1 == 0
+}
+
+/// Returns a node's position. A super-peer is at its site, and the others are beside it.
 pub(super) fn node_position(index: usize, region: Region) -> Position {
-    let (x, y) = SITES.get(index % GROUPS).copied().unwrap_or_default();
-    let (dx, dy) = match index / GROUPS {
+    let ((x, y), number) = site_and_number(index);
+    let (dx, dy) = match number {
         0 => (0.0, 0.0),
         1 => (-0.09, 0.08),
         _ => (0.09, 0.08),
@@ -109,7 +134,19 @@ fn running(node: &Node) -> DemoNode {
     }
 }
 
-/// Moves the walkers, and carries out the kills and restarts that the map requests.
+fn reserved(index: usize, plan: &DevPlan) -> DemoNode {
+    DemoNode {
+        name: format!("node-{index}"),
+        node_id: String::new(),
+        url: format!("http://127.0.0.1:{}", plan.ports.get(index).map_or(0, |ports| ports.rest)),
+        overlay: String::new(),
+        position: node_position(index, plan.region()),
+        state: DemoState::Reserved,
+        error: None,
+    }
+}
+
+/// Moves the walkers, and carries out the kills and starts that the map requests.
 pub(super) struct DemoRunner<'a> {
     plan: &'a DevPlan,
     dir: &'a Path,
@@ -122,10 +159,13 @@ pub(super) struct DemoRunner<'a> {
 impl<'a> DemoRunner<'a> {
     /// Enables the demo's endpoints on the nodes, and creates the walkers.
     pub(super) async fn new(plan: &'a DevPlan, dir: &'a Path, nodes: &[&DevNode]) -> Self {
-        let listed = nodes.iter().map(|dev| running(&dev.node)).collect();
+        let listed = nodes.iter().map(|dev| running(&dev.node));
+        let listed =
+            listed.chain((nodes.len()..NODES_MAX).map(|index| reserved(index, plan))).collect();
         // The game needs a plane.
         let files: &[_] = if plan.region().geometry == Geometry::Plane { &GAME } else { &[] };
-        let demo = Arc::new(Demo { nodes: watch::Sender::new(listed), files });
+        let demo =
+            Arc::new(Demo { nodes: watch::Sender::new(listed), has_crowd: false.into(), files });
         for dev in nodes {
             dev.node.backend().demo.get_or_init(|| Arc::clone(&demo));
         }
@@ -136,8 +176,9 @@ impl<'a> DemoRunner<'a> {
         Self { plan, dir, demo, crowd, is_ready }
     }
 
-    /// Runs until a node fails, and returns the reason. A killed node's slot is empty.
-    pub(super) async fn run(&self, slots: &mut [Option<DevNode>]) -> String {
+    /// Runs until a node fails, and returns the reason. The slot of a node that does not run is empty.
+    pub(super) async fn run(&self, slots: &mut Vec<Option<DevNode>>) -> String {
+        slots.resize_with(NODES_MAX, || None);
         let nodes = slots.iter_mut().enumerate();
         let nodes = nodes.map(|(index, slot)| Box::pin(self.run_node(index, slot)));
         tokio::select! {
@@ -151,11 +192,16 @@ impl<'a> DemoRunner<'a> {
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
-            self.crowd.send_modify(Crowd::step);
+            let has_crowd = self.demo.has_crowd.load(Ordering::Relaxed);
+            self.crowd.send_modify(|crowd| crowd.step(has_crowd));
         }
     }
 
     async fn run_node(&self, index: usize, slot: &mut Option<DevNode>) -> String {
+        if slot.is_none() {
+            *slot = Some(self.start(index, None).await);
+            print_status(&format!("node {index} was added"));
+        }
         while let Some(dev) = slot {
             tokio::select! {
                 reason = self.send_moves(index, dev) => {
@@ -170,7 +216,7 @@ impl<'a> DemoRunner<'a> {
             }
             self.update(index, |node| node.state = DemoState::Killed);
             print_status(&format!("node {index} was killed"));
-            *slot = Some(self.restart(index, &addresses).await);
+            *slot = Some(self.start(index, Some(&addresses)).await);
             print_status(&format!("node {index} was restarted"));
         }
         format!("node {index} has not started")
@@ -193,16 +239,18 @@ impl<'a> DemoRunner<'a> {
         }
     }
 
-    /// Starts a killed node on its previous ports, once that is requested and succeeds.
-    async fn restart(&self, index: usize, previous: &NodeAddresses) -> DevNode {
+    /// Starts a node, on its previous ports if it has run, once that is requested and succeeds.
+    async fn start(&self, index: usize, previous: Option<&NodeAddresses>) -> DevNode {
         loop {
             self.wait_for(index, DemoState::Starting).await;
             let nodes = self.demo.nodes.borrow().clone();
             let peer = nodes.into_iter().find(|node| node.state == DemoState::Running);
             let mut options = self.plan.options(index, self.dir, peer.map(|node| node.overlay));
-            let ports = &mut options.config.node.ports;
-            (ports.rest, ports.storage) = (previous.rest.port(), previous.storage.port());
-            ports.peer = previous.peer.port();
+            if let Some(previous) = previous {
+                let ports = &mut options.config.node.ports;
+                (ports.rest, ports.storage) = (previous.rest.port(), previous.storage.port());
+                ports.peer = previous.peer.port();
+            }
             match DevNode::start(index, options, true).await {
                 Ok(dev) => {
                     dev.node.backend().demo.get_or_init(|| Arc::clone(&self.demo));

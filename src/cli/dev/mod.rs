@@ -61,7 +61,8 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
     let ports = if args.demo { demo::prepare(&mut loaded.config) } else { Vec::new() };
-    let (count, super_peers) = (count as usize, super_peers as usize);
+    let count = if args.demo { demo::node_count(&dir.path) } else { count as usize };
+    let super_peers = super_peers as usize;
     let plan = DevPlan { config: loaded.config, count, super_peers, ports, is_demo: args.demo };
     start::run_logged(&plan.config, async |signals| serve(&plan, &dir, signals).await)
 }
@@ -146,7 +147,8 @@ impl DevPlan {
             false => spiral_position(index, self.count, config.node.world.to_world()),
         };
         config.bootstrap.peers.extend(peer);
-        StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
+        let permanent = index < self.super_peers || self.is_demo && demo::is_super_peer(index);
+        StartOptions { permanent, ..StartOptions::new(config) }
     }
 
     fn region(&self) -> Region {

@@ -4,7 +4,10 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::advert_signature::AdvertSignature;
+use super::{
+    advert_signature::AdvertSignature,
+    profile::{GroupProfile, Zone},
+};
 use crate::{
     model::{address, node_id::NodeId, time::UnixSecs, truncate::truncate},
     world::{Extent, Position, SIDE_MAX, World},
@@ -51,6 +54,10 @@ pub struct GroupAdvert {
     /// The area that its objects occupy or recently occupied; `None` means anywhere. May not yet
     /// include objects that arrived in the group's own cell.
     pub extent: Option<Extent>,
+    /// It travels beside the advert, in [`Announcement`](super::announcement::Announcement) and
+    /// [`OverlayResponse`], and is empty elsewhere.
+    #[serde(skip)]
+    pub profile: GroupProfile,
 }
 
 /// An invalid advert. Offending strings are truncated.
@@ -68,6 +75,8 @@ pub enum AdvertError {
         "invalid group size {members} or capacity {capacity}: the range is 1 to {CAPACITY_MAX}"
     )]
     Size { members: u32, capacity: u32 },
+    #[error("the label or the zones are invalid")]
+    Profile,
 }
 
 impl AsRef<GroupAdvert> for GroupAdvert {
@@ -94,6 +103,7 @@ impl GroupAdvert {
             seq: 1,
             world: World::plane(10.0, 10.0),
             extent: None,
+            profile: GroupProfile::default(),
         }
     }
 
@@ -111,9 +121,11 @@ impl GroupAdvert {
             || (fewer > self.capacity / 2
                 && self.members.abs_diff(new.members) <= tolerance
                 && self.free_slots().min(new.free_slots()) > 0);
+        let profile = GroupProfile { zones: self.profile.zones.clone(), ..new.profile.clone() };
         tolerance > 0
             && is_size_close
-            && *self == Self { members: self.members, epoch: self.epoch, ..new.clone() }
+            && self.profile.zones.keys().eq(new.profile.zones.keys())
+            && *self == Self { members: self.members, epoch: self.epoch, profile, ..new.clone() }
     }
 
     /// Returns the squared distance of the group's site from a position, as measured in its world.
@@ -147,7 +159,7 @@ impl GroupAdvert {
         if !(1..=CAPACITY_MAX).contains(&members) || capacity > CAPACITY_MAX {
             return Err(AdvertError::Size { members, capacity });
         }
-        Ok(())
+        self.profile.is_valid().then_some(()).ok_or(AdvertError::Profile)
     }
 }
 
@@ -162,11 +174,26 @@ fn is_address(text: &str) -> bool {
 }
 
 /// A node that is searching for a group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Seeker {
     pub node: NodeId,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
+    /// Only releases with wire version 9 send this and the following fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<Zone>,
+    /// `None` for the world's centre.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Position>,
+}
+
+impl Seeker {
+    /// Returns a seeker without a label, a zone or a position.
+    pub fn new(node: NodeId, permanent: bool) -> Self {
+        Self { node, permanent, label: None, zone: None, position: None }
+    }
 }
 
 /// A node's response to a request for groups near a position.
@@ -185,6 +212,13 @@ pub struct OverlayResponse {
     /// The responder's current address and group.
     #[serde(default)]
     pub whereabouts: Option<Whereabouts>,
+    /// Profiles of `adverts`, in the same order. Older releases ignore the field.
+    #[serde(default, skip_serializing_if = "are_empty")]
+    pub profiles: Vec<GroupProfile>,
+}
+
+fn are_empty(profiles: &[GroupProfile]) -> bool {
+    profiles.iter().all(GroupProfile::is_empty)
 }
 
 /// A node's current address and group. Lets a group reconnect after all its members restart with
@@ -196,12 +230,17 @@ pub struct Whereabouts {
     pub peer: String,
     /// The group that it belongs to or has been admitted to.
     pub group: String,
+    /// That group's label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 impl Whereabouts {
     /// Returns whether the fields are well formed.
     pub fn check(&self) -> bool {
-        is_group_name(&self.group) && is_address(&self.peer)
+        is_group_name(&self.group)
+            && is_address(&self.peer)
+            && self.label.as_deref().is_none_or(is_group_name)
     }
 }
 
@@ -251,6 +290,7 @@ mod tests {
             seq: 1,
             world: crate::world::World::plane(10.0, 10.0),
             extent: None,
+            profile: Default::default(),
         }
     }
 

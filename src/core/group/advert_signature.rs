@@ -155,6 +155,7 @@ fn statement(advert: &GroupAdvert, boot: u64, lifetime_s: u32) -> Vec<u8> {
         seq,
         world,
         extent,
+        profile,
     } = advert;
     let mut text = DOMAIN.to_vec();
     for part in [group.as_bytes(), super_peer.key(), peer.as_bytes()] {
@@ -181,6 +182,11 @@ fn statement(advert: &GroupAdvert, boot: u64, lifetime_s: u32) -> Vec<u8> {
     ];
     text.extend(numbers.map(u64::to_be_bytes).concat());
     text.extend(extent.iter().flat_map(Extent::to_bytes));
+    if !profile.is_empty() {
+        // No extent begins with this number of ranges.
+        text.extend(u32::MAX.to_be_bytes());
+        text.extend(postcard::to_allocvec(profile).unwrap_or_default());
+    }
     text
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     advert::GroupAdvert,
     advert_signature::{AdvertSignature, SignatureError, SignedAdvert, check_withdrawal},
+    profile::GroupProfile,
 };
 use crate::model::{GROUPS_MAX, node_id::NodeId};
 
@@ -22,6 +23,7 @@ const SMALL_NETWORK_GROUPS: usize = 4;
 const LIFETIME_INTERVALS: u32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedAnnouncement", into = "EncodedAnnouncement")]
 pub enum Announcement {
     /// The super-peer leads this group.
     Advert(SignedAdvert),
@@ -32,6 +34,50 @@ pub enum Announcement {
         seq: u64,
         signature: Option<AdvertSignature>,
     },
+}
+
+#[derive(Serialize, Deserialize)]
+enum EncodedAnnouncement {
+    Advert(SignedAdvert),
+    Withdrawn {
+        super_peer: NodeId,
+        seq: u64,
+        signature: Option<AdvertSignature>,
+    },
+    /// Since wire version 9.
+    AdvertWithProfile(SignedAdvert, GroupProfile),
+}
+
+impl From<Announcement> for EncodedAnnouncement {
+    fn from(announcement: Announcement) -> Self {
+        match announcement {
+            Announcement::Advert(signed) if signed.advert.profile.is_empty() => {
+                Self::Advert(signed)
+            }
+            Announcement::Advert(mut signed) => {
+                let profile = std::mem::take(&mut signed.advert.profile);
+                Self::AdvertWithProfile(signed, profile)
+            }
+            Announcement::Withdrawn { super_peer, seq, signature } => {
+                Self::Withdrawn { super_peer, seq, signature }
+            }
+        }
+    }
+}
+
+impl From<EncodedAnnouncement> for Announcement {
+    fn from(encoded: EncodedAnnouncement) -> Self {
+        match encoded {
+            EncodedAnnouncement::Advert(signed) => Self::Advert(signed),
+            EncodedAnnouncement::AdvertWithProfile(mut signed, profile) => {
+                signed.advert.profile = profile;
+                Self::Advert(signed)
+            }
+            EncodedAnnouncement::Withdrawn { super_peer, seq, signature } => {
+                Self::Withdrawn { super_peer, seq, signature }
+            }
+        }
+    }
 }
 
 impl Announcement {

@@ -7,8 +7,10 @@ pub mod announcement;
 pub mod clock_skew;
 pub mod control;
 pub mod credentials;
+pub mod layout;
 pub mod log_state;
 mod member_status;
+pub mod profile;
 pub mod rejected_peers;
 pub mod released;
 #[deny(missing_docs, reason = "part of the library API")]

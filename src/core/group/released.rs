@@ -47,8 +47,9 @@ impl From<ReleasedConfiguration> for Configuration {
             replication_factor,
             // The lost members are unknown. Any id outside the members marks the change.
             lost: is_forced.then(no_node).into_iter().collect(),
+            ..OldConfiguration::default()
         });
-        Self { epoch, members, replication_factor, old, federated: None, table_floor: None }
+        Self { old, ..Self::stable(epoch, members, replication_factor) }
     }
 }
 

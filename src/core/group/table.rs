@@ -9,7 +9,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    group::{Member, ReplicationFactorError, SettingChange, Settings},
+    group::{
+        Member, ReplicationFactorError, SettingChange, Settings,
+        layout::{Layout, Zones},
+        profile::MemberProfile,
+    },
     model::{HomeEpoch, TableVersion, node_id::NodeId, wire::CommonVersion},
     world::{Position, World},
 };
@@ -43,6 +47,8 @@ pub struct Configuration {
     pub members: BTreeSet<NodeId>,
     /// Number of replicas of each object.
     pub replication_factor: u32,
+    /// The zones of `members`.
+    pub zones: Zones,
     /// The previous configuration, if this one is joint.
     pub old: Option<OldConfiguration>,
     /// `None` for a standalone group, which knows no other group and creates objects without
@@ -71,13 +77,26 @@ enum EncodedKind {
     Joint(OldConfiguration),
     Federated(HomeEpoch, Option<OldConfiguration>),
     Listed(HomeEpoch, Option<OldConfiguration>, TableVersion),
+    /// With the new and the old zones. Since wire version 9.
+    Zoned(Option<HomeEpoch>, Option<OldConfiguration>, Option<TableVersion>, [Zones; 2]),
 }
 
 impl From<Configuration> for EncodedConfiguration {
     fn from(configuration: Configuration) -> Self {
-        let Configuration { epoch, members, replication_factor, old, federated, table_floor } =
-            configuration;
+        let Configuration {
+            epoch,
+            members,
+            replication_factor,
+            zones,
+            old,
+            federated,
+            table_floor,
+        } = configuration;
+        let zones = [zones, old.as_ref().map(|old| old.zones.clone()).unwrap_or_default()];
         let rest = match (federated, old) {
+            (_, old) if zones.iter().any(|zones| !zones.is_empty()) => {
+                EncodedKind::Zoned(federated, old, table_floor, zones)
+            }
             (None, None) => EncodedKind::Stable,
             (None, Some(old)) => EncodedKind::Joint(old),
             (Some(floor), old) => match table_floor {
@@ -92,18 +111,27 @@ impl From<Configuration> for EncodedConfiguration {
 impl From<EncodedConfiguration> for Configuration {
     fn from(written: EncodedConfiguration) -> Self {
         let EncodedConfiguration { epoch, members, replication_factor, rest } = written;
+        let mut zones = Zones::new();
         let (federated, old, table_floor) = match rest {
             EncodedKind::Stable => (None, None, None),
             EncodedKind::Joint(old) => (None, Some(old), None),
             EncodedKind::Federated(floor, old) => (Some(floor), old, None),
             EncodedKind::Listed(floor, old, table_floor) => (Some(floor), old, Some(table_floor)),
+            EncodedKind::Zoned(federated, old, table_floor, [new_zones, old_zones]) => {
+                zones = new_zones;
+                (
+                    federated,
+                    old.map(|old| OldConfiguration { zones: old_zones, ..old }),
+                    table_floor,
+                )
+            }
         };
-        Self { epoch, members, replication_factor, old, federated, table_floor }
+        Self { epoch, members, replication_factor, zones, old, federated, table_floor }
     }
 }
 
 /// The old half of a joint configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldConfiguration {
     /// Includes the lost members.
     pub members: BTreeSet<NodeId>,
@@ -111,6 +139,16 @@ pub struct OldConfiguration {
     /// Members forced out as lost (rule 14). Majorities still count all members, so an object that
     /// retains one needs no forcing.
     pub lost: BTreeSet<NodeId>,
+    /// They are encoded with those of the new members.
+    #[serde(skip)]
+    pub zones: Zones,
+}
+
+impl OldConfiguration {
+    pub fn layout(&self) -> Layout<'_> {
+        let Self { members, replication_factor, zones, .. } = self;
+        Layout { members, replication_factor: *replication_factor, zones }
+    }
 }
 
 /// The replicated state of one group.
@@ -154,11 +192,13 @@ pub struct GroupTable {
 }
 
 /// The last fields of a table. While the wire version is the oldest, they encode like the world alone.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "EncodedTail", into = "EncodedTail")]
 pub(super) struct Tail {
     world: Option<World>,
     wire_version: CommonVersion,
+    /// Those of the participants that are not empty.
+    profiles: BTreeMap<NodeId, MemberProfile>,
 }
 
 /// Variant order is part of the format: the first two encode like `Option<World>`.
@@ -166,14 +206,14 @@ pub(super) struct Tail {
 enum EncodedTail {
     Empty,
     World(World),
-    Versioned(Option<World>, CommonVersion),
+    Versioned(Option<World>, CommonVersion, BTreeMap<NodeId, MemberProfile>),
 }
 
 impl From<Tail> for EncodedTail {
-    fn from(Tail { world, wire_version }: Tail) -> Self {
+    fn from(Tail { world, wire_version, profiles }: Tail) -> Self {
         match wire_version {
             CommonVersion::OLDEST => world.map_or(Self::Empty, Self::World),
-            _ => Self::Versioned(world, wire_version),
+            _ => Self::Versioned(world, wire_version, profiles),
         }
     }
 }
@@ -183,7 +223,9 @@ impl From<EncodedTail> for Tail {
         match tail {
             EncodedTail::Empty => Self::default(),
             EncodedTail::World(world) => Self { world: Some(world), ..Self::default() },
-            EncodedTail::Versioned(world, wire_version) => Self { world, wire_version },
+            EncodedTail::Versioned(world, wire_version, profiles) => {
+                Self { world, wire_version, profiles }
+            }
         }
     }
 }
@@ -260,6 +302,10 @@ pub enum TableCommand {
     RaiseTableFloor { floor: TableVersion },
     /// Records that all members of this stable epoch speak a wire version (network rule 14).
     RaiseWireVersion { epoch: u64, version: CommonVersion },
+    /// Like `Change`, with the profiles of the added members. Since wire version 9.
+    ChangeWithProfiles { add: Vec<(MemberEntry, MemberProfile)>, remove: Vec<(NodeId, u64)> },
+    /// Replaces a member's profile. A new zone starts a change (rule 27). Since wire version 9.
+    SetProfile { node: NodeId, incarnation: u64, profile: MemberProfile },
 }
 
 /// Result of applying a command.
@@ -323,7 +369,27 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 impl Configuration {
     /// Returns a configuration of a standalone group that is not changing.
     pub const fn stable(epoch: u64, members: BTreeSet<NodeId>, replication_factor: u32) -> Self {
-        Self { epoch, members, replication_factor, old: None, federated: None, table_floor: None }
+        let zones = Zones::new();
+        Self {
+            epoch,
+            members,
+            replication_factor,
+            zones,
+            old: None,
+            federated: None,
+            table_floor: None,
+        }
+    }
+
+    /// Returns the layout; in a joint configuration, the new one.
+    pub fn layout(&self) -> Layout<'_> {
+        let Self { members, replication_factor, zones, .. } = self;
+        Layout { members, replication_factor: *replication_factor, zones }
+    }
+
+    /// Returns the new layout and, in a joint configuration, the old one.
+    pub fn layouts(&self) -> impl Iterator<Item = Layout<'_>> {
+        [self.layout()].into_iter().chain(self.old.as_ref().map(OldConfiguration::layout))
     }
 
     /// Returns the empty configuration of epoch 0.
@@ -358,20 +424,18 @@ impl Configuration {
     /// every survivor must have finished (rule 14).
     fn can_leave_joint(&self, acknowledged: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
-        if old.is_released_force() {
-            return self.pending_rescans(acknowledged).is_empty();
+        let pending = self.pending_rescans(acknowledged);
+        if old.is_released_force() || self.is_forced() {
+            return pending.is_empty();
         }
-        let missing = self.pending_rescans(acknowledged).len() + old.lost.len();
-        missing <= replica_count(&old.members, old.replication_factor) / 2
-            || (self.is_forced() && self.pending_rescans(acknowledged).is_empty())
+        let is_missing = |node: &NodeId| pending.contains(node) || old.lost.contains(node);
+        old.layout().most_replicas_among(is_missing) <= old.layout().replica_count() / 2
     }
 
     /// Returns whether this is a joint configuration in which objects may have lost the majority of
     /// their old replicas.
     pub fn is_forced(&self) -> bool {
-        self.old
-            .as_ref()
-            .is_some_and(|old| loses_majority(&old.members, old.replication_factor, &old.lost))
+        self.old.as_ref().is_some_and(|old| loses_majority(old.layout(), &old.lost))
     }
 
     /// Returns the members whose rescan is pending: the old ones and, if objects may have lost
@@ -394,9 +458,7 @@ impl Configuration {
         let Some(old) = &self.old else { return false };
         let is_new = self.participants().iter().any(|node| gone.contains(node));
         let lost = &old.lost | gone;
-        is_new
-            && (loses_majority(&old.members, old.replication_factor, &lost)
-                || loses_majority(&self.members, self.replication_factor, &lost))
+        is_new && (loses_majority(old.layout(), &lost) || loses_majority(self.layout(), &lost))
     }
 
     /// Returns the `silent` nodes that this joint configuration adds, if objects lack a majority with
@@ -404,10 +466,10 @@ impl Configuration {
     pub fn joiners_to_abandon(&self, silent: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let old = self.old.as_ref()?;
         let joiners = &(&self.members - &old.members) & silent;
-        let (lost, factor) = (&old.lost | silent, self.replication_factor);
-        let is_remedy = loses_majority(&self.members, factor, &lost)
-            && !loses_majority(&(&self.members - &joiners), factor, &lost)
-            && !loses_majority(&old.members, old.replication_factor, &lost);
+        let (lost, members) = (&old.lost | silent, &(&self.members - &joiners));
+        let is_remedy = loses_majority(self.layout(), &lost)
+            && !loses_majority(Layout { members, ..self.layout() }, &lost)
+            && !loses_majority(old.layout(), &lost);
         is_remedy.then_some(joiners)
     }
 
@@ -417,11 +479,13 @@ impl Configuration {
             members: self.members.clone(),
             replication_factor: self.replication_factor,
             lost: BTreeSet::new(),
+            zones: self.zones.clone(),
         };
         Self {
             epoch: self.epoch + 1,
             members,
             replication_factor,
+            zones: self.zones.clone(),
             old: Some(old),
             federated: self.federated,
             table_floor: self.table_floor,
@@ -429,19 +493,8 @@ impl Configuration {
     }
 }
 
-/// Returns the size of each object's replica set.
-fn replica_count(members: &BTreeSet<NodeId>, replication_factor: u32) -> usize {
-    members.len().min(replication_factor as usize)
-}
-
-/// Returns whether some object may have lost the majority of its replicas.
-fn loses_majority(
-    members: &BTreeSet<NodeId>,
-    replication_factor: u32,
-    lost: &BTreeSet<NodeId>,
-) -> bool {
-    let lost = members.intersection(lost).count();
-    lost > replica_count(members, replication_factor).saturating_sub(1) / 2
+fn loses_majority(layout: Layout<'_>, lost: &BTreeSet<NodeId>) -> bool {
+    layout.loses_majority(|node| lost.contains(node))
 }
 
 impl GroupTable {
@@ -556,11 +609,7 @@ impl GroupTable {
 
     /// Returns the last retained epoch in which replicas moved between members, or 0.
     pub fn layout_epoch(&self) -> u64 {
-        let moves = |it: &&Configuration| {
-            it.old.as_ref().is_some_and(|old| {
-                old.members != it.members || old.replication_factor != it.replication_factor
-            })
-        };
+        let moves = |it: &&Configuration| it.layouts().any(|layout| layout != it.layout());
         self.chain.iter().rev().find(moves).map_or(0, |configuration| configuration.epoch)
     }
 
@@ -590,7 +639,15 @@ impl GroupTable {
             return Applied::Refused(TableRefusal::Dissolved);
         }
         let done = match command {
-            TableCommand::Change { add, remove } => self.change(add, remove),
+            TableCommand::Change { add, remove } => {
+                self.change(add.iter().map(|entry| (entry, None)), remove)
+            }
+            TableCommand::ChangeWithProfiles { add, remove } => {
+                self.change(add.iter().map(|(entry, profile)| (entry, Some(profile))), remove)
+            }
+            TableCommand::SetProfile { node, incarnation, profile } => {
+                self.set_profile(*node, *incarnation, profile)
+            }
             TableCommand::Acknowledge { node, epoch } => self.acknowledge(*node, *epoch),
             TableCommand::Force { epoch, by, .. } if *by == super::released::no_node() => {
                 self.force_unacknowledged(*epoch)
@@ -632,14 +689,14 @@ impl GroupTable {
         self.change_in_progress().map_or_else(|| Ok(self.configuration()), Err)
     }
 
-    fn change(
+    fn change<'a>(
         &mut self,
-        add: &[MemberEntry],
+        add: impl Iterator<Item = (&'a MemberEntry, Option<&'a MemberProfile>)>,
         remove: &[(NodeId, u64)],
     ) -> Result<bool, TableRefusal> {
         let last = self.stable()?;
         let mut members = last.members.clone();
-        let mut entries = self.entries.clone();
+        let (mut entries, mut profiles) = (self.entries.clone(), self.tail.profiles.clone());
         for (node, incarnation) in remove {
             // Ignore a late removal of another incarnation: the node has rejoined since.
             if entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation) {
@@ -649,7 +706,7 @@ impl GroupTable {
         if !members.contains(&self.super_peer) {
             return Err(TableRefusal::SuperPeer);
         }
-        for entry in add {
+        for (entry, profile) in add {
             let node = entry.member.node;
             if entries.get(&node).is_some_and(|held| held.incarnation != entry.incarnation) {
                 // The older incarnation must be removed first: its promises are gone.
@@ -665,13 +722,14 @@ impl GroupTable {
                 }
                 members.insert(node);
                 entries.insert(node, entry.clone());
+                profiles.extend(profile.filter(|it| !it.is_empty()).map(|it| (node, it.clone())));
             }
         }
         if members == last.members {
             return Ok(false);
         }
         let next = last.joint(members, last.replication_factor);
-        self.entries = entries;
+        (self.entries, self.tail.profiles) = (entries, profiles);
         self.push(next);
         Ok(true)
     }
@@ -796,9 +854,12 @@ impl GroupTable {
         Ok(before != self.unreachable)
     }
 
-    pub(super) fn push(&mut self, next: Configuration) {
+    /// Appends a configuration, with the zones of its members' profiles.
+    pub(super) fn push(&mut self, mut next: Configuration) {
         self.acknowledged.clear();
         let participants = next.participants();
+        self.tail.profiles.retain(|node, _| participants.contains(node));
+        next.zones = self.zones_of(&next.members);
         self.unreachable.retain(|node, _| next.is_joint() && participants.contains(node));
         self.chain.push_back(next);
         while self.chain.len() > CHAIN_MAX {
@@ -844,5 +905,6 @@ impl GroupTable {
     }
 }
 
+mod profiles;
 #[cfg(test)]
 mod tests;

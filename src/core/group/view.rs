@@ -15,7 +15,9 @@ use crate::{
         Member, PeerError, RetrievalMode, Settings, StorageMode,
         advert::GroupAdvert,
         control::ControlError,
-        table::{GroupTable, MemberEntry},
+        layout::Layout,
+        profile::Zone,
+        table::{Configuration, GroupTable, MemberEntry},
     },
     model::{
         node_id::NodeId,
@@ -334,20 +336,37 @@ impl View {
     pub fn tolerates(&self) -> u32 {
         let Some(table) = self.group().filter(|_| self.has_majority) else { return 0 };
         let now = table.configuration();
-        let is_gone = |node: &&NodeId| {
-            let is_lost = now.old.as_ref().is_some_and(|old| old.lost.contains(*node));
+        let is_gone = |node: &NodeId| {
+            let is_lost = now.old.as_ref().is_some_and(|old| old.lost.contains(node));
             is_lost || self.observation(node).liveness != Liveness::Alive
         };
-        let spare = |members: &BTreeSet<NodeId>, limit: usize| {
-            // Worst case: all failed members are replicas of the same object.
-            let gone = members.iter().filter(is_gone).count();
-            (members.len().min(limit).saturating_sub(1) / 2).saturating_sub(gone)
+        let spare = |layout: Layout<'_>| {
+            let minority = layout.replica_count().saturating_sub(1) / 2;
+            minority.saturating_sub(layout.most_replicas_among(is_gone))
         };
-        let old = now.old.as_ref();
-        let old = old.map(|old| spare(&old.members, old.replication_factor as usize));
-        let new = spare(&now.members, now.replication_factor as usize);
-        let voters = spare(&self.voters, usize::MAX);
-        old.into_iter().fold(new.min(voters), usize::min) as u32
+        now.layouts().chain([self.voter_layout()]).map(spare).min().unwrap_or(0) as u32
+    }
+
+    /// Returns the zones whose loss would cost the group a majority of its voters, or of some object's
+    /// replicas; `None` if no member has a zone. A member without one may be in any.
+    pub fn critical_zones(&self) -> Option<Vec<Zone>> {
+        let now = self.group()?.configuration();
+        let zones = Some(now.layout().members_by_zone()).filter(|zones| !zones.is_empty())?;
+        let is_critical = |members: &BTreeSet<NodeId>| {
+            let mut layouts = now.layouts().chain([self.voter_layout()]);
+            layouts.any(|layout| {
+                layout
+                    .loses_majority(|node| members.contains(node) || !now.zones.contains_key(node))
+            })
+        };
+        let critical = zones.into_iter().filter(|(_, members)| is_critical(members));
+        Some(critical.map(|(zone, _)| zone.clone()).collect())
+    }
+
+    /// Returns the voters, each of which is a replica of the group table.
+    fn voter_layout(&self) -> Layout<'_> {
+        let zones = &Configuration::empty().zones;
+        Layout { members: &self.voters, replication_factor: u32::MAX, zones }
     }
 
     /// Returns the reason the node is not ready, if any.

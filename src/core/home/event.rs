@@ -244,9 +244,8 @@ pub trait HomeEnv {
     /// Returns the successor of this node's group, if the group is draining.
     fn successor(&self) -> Option<GroupName>;
 
-    /// Returns the group whose cell contains a position, if that is known and is not this node's
-    /// group.
-    fn cell_owner(&self, position: Position) -> Option<GroupName>;
+    /// Returns the group that should be a new object's home, if that is known and is not this node's group.
+    fn host_for(&self, id: &ObjectId, position: Option<Position>) -> Option<GroupName>;
 
     /// Returns an implied claim for each advertised group that was standalone and that the table
     /// does not list yet.

@@ -81,6 +81,9 @@ pub enum GroupRequest {
     /// Like `Install`, with the object's version vector (home rule 14). Since wire version 9.
     #[strum(serialize = "Install")]
     InstallWithVector(Box<TransferPayload>, GroupVersionVector),
+    /// Pin the object, if the receiver is its home. Response: [`GroupResponse::Ownership`]. Since wire
+    /// version 9.
+    Pin { id: ObjectId },
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -285,7 +288,7 @@ impl GroupRequest {
             Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
                 operation.is_repeatable()
             }
-            Self::QueryOwnership { .. } | Self::Directory(_) => true,
+            Self::QueryOwnership { .. } | Self::Directory(_) | Self::Pin { .. } => true,
             Self::Install(_)
             | Self::InstallWithVector(..)
             | Self::Release { .. }
@@ -301,6 +304,7 @@ impl GroupRequest {
             | Self::QueryOwnership { id, .. }
             | Self::Release { id, .. }
             | Self::ResolveFork { id, .. }
+            | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
             Self::Install(payload) | Self::InstallWithVector(payload, _) => Some(&payload.id),
             Self::Directory(_) => None,
@@ -335,7 +339,7 @@ impl GroupRequest {
             }
             Self::Release { receipt, .. } => *receipt.from == *from,
             Self::Directory(request) => request.is_valid(now, from),
-            Self::ResolveFork { .. } => true,
+            Self::ResolveFork { .. } | Self::Pin { .. } => true,
         };
         if is_consistent { Ok(()) } else { Err("its fields are inconsistent") }
     }

@@ -13,7 +13,7 @@
 //! | `operation` | one such operation |
 //! | `group_message`, `request_handler` | requests between groups and their handling |
 //! | `resumption` | schedules the interrupted transfers |
-//! | `settler` | transfers objects to the group of their cell |
+//! | `settler` | counts the objects, and transfers those that belong to another group |
 //! | `publisher` | schedules what a node sends to holders |
 //! | `holder_message`, `signed_batch`, `chunks` | messages to holders, their signatures and their transport |
 //! | `overlay_read` | finds an object's published copies |

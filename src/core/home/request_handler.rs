@@ -17,6 +17,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
         GroupRequest::Release { receipt, .. } => {
             Some(RegisterOp::ChangeOwnership(OwnershipChange::Release { receipt: receipt.clone() }))
         }
+        GroupRequest::Pin { .. } => Some(RegisterOp::ChangeOwnership(OwnershipChange::Pin)),
         GroupRequest::Install(_)
         | GroupRequest::InstallWithVector(..)
         | GroupRequest::ExecuteOrCreate { .. }

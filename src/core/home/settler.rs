@@ -1,48 +1,41 @@
-//! Rebalancing by position: transfers objects to the group whose cell they lie in.
+//! Rebalancing: counts this node's objects, and transfers those that belong to another group.
 //!
-//! Correctness does not depend on it, since an object is found wherever it lives. So it is slow by
-//! design: only objects misplaced in two scans are transferred, a few at a time, and scans take a
-//! small fraction of the time.
+//! Correctness does not depend on it, since an object is found wherever it lives. So it yields to clients: only
+//! objects misplaced in two scans are transferred, and both scans and transfers take a fraction of the time.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+mod batches;
 
+use std::{collections::BTreeMap, mem, sync::Arc};
+
+use self::batches::Batches;
 use super::GroupName;
 use crate::{
-    model::{
-        concurrency_limit::ConcurrencyLimit, object::ObjectId, time::MonotonicUs, trace::Traceable,
-    },
+    balance::{Census, CensusBuilder, HomeSelector},
+    model::{object::ObjectId, time::MonotonicUs, trace::Traceable},
     state_machine::{Now, StateMachine},
-    world::{Cells, Extent, Position, RecentExtent},
+    world::{Extent, Position, RecentExtent},
 };
 
 /// Maximum pause between two scans, provided that scans are quick.
 const SCAN_INTERVAL_US: u64 = 5_000_000;
 /// Interval at which the extent is measured.
 const MEASURE_INTERVAL_US: u64 = 1_000_000;
-/// The pause after a scan is at least this multiple of its duration.
+/// The pause after a scan is at least this multiple of its duration, or the second one while a new plan is carried out.
 const SCAN_IDLE_FACTOR: u64 = 50;
+const BUSY_SCAN_IDLE_FACTOR: u64 = 20;
 /// Maximum number of misplaced objects tracked. Later scans find the rest.
 const STRAYS_MAX: usize = 10_000;
-/// The scan pauses while this many objects are queued for transfer.
-const WAITING_MAX: usize = 1_000;
-/// Maximum number of concurrent transfers, and the queueing delay of one at which there are fewer.
-const IN_FLIGHT_MAX: usize = 8;
-const QUEUEING_DELAY_MAX_US: u64 = 1_500_000;
-/// Backoff for a target group after a failed transfer.
-const BACKOFF_US: u64 = 30_000_000;
+/// A new plan counts as carried out once at most one object in this many is misplaced.
+const SETTLED_DIVISOR: u64 = 50;
 
 /// Thresholds and rate of rebalancing.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SettlerOptions {
-    /// How much nearer the other group's site must be, as a fraction of the distance
-    /// (`spatial.margin`).
+    /// `spatial.margin`.
     pub margin: f64,
-    /// Minimum time that an object must lie in another cell (`spatial.settleAfter`).
+    /// Minimum time that an object must be misplaced (`spatial.settleAfter`).
     pub after_us: u64,
-    /// Minimum interval between the starts of two transfers, derived from `spatial.settleRate`.
+    /// The least time for each transfer, derived from `spatial.settleRate`.
     pub transfer_interval_us: u64,
 }
 
@@ -53,14 +46,23 @@ impl SettlerOptions {
     }
 }
 
+/// An object of which this node is a replica.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ScannedObject {
+    pub id: ObjectId,
+    pub position: Option<Position>,
+    pub is_pinned: bool,
+    /// Whether this node is the one to transfer it.
+    pub is_primary: bool,
+}
+
 /// Input of the [`Settler`].
 #[derive(Debug, Clone, PartialEq, strum::IntoStaticStr)]
 pub enum SettlerEvent {
     Tick,
-    /// One page of the objects in this node's care.
+    /// Completion of [`SettlerEffect::Scan`].
     Scanned {
-        /// The objects of the page that have a position.
-        positions: Vec<(ObjectId, Position)>,
+        objects: Vec<ScannedObject>,
         /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
     },
@@ -90,18 +92,16 @@ impl Traceable for SettlerEvent {
     fn detail(&self) -> String {
         match self {
             Self::Tick | Self::Measured(_) => self.kind().to_owned(),
-            Self::Scanned { positions, .. } => {
-                format!("{} objects have a position", positions.len())
-            }
+            Self::Scanned { objects, .. } => format!("{} objects", objects.len()),
             Self::Transferred { to, is_done, .. } => format!("to {to}, done: {is_done}"),
         }
     }
 }
 
 /// Output of the [`Settler`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum SettlerEffect {
-    /// Read the positions of the next page of objects. Completes with [`SettlerEvent::Scanned`].
+    /// Read the next page of objects. Completes with [`SettlerEvent::Scanned`].
     Scan {
         /// Exclusive cursor.
         after: Option<ObjectId>,
@@ -110,6 +110,8 @@ pub enum SettlerEffect {
     Measure,
     /// Report the recent extent of this group's objects, for other groups to learn.
     ReportExtent { group: GroupName, extent: Extent },
+    /// Add the sizes to the sample of a scan, and use the result for reports of the load.
+    ReportCensus(Box<Census>),
     /// Transfer an object to another group. Completes with [`SettlerEvent::Transferred`].
     Transfer { id: ObjectId, to: GroupName },
 }
@@ -119,10 +121,12 @@ pub enum SettlerEffect {
 pub struct SettlerEnv {
     /// This node's group, if it is federated.
     pub group: Option<GroupName>,
-    pub cells: Arc<Cells>,
+    pub selector: Arc<HomeSelector>,
+    /// A number that changes whenever a scan could find anything else than the last.
+    pub revision: u64,
 }
 
-/// A misplaced object: it lies in another group's cell.
+/// An object that belongs to another group.
 #[derive(Debug)]
 struct Stray {
     to: GroupName,
@@ -131,10 +135,16 @@ struct Stray {
     scan: u64,
 }
 
-/// Rebalances objects by position, and reports the extent of this node's objects.
+/// Rebalances objects, and reports their extent and their census.
 #[derive(Debug)]
 pub struct Settler {
     options: SettlerOptions,
+    /// The group and the selector of the last step.
+    seen: (Option<GroupName>, Arc<HomeSelector>),
+    /// Whether the selector has changed since the last scan that found the objects in place.
+    is_unsettled: bool,
+    /// The revision at the start of the last scan; `None` if the next one is needed anyway.
+    scanned_revision: Option<u64>,
     /// Sequence number of the current scan.
     scan: u64,
     /// When the next page or the next scan is due.
@@ -145,13 +155,9 @@ pub struct Settler {
     spent_us: u64,
     /// Scan cursor.
     after: Option<ObjectId>,
+    census: CensusBuilder,
     strays: BTreeMap<ObjectId, Stray>, // invariant: at most STRAYS_MAX
-    waiting: VecDeque<(ObjectId, GroupName)>,
-    /// The start time of each running transfer.
-    in_flight: BTreeMap<ObjectId, MonotonicUs>,
-    limit: ConcurrencyLimit,
-    transfer_at: MonotonicUs,
-    retry_at: BTreeMap<GroupName, MonotonicUs>,
+    batches: Batches,
     measure_at: MonotonicUs,
     is_measuring: bool,
     recent_extent: RecentExtent,
@@ -167,9 +173,12 @@ impl StateMachine for Settler {
 
     fn step(&mut self, now: Now, event: SettlerEvent, env: &SettlerEnv) -> Vec<SettlerEffect> {
         let (now, mut effects) = (now.monotonic, Vec::new());
+        self.follow(env);
         match event {
             SettlerEvent::Tick => {}
-            SettlerEvent::Scanned { positions, next } => self.on_scanned(now, positions, next, env),
+            SettlerEvent::Scanned { objects, next } => {
+                effects.extend(self.on_scanned(now, objects, next, env));
+            }
             SettlerEvent::Measured(extent) => {
                 self.is_measuring = false;
                 let known = env.group.clone().zip(extent);
@@ -178,52 +187,35 @@ impl StateMachine for Settler {
                 );
             }
             SettlerEvent::Transferred { id, to, is_done } => {
-                if let Some(since) = self.in_flight.remove(&id) {
-                    self.limit.record(now.since(since), is_done);
-                }
+                self.batches.finish(now, &id, to, is_done);
                 self.transferred += u64::from(is_done);
-                if !is_done {
-                    self.retry_at.insert(to, now.plus_us(BACKOFF_US));
-                }
             }
         }
-        self.retry_at.retain(|_, until| now < *until);
-        if env.group.is_none() {
-            self.strays.clear();
-            self.waiting.clear();
+        for (id, to) in self.batches.start(now) {
+            self.strays.remove(&id);
+            effects.push(SettlerEffect::Transfer { id, to });
         }
-        self.begin_transfers(now, &mut effects);
-        let has_other_groups = env.group.is_some() && env.cells.all().len() > 1;
-        if self.may_scan() && now >= self.scan_at {
-            if has_other_groups {
-                self.reads_since = Some(now);
-                effects.push(SettlerEffect::Scan { after: self.after.clone() });
-            } else {
-                self.scan_at = now.plus_us(SCAN_INTERVAL_US);
-            }
-        }
+        effects.extend(self.begin_page(now, env));
         if !self.is_measuring && now >= self.measure_at {
-            self.is_measuring = has_other_groups;
+            self.is_measuring = env.group.is_some() && env.selector.cells().all().len() > 1;
             self.measure_at =
-                now.plus_us(if has_other_groups { MEASURE_INTERVAL_US } else { SCAN_INTERVAL_US });
-            effects.extend(has_other_groups.then_some(SettlerEffect::Measure));
+                now.plus_us(if self.is_measuring { MEASURE_INTERVAL_US } else { SCAN_INTERVAL_US });
+            effects.extend(self.is_measuring.then_some(SettlerEffect::Measure));
         }
         effects
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let may_transfer = !self.waiting.is_empty() && self.in_flight.len() < self.limit.get();
-        let transfers = may_transfer.then_some(self.transfer_at);
-        let scans = self.may_scan().then_some(self.scan_at);
+        let scans = self.reads_since.is_none().then_some(self.scan_at);
         let measures = (!self.is_measuring).then_some(self.measure_at);
-        [transfers, scans, measures].into_iter().flatten().min()
+        [self.batches.next_due(), scans, measures].into_iter().flatten().min()
     }
 }
 
 /// Rebalancing stats for the objects in this node's care.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SettlerStats {
-    /// Number of tracked objects that lie in another group's cell.
+    /// Number of tracked objects that belong to another group.
     pub strays: u64,
     /// Number of objects transferred since the node started.
     pub transferred: u64,
@@ -233,17 +225,17 @@ impl Settler {
     pub fn new(options: SettlerOptions) -> Self {
         Self {
             options,
+            seen: Default::default(),
+            is_unsettled: false,
+            scanned_revision: None,
             scan: 0,
             scan_at: MonotonicUs::default(),
             reads_since: None,
             spent_us: 0,
             after: None,
+            census: CensusBuilder::default(),
             strays: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            in_flight: BTreeMap::new(),
-            limit: ConcurrencyLimit::new(1, IN_FLIGHT_MAX, QUEUEING_DELAY_MAX_US),
-            transfer_at: MonotonicUs::default(),
-            retry_at: BTreeMap::new(),
+            batches: Batches::new(options.transfer_interval_us),
             measure_at: MonotonicUs::default(),
             is_measuring: false,
             recent_extent: RecentExtent::default(),
@@ -253,12 +245,38 @@ impl Settler {
     }
 
     pub fn stats(&self) -> SettlerStats {
-        let strays = self.strays.len() + self.waiting.len() + self.in_flight.len();
+        let strays = self.strays.len() + self.batches.in_flight();
         SettlerStats { strays: strays as u64, transferred: self.transferred }
     }
 
-    fn may_scan(&self) -> bool {
-        self.reads_since.is_none() && self.waiting.len() < WAITING_MAX
+    /// Drops the queued transfers if the group or the rule that chose their targets has changed.
+    fn follow(&mut self, env: &SettlerEnv) {
+        let (group, selector) = &self.seen;
+        let is_same = Arc::ptr_eq(selector, &env.selector) || *selector == env.selector;
+        if *group != env.group {
+            self.strays.clear();
+        } else if is_same {
+            return;
+        }
+        self.seen = (env.group.clone(), Arc::clone(&env.selector));
+        (self.scanned_revision, self.is_unsettled) = (None, env.selector.has_plan());
+        self.batches.set_queue([]);
+    }
+
+    fn begin_page(&mut self, now: MonotonicUs, env: &SettlerEnv) -> Option<SettlerEffect> {
+        if self.reads_since.is_some() || now < self.scan_at {
+            return None;
+        }
+        if self.after.is_none() {
+            let is_unchanged = self.scanned_revision.replace(env.revision) == Some(env.revision);
+            if env.group.is_none() || is_unchanged {
+                self.scan_at = now
+                    .plus_us(SCAN_INTERVAL_US.min(self.options.after_us.max(MEASURE_INTERVAL_US)));
+                return None;
+            }
+        }
+        self.reads_since = Some(now);
+        Some(SettlerEffect::Scan { after: self.after.clone() })
     }
 
     /// Reports the extent if it has changed.
@@ -281,58 +299,60 @@ impl Settler {
     fn on_scanned(
         &mut self,
         now: MonotonicUs,
-        positions: Vec<(ObjectId, Position)>,
+        objects: Vec<ScannedObject>,
         next: Option<ObjectId>,
         env: &SettlerEnv,
-    ) {
+    ) -> Option<SettlerEffect> {
         let since = self.reads_since.take().unwrap_or(now);
         self.spent_us = self.spent_us.saturating_add(now.since(since));
-        for (id, at) in positions {
-            self.check_position(now, id, at, env);
-        }
+        objects.into_iter().for_each(|object| self.check(now, object, env));
         self.after = next;
         if self.after.is_some() {
-            return;
+            return None;
         }
-        // Objects that this scan did not see as misplaced are gone or back in this cell.
-        let scan = self.scan;
+        // Objects that this scan did not see as misplaced are gone or back in place.
+        let (scan, census) = (self.scan, mem::take(&mut self.census));
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
+        let factor = if self.is_unsettled { BUSY_SCAN_IDLE_FACTOR } else { SCAN_IDLE_FACTOR };
         let delay_us = SCAN_INTERVAL_US.min(self.options.after_us);
-        self.scan_at = now.plus_us(delay_us.max(self.spent_us.saturating_mul(SCAN_IDLE_FACTOR)));
-        self.spent_us = 0;
+        self.scan_at =
+            now.plus_us(delay_us.max(mem::take(&mut self.spent_us).saturating_mul(factor)));
+        let census = census.finish(env.group.clone()?);
+        let is_paused = env.selector.is_paused(&census.group);
+        let due = self
+            .strays
+            .iter()
+            .filter(|(_, it)| !is_paused && now.since(it.since) >= self.options.after_us);
+        self.batches.set_queue(due.map(|(id, stray)| (id.clone(), stray.to.clone())));
+        // Without a revision, the selector has changed during the scan.
+        let is_settled =
+            self.scanned_revision.is_some() && census.misplaced <= census.objects / SETTLED_DIVISOR;
+        self.scanned_revision.take_if(|_| census.misplaced > 0 && !is_paused);
+        if self.is_unsettled && is_settled {
+            // Queries would otherwise ask this group for its former area for minutes.
+            (self.is_unsettled, self.recent_extent) = (false, RecentExtent::default());
+        }
+        Some(SettlerEffect::ReportCensus(Box::new(census)))
     }
 
-    fn check_position(&mut self, now: MonotonicUs, id: ObjectId, at: Position, env: &SettlerEnv) {
-        let own = env.group.as_deref();
-        let target = own.and_then(|own| env.cells.better_owner(own, at, self.options.margin));
-        let Some(target) = target.filter(|_| !self.in_flight.contains_key(&id)) else { return };
-        let to: GroupName = target.group.as_str().into();
+    fn check(&mut self, now: MonotonicUs, object: ScannedObject, env: &SettlerEnv) {
+        let ScannedObject { id, position, is_pinned, is_primary } = object;
+        let own = env.group.as_deref().filter(|_| position.is_some() || !is_pinned);
+        let target =
+            own.and_then(|own| env.selector.better_home(own, &id, position, self.options.margin));
+        self.census.add(&id, position, is_pinned, target.is_some());
+        let Some(to) = target.filter(|_| is_primary && !self.batches.is_in_flight(&id)) else {
+            return;
+        };
         if self.strays.len() >= STRAYS_MAX && !self.strays.contains_key(&id) {
             return;
         }
         let new = Stray { to: to.clone(), since: now, scan: self.scan };
-        let stray = self.strays.entry(id.clone()).or_insert(new);
+        let stray = self.strays.entry(id).or_insert(new);
         stray.scan = self.scan;
         if stray.to != to {
             (stray.to, stray.since) = (to, now);
-        } else if now.since(stray.since) >= self.options.after_us
-            && !self.retry_at.contains_key(&to)
-        {
-            self.strays.remove(&id);
-            self.waiting.push_back((id, to));
-        }
-    }
-
-    fn begin_transfers(&mut self, now: MonotonicUs, effects: &mut Vec<SettlerEffect>) {
-        while self.in_flight.len() < self.limit.get() && now >= self.transfer_at {
-            let Some((id, to)) = self.waiting.pop_front() else { return };
-            // An object dropped here is found again after the group's backoff.
-            if !self.retry_at.contains_key(&to) && !self.in_flight.contains_key(&id) {
-                self.in_flight.insert(id.clone(), now);
-                self.transfer_at = now.plus_us(self.options.transfer_interval_us);
-                effects.push(SettlerEffect::Transfer { id, to });
-            }
         }
     }
 }
@@ -340,17 +360,17 @@ impl Settler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::{Bounds, Site, World};
+    use crate::world::{Bounds, Cells, Site, World};
 
     const S: u64 = 1_000_000;
     const OPTIONS: SettlerOptions =
         SettlerOptions { margin: 0.1, after_us: 5 * S, transfer_interval_us: 5_000 };
 
-    fn env(group: Option<&str>) -> SettlerEnv {
+    fn env(group: Option<&str>, revision: u64) -> SettlerEnv {
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
         let world = World::plane(10.0, 10.0);
-        let cells = Arc::new(Cells::new(world, [site("own", 0.0), site("far", 10.0)]));
-        SettlerEnv { group: group.map(Into::into), cells }
+        let cells = Cells::new(world, [site("own", 0.0), site("far", 10.0)]);
+        SettlerEnv { group: group.map(Into::into), selector: Arc::new(cells.into()), revision }
     }
 
     /// A settler and the current time in seconds.
@@ -364,15 +384,21 @@ mod tests {
             Self { settler: Settler::new(OPTIONS), now: 100 }
         }
 
-        /// Runs a step and omits `Measure` effects.
+        /// Runs a step and omits measurements and censuses.
         fn step(&mut self, event: SettlerEvent) -> Vec<SettlerEffect> {
             let mut effects = self.all(event);
-            effects.retain(|effect| *effect != SettlerEffect::Measure);
+            effects.retain(|it| {
+                !matches!(it, SettlerEffect::Measure | SettlerEffect::ReportCensus(_))
+            });
             effects
         }
 
         fn all(&mut self, event: SettlerEvent) -> Vec<SettlerEffect> {
-            self.settler.step(Now::at(MonotonicUs(self.now * S)), event, &env(Some("own")))
+            self.settler.step(
+                Now::at(MonotonicUs(self.now * S)),
+                event,
+                &env(Some("own"), self.now),
+            )
         }
 
         /// Runs a full scan after `after_s` seconds. Returns the transfers.
@@ -380,11 +406,14 @@ mod tests {
             self.now += after_s;
             let effects = self.step(SettlerEvent::Tick);
             assert_eq!(effects, [SettlerEffect::Scan { after: None }], "at {}", self.now);
-            let id = |id: &str| id.parse().unwrap();
-            let positions =
-                positions.iter().map(|(name, x)| (id(name), Position { x: *x, y: 0.0 }));
+            let objects = positions.iter().map(|(name, x)| ScannedObject {
+                id: name.parse().unwrap(),
+                position: Some(Position { x: *x, y: 0.0 }),
+                is_pinned: false,
+                is_primary: true,
+            });
             let mut transfers =
-                self.step(SettlerEvent::Scanned { positions: positions.collect(), next: None });
+                self.step(SettlerEvent::Scanned { objects: objects.collect(), next: None });
             for _ in 0..3 {
                 self.now += 1;
                 transfers.extend(self.step(SettlerEvent::Tick));
@@ -426,7 +455,7 @@ mod tests {
     #[test]
     fn standalone_group_does_not_scan() {
         let mut settler = Settler::new(OPTIONS);
-        let effects = settler.step(Now::at(MonotonicUs(S)), SettlerEvent::Tick, &env(None));
+        let effects = settler.step(Now::at(MonotonicUs(S)), SettlerEvent::Tick, &env(None, 0));
         assert_eq!((effects.len(), settler.next_due()), (0, Some(MonotonicUs(6 * S))));
     }
 
@@ -436,10 +465,9 @@ mod tests {
         scan.step(SettlerEvent::Tick);
         scan.now += 2;
         let next: Option<ObjectId> = Some("a".parse().unwrap());
-        let effects =
-            scan.step(SettlerEvent::Scanned { positions: Vec::new(), next: next.clone() });
+        let effects = scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: next.clone() });
         assert_eq!(effects, [SettlerEffect::Scan { after: next }], "the scan continues at once");
-        scan.step(SettlerEvent::Scanned { positions: Vec::new(), next: None });
+        scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: None });
         assert_eq!(scan.settler.scan_at, MonotonicUs((scan.now + 100) * S));
     }
 

@@ -8,6 +8,8 @@ use super::{
 use crate::{
     group::{
         advert::{GroupAdvert, Seeker, Whereabouts},
+        profile::GroupProfile,
+        table::GroupTable,
         view::Liveness,
     },
     model::node_id::NodeId,
@@ -45,8 +47,11 @@ impl Membership {
             && self.state().leads()
             && self.lead.as_ref().is_some_and(|lead| lead.into.is_none());
         let table = self.table().filter(|table| is_advertising && table.dissolved.is_none());
-        let advert =
-            table.map(|table| GroupAdvert { seq: self.announced.seq, ..self.advert(table) });
+        let advert = table.map(|table| GroupAdvert {
+            seq: self.announced.seq,
+            profile: self.advertised_profile(table),
+            ..self.advert(table)
+        });
         let is_close = |(new, old): (&GroupAdvert, &GroupAdvert)| old.is_close_to(new);
         if advert == self.announced.advert
             || advert.as_ref().zip(self.announced.advert.as_ref()).is_some_and(is_close)
@@ -59,19 +64,31 @@ impl Membership {
         self.out.push(MembershipEffect::Announce(advert));
     }
 
+    /// Older nodes drop an advert with a profile (network rule 14). Only a label is needed before there is
+    /// a network table, and it is withdrawn if that shows older nodes.
+    fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
+        match self.network.as_ref().map(|network| network.is_upgraded()) {
+            Some(true) => table.profile(),
+            Some(false) => GroupProfile::default(),
+            None => {
+                GroupProfile { label: table.label().map(Into::into), ..GroupProfile::default() }
+            }
+        }
+    }
+
     fn announce_seeker(&mut self) {
         let is_discovering = matches!(self.stage, MembershipStage::Discovering(_));
-        let seeker =
-            is_discovering.then(|| Seeker { node: self.node(), permanent: self.permanent });
+        let seeker = is_discovering.then(|| self.seeker());
         if seeker != self.announced.seeker {
-            self.announced.seeker = seeker;
+            self.announced.seeker.clone_from(&seeker);
             self.out.push(MembershipEffect::Seek(seeker));
         }
         // A node that has only asked to join is no evidence that the group is alive.
         let belongs = self.has_log && !matches!(self.stage, MembershipStage::Stopped);
         let group = self.hard_state.group.clone().filter(|_| belongs);
         let (node, peer) = (self.node(), self.this.peer.clone());
-        let whereabouts = group.map(|group| Whereabouts { node, peer, group });
+        let label = self.table().map_or(self.label(), |table| table.label()).map(Into::into);
+        let whereabouts = group.map(|group| Whereabouts { node, peer, group, label });
         if whereabouts != self.announced.whereabouts {
             self.announced.whereabouts = whereabouts.clone();
             self.out.push(MembershipEffect::AnnounceWhereabouts(whereabouts));

@@ -2,7 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{group::Settings, model::time::UnixSecs, world::World};
+use crate::{
+    group::{Settings, profile::MemberProfile},
+    model::time::UnixSecs,
+    world::World,
+};
 
 /// Durable membership state. Persisted before use; see
 /// [`MembershipEffect::Persist`](super::MembershipEffect).
@@ -35,6 +39,7 @@ pub struct MembershipConfig {
     pub voters: u32,
     /// Initial settings of a group that this node founds.
     pub settings: Settings,
+    pub profile: MemberProfile,
     /// `node.group.voronoiGrouping`: join the nearest group instead of the first.
     pub voronoi_grouping: bool,
     /// Whether any discovery source is configured. Without one, the node founds a group at once.
@@ -115,6 +120,7 @@ impl MembershipConfig {
             capacity,
             voters: 5,
             settings,
+            profile: MemberProfile::default(),
             voronoi_grouping: false,
             has_sources: true,
             discovery_window_us: 5 * S,

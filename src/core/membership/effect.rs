@@ -104,6 +104,8 @@ pub enum SearchGoal {
         provisional_only: bool,
         /// Also ignore groups of which no member has responded.
         live_only: bool,
+        /// Also ignore groups with another label.
+        label: Option<String>,
     },
     /// A new address of this group's super-peer or of any member.
     Contact {
@@ -115,6 +117,8 @@ pub enum SearchGoal {
     Better {
         /// The group that would merge.
         than: Box<GroupAdvert>,
+        /// The free slots that it needs.
+        slots: u32,
         /// Groups to ignore.
         excluded: BTreeSet<String>,
     },
@@ -130,21 +134,24 @@ impl SearchGoal {
         let mut adverts = found.adverts.iter();
         match self {
             Self::Never => false,
-            Self::FreeSlot { excluded, provisional_only, live_only } => adverts.any(|advert| {
-                let is_out = excluded.contains(&advert.group)
-                    || *provisional_only && advert.permanent
-                    || *live_only && !found.has_live_member(&advert.group);
-                !is_out && advert.free_slots() > 0
-            }),
+            Self::FreeSlot { excluded, provisional_only, live_only, label } => {
+                adverts.any(|advert| {
+                    let is_out = excluded.contains(&advert.group)
+                        || advert.profile.label != *label
+                        || *provisional_only && advert.permanent
+                        || *live_only && !found.has_live_member(&advert.group);
+                    !is_out && advert.free_slots() > 0
+                })
+            }
             Self::Contact { group, excluded } => {
                 let members = found.whereabouts.iter().map(|member| (&member.group, &member.peer));
                 let mut all = adverts.map(|advert| (&advert.group, &advert.peer)).chain(members);
                 all.any(|(of, address)| of == group && !excluded.contains(address))
             }
-            Self::Better { than, excluded } => {
+            Self::Better { than, slots, excluded } => {
                 let counts = |advert: &&GroupAdvert| !excluded.contains(&advert.group);
                 let adverts: Vec<_> = adverts.filter(counts).cloned().collect();
-                group_choice::merge_target(&adverts, than, true, false).is_some()
+                group_choice::merge_target(&adverts, (than, *slots), true, false).is_some()
             }
             Self::SuperPeer(node) => adverts.any(|advert| advert.super_peer == *node),
             Self::Group(name) => adverts.any(|advert| advert.group == *name),
@@ -205,6 +212,8 @@ pub enum MembershipReport {
     MergeCandidate { group: String, other: String },
     /// The group's world size differs from this node's configuration. The group's applies.
     WorldMismatch { group: World, node: World },
+    /// The group's label differs from this node's configuration. The node stays a member.
+    LabelMismatch { group: String, node: String },
     /// Another group in the network has a different world size.
     NeighborWorldMismatch {
         group: String,

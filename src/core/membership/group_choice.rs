@@ -3,15 +3,19 @@
 use std::cmp::Reverse;
 
 use crate::{
-    group::advert::{GroupAdvert, Seeker},
+    group::{
+        advert::{GroupAdvert, Seeker},
+        profile::Zone,
+    },
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,
 };
 
-/// Returns the nearest, or else the first, joinable group with a free slot.
+/// Returns the first joinable group with a free slot or, if `nearest`, the nearest one. Of equally near
+/// ones, it is that with the fewest members in the node's zone.
 pub(super) fn choose<'a>(
     adverts: impl IntoIterator<Item = &'a GroupAdvert>,
-    near: Position,
+    (near, zone): (Position, Option<&Zone>),
     nearest: bool,
     mut may_join: impl FnMut(&GroupAdvert) -> bool,
 ) -> Option<&'a GroupAdvert> {
@@ -22,7 +26,8 @@ pub(super) fn choose<'a>(
     }
     joinable.min_by(|a, b| {
         let order = a.distance_squared(near).total_cmp(&b.distance_squared(near));
-        order.then_with(|| a.group.cmp(&b.group))
+        let in_zone = |advert: &GroupAdvert| advert.profile.members_in(zone);
+        order.then_with(|| (in_zone(a), &a.group).cmp(&(in_zone(b), &b.group)))
     })
 }
 
@@ -32,10 +37,10 @@ fn rank(advert: &GroupAdvert) -> (bool, u32, Reverse<(UnixSecs, &str)>) {
     (advert.permanent, advert.members, Reverse((advert.since, advert.group.as_str())))
 }
 
-/// Returns the highest-ranked or the nearest better group that has slots for all members of `mine`.
+/// Returns the highest-ranked or the nearest better group that has the label of `mine` and `slots` free slots.
 pub(super) fn merge_target<'a>(
     adverts: impl IntoIterator<Item = &'a GroupAdvert>,
-    mine: &GroupAdvert,
+    (mine, slots): (&GroupAdvert, u32),
     strict: bool,
     nearest: bool,
 ) -> Option<&'a GroupAdvert> {
@@ -43,7 +48,8 @@ pub(super) fn merge_target<'a>(
         // Peers may still forward this node's earlier adverts.
         advert.group != mine.group
             && advert.super_peer != mine.super_peer
-            && mine.members <= advert.free_slots()
+            && slots <= advert.free_slots()
+            && mine.profile.label == advert.profile.label
             && mine.world == advert.world
             && (!strict || rank(advert) > rank(mine))
     };
@@ -62,7 +68,10 @@ pub(super) fn takeover_target<'a>(
     mine: &GroupAdvert,
 ) -> Option<&'a GroupAdvert> {
     let joinable = |advert: &&GroupAdvert| {
-        advert.group != mine.group && !advert.permanent && advert.free_slots() > 0
+        advert.group != mine.group
+            && advert.profile.label == mine.profile.label
+            && !advert.permanent
+            && advert.free_slots() > 0
     };
     adverts.iter().filter(joinable).max_by(|a, b| rank(a).cmp(&rank(b)))
 }
@@ -82,7 +91,13 @@ mod tests {
     #[test]
     fn one_node_founds_for_each_full_group_of_seekers() {
         for (nodes, expected) in [(1, 1), (5, 1), (9, 1), (10, 2), (100, 20)] {
-            let seeker = |n| Seeker { node: NodeId::from_key([n; 32]), permanent: false };
+            let seeker = |n| Seeker {
+                node: NodeId::from_key([n; 32]),
+                permanent: false,
+                label: None,
+                position: None,
+                zone: None,
+            };
             let founds = |this: &u8| {
                 let others: Vec<_> = (0..nodes).filter(|n| n != this).map(seeker).collect();
                 !others_found_first(&others, seeker(*this).node, 5)

@@ -221,6 +221,7 @@ impl Membership {
             if self.knows_other_groups() { GroupTable::found_federated } else { GroupTable::found };
         let table = found(name, self.own_entry(), self.config.settings, self.config.capacity);
         let table = table.with_world(self.config.world).with_wire_version(CommonVersion::NEWEST);
+        let table = table.with_founder_profile(&self.config.profile);
         self.has_log = true;
         let ticket = self.wait_for(SwitchStep::FoundLog);
         self.out.push(MembershipEffect::FoundLog { ticket, table: Box::new(table) });

@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     AVOID_MAX, ActiveTime, AskResult, Membership, MembershipEffect, MembershipRefusal,
     MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
-    SearchGoal, group_choice, group_switch::SwitchGoal,
+    SearchGoal, group_choice,
+    group_switch::SwitchGoal,
+    start_plan::{self, GroupShape},
 };
 use crate::{
     group::{
-        advert::{FoundGroups, GroupAdvert},
+        advert::{FoundGroups, GroupAdvert, Seeker},
         credentials::GroupCredentials,
         log_state::LogState,
         view::JoinWait,
@@ -28,6 +30,8 @@ const HOPS_MAX: u32 = 4;
 const WINDOWS_MAX: u64 = 3;
 /// Shortens the discovery window while nodes compete for free slots.
 const CONTENDED_WINDOW_DIVISOR: u64 = 3;
+/// A search asks 20 nodes. With nearly as many seekers, they have seen different ones, and no plan holds.
+const PLANNED_SEEKERS_MAX: usize = 18;
 /// Failed requests after which a group's address is abandoned.
 const FAILURES_MAX: u32 = 3;
 /// Time to search for another address of a group after one fails.
@@ -53,6 +57,8 @@ pub(super) struct Discovery {
     next_at: ActiveTime,
     /// The group that this node was directed to.
     prefer: Option<String>,
+    /// The seeker whose group this node is to join, once that is founded.
+    awaited: Option<NodeId>,
 }
 
 /// A temporarily avoided group.
@@ -164,13 +170,14 @@ impl Membership {
             windows: 0,
             next_at: now,
             prefer,
+            awaited: None,
         }));
     }
 
     pub(super) fn run_discovery(&mut self) {
         let MembershipStage::Discovering(discovery) = &self.stage else { return };
         let (since, windows, next_at) = (discovery.since, discovery.windows, discovery.next_at);
-        let prefer = discovery.prefer.clone();
+        let (prefer, awaited) = (discovery.prefer.clone(), discovery.awaited);
         if self.is_pending(|pending_request| *pending_request == PendingRequest::Search)
             || !self.clock.is_due(next_at)
         {
@@ -188,12 +195,14 @@ impl Membership {
         let silence_us = self.config.silence_us.saturating_sub(spent);
         let is_first = self.permanent && silence_us > 0;
         let window_us = if is_first { window_us.min(silence_us) } else { window_us };
-        let goal = match prefer {
-            Some(group) => SearchGoal::Group(group),
-            None if self.config.voronoi_grouping => SearchGoal::Never,
-            None => SearchGoal::FreeSlot {
+        let goal = match (prefer, awaited) {
+            (Some(group), _) => SearchGoal::Group(group),
+            (None, Some(founder)) => SearchGoal::SuperPeer(founder),
+            (None, None) if self.is_selective() => SearchGoal::Never,
+            (None, None) => SearchGoal::FreeSlot {
+                label: self.config.profile.label.clone(),
                 excluded: self.excluded_groups(),
-                provisional_only: self.permanent,
+                provisional_only: self.is_dedicated(),
                 live_only: self.join_penalty >= JOIN_PENALTY_WARY,
             },
         };
@@ -203,22 +212,32 @@ impl Membership {
     pub(super) fn on_groups_found(&mut self, found: FoundGroups) {
         let mut found = self.without_banned(found);
         self.on_adverts(&found.adverts);
+        let label = &self.config.profile.label;
+        found.adverts.retain(|advert| advert.profile.label == *label);
+        found.seekers.retain(|seeker| seeker.label == *label);
+        found.whereabouts.retain(|member| member.label == *label);
         self.spread_joiners(&mut found.adverts);
         let MembershipStage::Discovering(discovery) = &mut self.stage else { return };
         let now = self.clock.now();
-        let prefer = discovery.prefer.take();
+        let (prefer, awaited) = (discovery.prefer.take(), discovery.awaited.take());
         self.expire_avoided();
-        let mut preferred = found.adverts.iter().filter(|advert| self.can_join(advert));
-        let preferred = preferred.find(|advert| prefer.as_ref() == Some(&advert.group));
-        let nearest = self.config.voronoi_grouping;
+        let joinable = || found.adverts.iter().filter(|advert| self.can_join(advert));
+        let led_by =
+            |node: Option<NodeId>| joinable().find(|advert| Some(advert.super_peer) == node);
+        let planned = self.planned_super_peer(&found);
+        let preferred = (joinable().find(|advert| prefer.as_ref() == Some(&advert.group)))
+            .or_else(|| led_by(awaited))
+            .or_else(|| led_by(planned));
         // Two permanent super-peers lead separate groups.
-        let is_joinable =
-            |advert: &GroupAdvert| self.can_join(advert) && !(self.permanent && advert.permanent);
+        let is_joinable = |advert: &GroupAdvert| {
+            planned.is_none() && self.can_join(advert) && !(self.is_dedicated() && advert.permanent)
+        };
         let is_live =
             |advert: &GroupAdvert| is_joinable(advert) && found.has_live_member(&advert.group);
-        let (penalty, near) = (self.join_penalty, self.this.position);
+        let (penalty, near) =
+            (self.join_penalty, (self.this.position, self.config.profile.zone.as_ref()));
         let choose = |among: &dyn Fn(&GroupAdvert) -> bool| {
-            group_choice::choose(&found.adverts, near, nearest, among)
+            group_choice::choose(&found.adverts, near, self.is_selective(), among)
         };
         let chosen = preferred
             .or_else(|| choose(&is_live).filter(|_| penalty >= JOIN_PENALTY_WARY))
@@ -235,29 +254,71 @@ impl Membership {
         let is_trying = found.is_trying && spent < window_us * (WINDOWS_MAX + 1);
         let is_over = spent >= self.window_us() * (windows + 1);
         if is_silent || is_over {
-            if let Some(target) = self.live_group(&found) {
+            if let Some(target) = self.live_group(&found).filter(|_| planned.is_none()) {
                 self.switch_group(SwitchGoal::Join(target));
                 return;
             }
-            let waits = !self.permanent
-                && group_choice::others_found_first(
-                    &found.seekers,
-                    self.node(),
-                    self.config.capacity,
-                );
+            let (this, capacity) = (self.node(), self.config.capacity);
+            let waits = match planned {
+                Some(founder) => founder != this,
+                None => {
+                    !self.permanent
+                        && group_choice::others_found_first(&found.seekers, this, capacity)
+                }
+            };
             if !is_trying && (!waits || windows >= WINDOWS_MAX) {
-                if found.seekers.len() >= 2 * self.config.capacity as usize {
+                if found.seekers.len() >= 2 * capacity as usize || planned.is_some() {
                     self.merges_after = now.plus(2 * window_us);
                 }
                 self.switch_group(SwitchGoal::Found);
                 return;
             }
         }
-        let next_at = self.clock.jittered(self.search_interval_us());
+        let (next_at, this) = (self.clock.jittered(self.search_interval_us()), self.node());
         if let MembershipStage::Discovering(discovery) = &mut self.stage {
             discovery.windows += u64::from(is_over && !is_trying);
-            discovery.next_at = next_at;
+            (discovery.next_at, discovery.awaited) = (next_at, planned.filter(|it| *it != this));
         }
+    }
+
+    /// Returns whether this node's position or zone decides its group, so that it must see all groups first.
+    fn is_selective(&self) -> bool {
+        self.prefers_nearest() || self.config.profile.zone.is_some()
+    }
+
+    pub(super) fn seeker(&self) -> Seeker {
+        Seeker {
+            label: self.config.profile.label.clone(),
+            zone: self.config.profile.zone.clone(),
+            position: Some(self.this.position).filter(|at| *at != self.config.world.centre()),
+            ..Seeker::new(self.node(), self.permanent)
+        }
+    }
+
+    /// Returns the super-peer of this node's group in the plan of the nodes that search with it. There is
+    /// no plan after a failure, or while a group is electing.
+    fn planned_super_peer(&self, found: &FoundGroups) -> Option<NodeId> {
+        let MembershipStage::Discovering(discovery) = &self.stage else { return None };
+        let is_advertised = |group: &String| found.adverts.iter().any(|it| it.group == *group);
+        let has_plan = self.is_selective()
+            && !self.is_dedicated()
+            && self.join_penalty == 0
+            && discovery.windows < WINDOWS_MAX
+            && (1..=PLANNED_SEEKERS_MAX).contains(&found.seekers.len())
+            && found.whereabouts.iter().all(|member| is_advertised(&member.group));
+        if !has_plan {
+            return None;
+        }
+        let (this, world, capacity) = (self.seeker(), self.config.world, self.config.capacity);
+        let replication_factor = self.config.settings.replication_factor;
+        let shape = GroupShape { world, capacity, replication_factor };
+        let adverts = found.adverts.iter().filter(|it| self.has_slot(it) && it.world == world);
+        start_plan::super_peer_for(
+            this.node,
+            found.seekers.iter().chain([&this]).collect(),
+            adverts,
+            shape,
+        )
     }
 
     /// Moves a random group with a free slot to the front after a refusal. Nodes that start together
@@ -300,7 +361,7 @@ impl Membership {
                 self.avoid.get(group).is_some_and(|avoided| avoided.is_closed(now, advert));
             let is_taken = advert.is_some_and(|advert| {
                 advert.free_slots() == 0
-                    || (self.permanent && advert.permanent && is_live(advert.super_peer))
+                    || (self.is_dedicated() && advert.permanent && is_live(advert.super_peer))
             });
             !is_closed && !is_taken && !self.has_ended(group) && !self.is_banned_from(group)
         };
@@ -310,18 +371,19 @@ impl Membership {
         let others = others.filter(|member| is_joinable(&member.group));
         let member = others.min_by_key(|member| (is_avoided(&member.group), *member))?;
         let dedicated =
-            advert_of(&member.group).filter(|advert| self.permanent && advert.permanent);
+            advert_of(&member.group).filter(|advert| self.is_dedicated() && advert.permanent);
         Some(JoinTarget {
             dedicated: dedicated.map(|advert| advert.super_peer),
             ..JoinTarget::new(member.group.clone(), member.peer.clone())
         })
     }
 
-    /// Returns whether an advert is usable: its group is neither avoided nor ended, and it is not
-    /// this node's own stale advert.
+    /// Returns whether an advert is usable: its group has this node's label and is neither avoided nor
+    /// ended, and it is not this node's own stale advert.
     fn can_join(&self, advert: &GroupAdvert) -> bool {
         let avoided = self.avoid.get(&advert.group);
         advert.super_peer != self.node()
+            && self.has_same_label(advert)
             && avoided.is_none_or(|avoided| self.clock.now() >= avoided.until)
             && !self.has_ended(&advert.group)
     }

@@ -7,7 +7,7 @@ use super::{
     ActiveTime, AdminError, AskResult, ENDED_MAX, HealthReport, Membership, MembershipEffect,
     MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
     SearchGoal, group_switch::SwitchGoal, leader::joint_change::JointChange,
-    lease::UnreachableSince, leave::PendingLeave, voter_count,
+    lease::UnreachableSince, leave::PendingLeave, voters::zoned_voter_count,
 };
 use crate::{
     group::{
@@ -145,6 +145,10 @@ impl Membership {
         if let Some(group) = world {
             self.report(MembershipReport::WorldMismatch { group, node });
         }
+        let labels = self.table().and_then(|table| table.label()).zip(self.label());
+        if let Some((group, node)) = labels.filter(|(group, node)| group != node) {
+            self.report(MembershipReport::LabelMismatch { group: group.into(), node: node.into() });
+        }
         self.enter(MembershipStage::Member(Box::new(member_state)));
         self.on_member_log();
     }
@@ -214,6 +218,7 @@ impl Membership {
         self.run_campaign();
         self.run_rescan();
         self.run_member_update();
+        self.run_profile_update(&table);
         self.run_health();
         self.run_location();
         self.clear_stale_cell();
@@ -276,7 +281,7 @@ impl Membership {
     /// Tracks whether the voter set has reached its full size. Until it has, losing one voter may
     /// lose the majority.
     fn watch_voters(&mut self, table: &GroupTable) {
-        let wanted = voter_count(table.count(), self.config.voters);
+        let wanted = zoned_voter_count(table.configuration().layout(), self.config.voters);
         let has_them = self.log.stable_voters.len() as u32 >= wanted;
         let Some(member_state) =
             self.member_state().filter(|member_state| !member_state.has_voters)
@@ -414,6 +419,22 @@ impl Membership {
             self.record_member_update(member, incarnation);
         } else if let Some(leader) = self.leader_to_notify() {
             let request = MembershipRequest::UpdateMember { group, incarnation, member };
+            self.ask(leader, PendingRequest::Notify, request);
+        }
+    }
+
+    /// Has the table record this node's profile, once all members can read it.
+    fn run_profile_update(&mut self, table: &GroupTable) {
+        let (node, profile) = (self.node(), &self.config.profile);
+        if table.profile_of(&node) == profile || !table.wire_version().is_newest() {
+            return;
+        }
+        let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);
+        let profile = profile.clone();
+        if self.leads() {
+            self.record_profile(node, incarnation, profile);
+        } else if let Some(leader) = self.leader_to_notify() {
+            let request = MembershipRequest::SetProfile { group, incarnation, profile };
             self.ask(leader, PendingRequest::Notify, request);
         }
     }

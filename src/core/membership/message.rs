@@ -9,7 +9,10 @@ use strum::IntoStaticStr;
 
 use super::event::{AdminCommand, AdminError};
 use crate::{
-    group::{Member, advert::GroupAdvert, credentials::GroupCredentials, table::MemberEntry},
+    group::{
+        Member, advert::GroupAdvert, credentials::GroupCredentials, profile::MemberProfile,
+        table::MemberEntry,
+    },
     model::node_id::NodeId,
     world::{Extent, World},
 };
@@ -80,6 +83,8 @@ pub enum MembershipRequest {
     ReserveSlot { group: String, node: NodeId },
     /// From a member to its super-peer: a forwarded admin command. Never forwarded again.
     Admin { group: String, incarnation: u64, command: AdminCommand },
+    /// To the super-peer: the sender's profile changed. Since wire version 9.
+    SetProfile { group: String, incarnation: u64, profile: MemberProfile },
 }
 
 /// A member's periodic report.
@@ -154,6 +159,8 @@ pub enum MembershipResponse {
     },
     /// To `Join`: like `Done`, with the group credentials.
     Admitted(Box<GroupCredentials>),
+    /// To `Confirm`: like `Bound`, from a joining node that has a profile. Since wire version 9.
+    BoundWithProfile(MemberProfile),
 }
 
 /// Reason for refusing a request.
@@ -182,6 +189,9 @@ pub enum MembershipRefusal {
         "its world is {group}, this node's is {node}: give both the same `node.world`, or another `network.name`"
     )]
     OtherWorld { group: World, node: World },
+    /// Since wire version 9.
+    #[error("its label differs from this node's `node.group.name`")]
+    OtherLabel,
 }
 
 /// Reason that a request got no response.
@@ -197,6 +207,13 @@ pub enum AskFailure {
 
 /// Result of a membership request.
 pub type AskResult = Result<MembershipResponse, AskFailure>;
+
+impl MembershipResponse {
+    /// Returns whether the response confirms an incarnation.
+    pub(super) fn is_bound(&self) -> bool {
+        matches!(self, Self::Bound | Self::BoundWithProfile(_))
+    }
+}
 
 impl MembershipRequest {
     /// Maximum length of any string in a message.

@@ -48,7 +48,7 @@ impl Membership {
             super_peer: advert.super_peer,
             site: advert.site,
             is_full: advert.free_slots() == 0,
-            is_same_world: advert.world == self.world(),
+            is_eligible: advert.world == self.world() && self.has_same_label(advert),
         });
         Some(Surroundings {
             geometry: self.world().geometry,

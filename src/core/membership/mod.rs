@@ -38,6 +38,7 @@ mod member;
 mod message;
 mod migration;
 mod request_handler;
+mod start_plan;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -500,6 +501,27 @@ impl Membership {
 
     fn node(&self) -> NodeId {
         self.this.node
+    }
+
+    fn label(&self) -> Option<&str> {
+        self.config.profile.label.as_deref()
+    }
+
+    /// Returns whether a group has the label of this node's group or, without one, of this node.
+    fn has_same_label(&self, advert: &GroupAdvert) -> bool {
+        let table = self.table().filter(|_| self.is_member());
+        advert.profile.label.as_deref() == table.map_or(self.label(), |table| table.label())
+    }
+
+    /// Returns whether this node shares its group with no other permanent super-peer. A label overrides
+    /// that.
+    fn is_dedicated(&self) -> bool {
+        self.permanent && self.label().is_none()
+    }
+
+    /// Returns whether this node takes the nearest group instead of the first.
+    fn prefers_nearest(&self) -> bool {
+        self.config.voronoi_grouping || self.this.position != self.config.world.centre()
     }
 
     fn ticket(&mut self, pending_request: PendingRequest) -> Ticket {

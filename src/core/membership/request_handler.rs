@@ -40,7 +40,7 @@ impl Membership {
                 return self.handle_join(from, request_id, &group, (entry, world));
             }
             MembershipRequest::Confirm { group, incarnation } => {
-                self.handle_confirm(&group, incarnation)
+                self.handle_confirm(from, &group, incarnation)
             }
             MembershipRequest::Leave { group, incarnation } => {
                 self.handle_leave(from, &group, incarnation)
@@ -59,6 +59,12 @@ impl Membership {
             MembershipRequest::UpdateMember { group, incarnation, member } => {
                 self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
                     self.record_member_update(member, incarnation);
+                    MembershipResponse::Done
+                })
+            }
+            MembershipRequest::SetProfile { group, incarnation, profile } => {
+                self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
+                    self.record_profile(from, incarnation, profile);
                     MembershipResponse::Done
                 })
             }
@@ -91,11 +97,16 @@ impl Membership {
     /// Confirms whether `incarnation` is bound to `group`. `Void` is sent only once that is
     /// durable, since the group may then proceed without the node, which must never return with
     /// that incarnation.
-    fn handle_confirm(&self, group: &str, incarnation: u64) -> MembershipResponse {
+    fn handle_confirm(&self, from: NodeId, group: &str, incarnation: u64) -> MembershipResponse {
         let is_on_disk = self.hard_state.incarnation == incarnation
             && self.hard_state.group.as_deref() == Some(group);
         if self.is_bound_to(group, incarnation) {
-            MembershipResponse::Bound
+            let (profile, is_understood) =
+                (&self.config.profile, self.negotiated(from).is_some_and(|it| it.is_newest()));
+            match is_understood && !self.is_member() && !profile.is_empty() {
+                true => MembershipResponse::BoundWithProfile(profile.clone()),
+                false => MembershipResponse::Bound,
+            }
         } else if is_on_disk && !self.config.faults().void_at_once {
             MembershipResponse::Later { after_ms: LEAVE_MS }
         } else {
@@ -266,6 +277,7 @@ impl MembershipRequest {
             Self::UpdateMember { group, member, .. } => {
                 is_short(group) && is_valid_member(member) && member.node == from
             }
+            Self::SetProfile { group, profile, .. } => is_short(group) && profile.is_valid(),
             Self::Invite { group, address, .. } => is_short(group) && is_short(address),
             Self::Admin { group, command, .. } => is_short(group) && command.is_forwardable(),
             Self::Health(HealthReport { group, reached, .. }) => {

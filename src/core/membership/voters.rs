@@ -1,5 +1,5 @@
 //! Voter selection: an odd number of members, at most `group.voters`, preferring live and caught-up
-//! ones.
+//! ones, and then other zones.
 //!
 //! The one even case is a leadership transfer in a group of two, during which both vote.
 //!
@@ -9,7 +9,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::{group::table::GroupTable, model::node_id::NodeId};
+use crate::{
+    group::{layout::Layout, table::GroupTable},
+    model::node_id::NodeId,
+};
 
 /// Inputs to the selection of voters and learners.
 pub(super) struct VoterSelection<'a> {
@@ -33,17 +36,28 @@ pub fn voter_count(members: u32, voters_max: u32) -> u32 {
     limit - (limit + 1) % 2
 }
 
+/// Like [`voter_count`], but fewer if only then no zone has a majority of the voters.
+pub(super) fn zoned_voter_count(layout: Layout<'_>, voters_max: u32) -> u32 {
+    let most = voter_count(layout.members.len() as u32, voters_max);
+    let can_spread =
+        |count: &u32| layout.capacity(*count as usize / 2, |_| true) >= *count as usize;
+    (3..=most).rev().step_by(2).find(can_spread).unwrap_or(most)
+}
+
 impl VoterSelection<'_> {
     /// Returns the voters and the learners.
     pub(super) fn select(
         &self,
         is_alive: impl Fn(NodeId) -> bool,
     ) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
-        let members = &self.table.configuration().members;
+        let layout @ Layout { members, .. } = self.table.configuration().layout();
         let all_nodes = || self.table.entries.keys().copied();
         let count = members.len() as u32;
-        let target =
-            if self.odd { voter_count(count, self.voters_max) } else { count.min(self.voters_max) };
+        let target = if self.odd {
+            zoned_voter_count(layout, self.voters_max)
+        } else {
+            count.min(self.voters_max)
+        };
         let is_target = |node: &NodeId| Some(*node) == self.transfer_target;
         let mut ranked: Vec<_> = members
             .iter()
@@ -59,7 +73,15 @@ impl VoterSelection<'_> {
             .collect();
         ranked.sort_unstable();
         let mut voters: Vec<NodeId> = vec![self.leader];
-        let ranked: Vec<_> = ranked.into_iter().map(|(.., node)| node).collect();
+        // The second candidate of any zone follows the first of every zone, and so on.
+        let mut turn = layout.zone_counter();
+        turn(&self.leader);
+        let turns = ranked
+            .into_iter()
+            .map(|(first, second, .., node)| ((first, second, turn(&node)), node));
+        let mut turns: Vec<_> = turns.collect();
+        turns.sort_by_key(|(order, _)| *order);
+        let ranked: Vec<_> = turns.into_iter().map(|(_, node)| node).collect();
         voters.extend(ranked.iter().take(target as usize - 1));
         if target == 1 {
             voters.extend(ranked.first().filter(|node| is_target(node)));

@@ -15,6 +15,7 @@ use super::{
     },
 };
 use crate::{
+    balance::{Assignment, BalanceMode},
     group::advert::is_group_name,
     model::{GROUPS_MAX, GroupName, time::UnixMs, wire::CommonVersion},
     world::Geometry,
@@ -88,6 +89,13 @@ pub enum NetworkCommand {
         /// Whether the sender has no objects, and so nothing to import (network rule 9).
         is_empty: bool,
     },
+    /// From the root's balancer: a new plan, with all balanced groups. Since wire version 9.
+    Assign(Vec<(GroupName, Assignment)>),
+    /// From an operator: changes the given settings. Since wire version 9.
+    SetBalance {
+        mode: Option<BalanceMode>,
+        is_paused: Option<bool>,
+    },
 }
 
 /// Orders networks that meet: weight, then id. The lower one joins the higher one.
@@ -127,7 +135,7 @@ impl<'a> TableDraft<'a> {
     /// Returns the new table; `None` if nothing has changed.
     pub fn finish(mut self) -> Option<NetworkTable> {
         self.finish_rebuild();
-        self.balance();
+        self.distribute_slots();
         let (before, number) = (self.before, self.header.version.number);
         let mut is_changed = self.header.version.term != before.version().term
             || TableHeader { version: before.version(), ..self.header.clone() } != before.header;
@@ -166,6 +174,20 @@ impl<'a> TableDraft<'a> {
             NetworkCommand::RaiseWireVersion { version, groups } => {
                 if self.groups.iter().all(|(group, it)| !it.is_live() || groups.contains(group)) {
                     self.header.wire_version = self.header.wire_version.max(*version);
+                }
+            }
+            NetworkCommand::Assign(_) | NetworkCommand::SetBalance { .. }
+                if !self.header.wire_version.is_newest() =>
+            {
+                return Err(NetworkError::NotUpgraded);
+            }
+            NetworkCommand::Assign(assignments) => return self.assign(from, assignments),
+            NetworkCommand::SetBalance { mode, is_paused } => {
+                let settings = &mut self.header.balance;
+                settings.mode = mode.unwrap_or(settings.mode);
+                settings.is_paused = is_paused.unwrap_or(settings.is_paused);
+                if settings.mode == BalanceMode::Off {
+                    self.groups.values_mut().for_each(|entry| entry.assignment = None);
                 }
             }
             NetworkCommand::End => return self.end(from),
@@ -238,6 +260,7 @@ impl<'a> TableDraft<'a> {
         let named = former.iter().filter(is_named).map(|(group, _)| group);
         self.check_capacity(named.chain([from]), former.len())?;
         let importing = EntryState::Importing { since: self.header.version };
+        let info = &info.readable_at(self.header.wire_version);
         let entry = self.groups.entry(from.clone()).or_insert(GroupEntry::new(importing, None));
         if !entry.is_live() || epoch < entry.epoch {
             return Ok(());
@@ -260,6 +283,28 @@ impl<'a> TableDraft<'a> {
                 (FormerState::Named, None) => self.insert(group, importing),
                 (FormerState::Named, Some(_)) | (_, Some(false)) => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Replaces the plan, unless an operator has stopped the balancer since it was made.
+    fn assign(
+        &mut self,
+        from: &GroupName,
+        assignments: &[(GroupName, Assignment)],
+    ) -> Result<(), NetworkError> {
+        let settings = self.header.balance;
+        if *from != self.header.root || settings.mode == BalanceMode::Off || settings.is_paused {
+            return Err(NetworkError::Busy);
+        }
+        let assignments: BTreeMap<_, _> = assignments.iter().cloned().collect();
+        for (group, entry) in &mut self.groups {
+            let world =
+                entry.info.as_ref().filter(|_| entry.is_live()).map(|info| info.world.bounds());
+            let fits = |it: &Assignment| {
+                world.is_some_and(|world| it.site.is_none_or(|at| world.contains(at)))
+            };
+            entry.assignment = assignments.get(group).copied().filter(fits);
         }
         Ok(())
     }
@@ -329,6 +374,7 @@ impl<'a> TableDraft<'a> {
         };
         let was_importing = entry.state != EntryState::Active;
         (entry.state, entry.handover, entry.must_report) = (EntryState::Lost { at }, None, false);
+        entry.assignment = None;
         let mut slots = std::mem::take(&mut entry.slots);
         slots.iter_mut().for_each(|slots| slots.is_rebuilding = true);
         self.cancel_handovers_to(group);
@@ -427,4 +473,7 @@ fn is_valid_info(info: &GroupInfo) -> bool {
         && addresses.all(|address| address.len() <= ADDRESS_BYTES_MAX)
         && [info.site.x, info.site.y].into_iter().all(f64::is_finite)
         && info.world.is_valid()
+        && info.profile.zones.len() <= MEMBERS_MAX
+        && (info.profile.zones.values().map(|zone| &**zone).chain(info.profile.label.as_deref()))
+            .all(is_group_name)
 }

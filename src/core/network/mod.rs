@@ -8,11 +8,11 @@
 //!
 #![doc = include_str!("network.md")]
 
-mod balance;
 pub mod command;
-mod encoded_header;
+mod encoding;
 mod faults;
 pub mod slot;
+mod slot_distribution;
 pub mod status;
 pub mod table;
 #[cfg(test)]

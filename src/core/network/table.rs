@@ -11,8 +11,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{NetworkId, TableVersion, encoded_header::EncodedHeader, slot::SlotRange};
+use super::{
+    NetworkId, TableVersion,
+    encoding::{EncodedEntry, EncodedHeader, EncodedInfo},
+    slot::SlotRange,
+};
 use crate::{
+    balance::{Assignment, BalanceSettings},
+    group::layout::Zones,
     model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
     world::{Geometry, Position, World},
 };
@@ -50,10 +56,13 @@ pub struct TableHeader {
     pub absorbed: BTreeSet<NetworkId>,
     /// The wire version that all members of all live groups speak (network rule 14).
     pub wire_version: CommonVersion,
+    /// The default while the wire version is the oldest.
+    pub balance: BalanceSettings,
 }
 
 /// A group's entry in the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedEntry", into = "EncodedEntry")]
 pub struct GroupEntry {
     pub state: EntryState,
     /// What the group has reported about itself; `None` if it has not, or has ended.
@@ -69,6 +78,8 @@ pub struct GroupEntry {
     pub epoch: u64,
     /// The number of the version that last changed this entry.
     pub changed_at: u64,
+    /// Its part of the balancer's plan.
+    pub assignment: Option<Assignment>,
 }
 
 /// A group's state in the network.
@@ -90,6 +101,7 @@ pub enum EntryState {
 
 /// A group's description of itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedInfo", into = "EncodedInfo")]
 pub struct GroupInfo {
     pub site: Position,
     pub world: World,
@@ -105,6 +117,18 @@ pub struct GroupInfo {
     pub is_draining: bool,
     /// Number of its forced membership changes, each of which may have lost writes (rule 14).
     pub forced: u64,
+    /// The default while the table's wire version is the oldest.
+    pub profile: ListedProfile,
+}
+
+/// What follows from the members' profiles for other groups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedProfile {
+    pub label: Option<String>,
+    /// Whether balancing leaves the group alone.
+    pub is_pinned: bool,
+    /// Empty for a large group.
+    pub zones: Zones,
 }
 
 /// A member's listeners, each as `host:port`.
@@ -172,11 +196,21 @@ impl GroupInfo {
         self.member_count >= self.replication_factor
     }
 
-    /// Returns what the table is to say about the group (home rule 13).
-    pub fn to_listed(&self, is_adopting: bool) -> Self {
-        let lists_members = is_adopting || self.member_count < LARGE_GROUP;
-        let members = if lists_members { self.members.clone() } else { Vec::new() };
-        Self { members, ..self.clone() }
+    /// Returns what a table is to say about the group (home rule 13, network rule 14).
+    pub fn to_listed(&self, table: &NetworkTable) -> Self {
+        let mut listed = self.readable_at(table.header.wire_version);
+        if self.member_count >= LARGE_GROUP {
+            listed.profile.zones.clear();
+            listed.members.retain(|_| table.is_adopting());
+        }
+        listed
+    }
+
+    /// Returns the description without what nodes of this wire version cannot read.
+    pub(crate) fn readable_at(&self, version: CommonVersion) -> Self {
+        let profile =
+            if version.is_newest() { self.profile.clone() } else { ListedProfile::default() };
+        Self { profile, ..self.clone() }
     }
 
     /// Returns whether this description can stand for `new`, whose group has `members`. That of a large
@@ -211,6 +245,7 @@ impl GroupEntry {
             must_adopt: false,
             epoch: 0,
             changed_at: 0,
+            assignment: None,
         }
     }
 
@@ -258,7 +293,10 @@ impl NetworkTable {
         let entry = GroupEntry {
             slots: vec![slots],
             changed_at: version.number,
-            ..GroupEntry::new(EntryState::Importing { since: version }, Some(info))
+            ..GroupEntry::new(
+                EntryState::Importing { since: version },
+                Some(info.readable_at(CommonVersion::OLDEST)),
+            )
         };
         let header = TableHeader {
             version,
@@ -268,6 +306,7 @@ impl NetworkTable {
             is_yielding: false,
             absorbed: BTreeSet::new(),
             wire_version: CommonVersion::OLDEST,
+            balance: BalanceSettings::default(),
         };
         Self::from_parts(header, BTreeMap::from([(founder, entry)]))
     }

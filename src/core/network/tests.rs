@@ -32,10 +32,11 @@ pub(crate) fn info(member_count: u32) -> GroupInfo {
         is_permanent: false,
         is_draining: false,
         forced: 0,
+        profile: Default::default(),
     }
 }
 
-fn name(n: usize) -> GroupName {
+pub(crate) fn name(n: usize) -> GroupName {
     format!("g{n}").into()
 }
 
@@ -56,12 +57,12 @@ fn try_apply(
     result
 }
 
-fn apply(table: &mut NetworkTable, from: usize, command: &NetworkCommand) {
+pub(crate) fn apply(table: &mut NetworkTable, from: usize, command: &NetworkCommand) {
     try_apply(table, from, command).unwrap();
 }
 
 /// Sends the commands that the groups would, until none is left. Returns the number of handovers.
-fn settle(table: &mut NetworkTable) -> usize {
+pub(crate) fn settle(table: &mut NetworkTable) -> usize {
     let mut handovers = 0;
     loop {
         let next = table.live_groups().find_map(|(group, entry)| {
@@ -190,21 +191,30 @@ fn adoption_ends_when_every_group_has_confirmed_the_latest_loss() {
     assert!(!table.is_adopting());
 }
 
+/// Returns how a table with or without an adoption lists a group of `count` members.
+fn listed(count: u32, is_adopting: bool) -> GroupInfo {
+    let mut table = network(2);
+    if is_adopting {
+        apply(&mut table, 0, &NetworkCommand::DeclareLost { groups: vec![name(1)], at: UnixMs(1) });
+    }
+    info(count).to_listed(&table)
+}
+
 #[test]
 fn large_group_lists_its_members_only_during_an_adoption() {
     let members = |count, is_adopting| {
         let mut table = network(1);
-        apply(&mut table, 0, &describe(info(count).to_listed(is_adopting)));
+        apply(&mut table, 0, &describe(listed(count, is_adopting)));
         table.members().map(Iterator::count)
     };
     assert_eq!([members(7, false), members(8, false), members(8, true)], [Some(7), None, Some(8)]);
-    let is_skipped = |listed: GroupInfo| listed.is_close_to(&info(25).to_listed(true), &[]);
-    assert!(!is_skipped(info(25).to_listed(false)) && !is_skipped(info(26).to_listed(true)));
+    let is_skipped = |old: GroupInfo| old.is_close_to(&listed(25, true), &[]);
+    assert!(!is_skipped(listed(25, false)) && !is_skipped(listed(26, true)));
 }
 
 #[test]
 fn only_large_group_skips_small_changes_of_its_description() {
-    let info = |count| info(count).to_listed(false);
+    let info = |count| listed(count, false);
     let is_skipped = |listed, new| info(listed).is_close_to(&info(new), &[]);
     assert!(is_skipped(25, 27) && is_skipped(25, 23));
     assert!(!is_skipped(25, 29) && !is_skipped(7, 6));

@@ -212,7 +212,7 @@ impl Step<'_> {
         entry: Option<&GroupEntry>,
     ) -> Option<NetworkCommand> {
         let (facts, listed) = (self.facts(), entry.and_then(|entry| entry.info.as_ref()));
-        let info = facts.info.to_listed(table.is_adopting());
+        let info = facts.info.to_listed(table);
         let essentials = |info: &GroupInfo| (info.is_draining, info.forced, info.is_full_sized());
         let is_urgent = listed.is_none_or(|listed| essentials(listed) != essentials(&facts.info));
         let is_newest = entry.is_none_or(|entry| entry.epoch <= facts.epoch);

@@ -1,5 +1,5 @@
-//! Local callers' requests to the root: confirmation of the table (network rule 7) and declaration
-//! of losses (network rule 8).
+//! Local callers' requests to the root: confirmation of the table (network rule 7), declaration
+//! of losses (network rule 8), and commands of the balancer.
 
 use std::{mem, sync::Arc};
 
@@ -123,7 +123,24 @@ impl Step<'_> {
         let command = Some(NetworkCommand::DeclareLost { groups, at });
         let (request, to) = (NetworkRequest::Commit { head, command }, Peer::Group(root.clone()));
         let timeout_us = TAKEOVER_TIMEOUT_US + RESPONSE_TIMEOUT_US;
-        self.ask(to, request, timeout_us, Purpose::DeclareLost { op, root });
+        self.ask(to, request, timeout_us, Purpose::Declare { op, root });
+    }
+
+    pub(super) fn on_local_command(&mut self, op: OpId, command: NetworkCommand) {
+        let table = self.table().ok_or(NetworkError::NotJoined);
+        let table =
+            table.and_then(|it| it.is_upgraded().then_some(it).ok_or(NetworkError::NotUpgraded));
+        let Ok(table) = table else {
+            return self.out.push(NetworkEffect::Complete { op, result: table });
+        };
+        let (root, head) = (table.root().clone(), table.version());
+        let request = NetworkRequest::Commit { head, command: Some(command) };
+        self.ask(
+            Peer::Group(root.clone()),
+            request,
+            RESPONSE_TIMEOUT_US,
+            Purpose::Declare { op, root },
+        );
     }
 
     pub(super) fn on_declared(

@@ -18,6 +18,7 @@ use crate::{
     },
     network::{
         FloorChange, TableVersion,
+        command::NetworkCommand,
         status::NetworkError,
         table::{GroupInfo, MemberAddresses, NetworkTable},
     },
@@ -32,6 +33,8 @@ pub enum NetworkEvent {
     Confirm { op: OpId },
     /// An operator's declaration (network rule 8). Ends with [`NetworkEffect::Complete`].
     DeclareLost { op: OpId, groups: Vec<GroupName> },
+    /// A local caller's command of wire version 9. Ends with [`NetworkEffect::Complete`].
+    Commit { op: OpId, command: Box<NetworkCommand> },
     /// A request from another node. Ends with [`NetworkEffect::Respond`].
     Request { op: OpId, from: Peer, request: Box<NetworkRequest> },
     /// A request to a group failed, or showed that it has another table than this node.

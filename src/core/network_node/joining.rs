@@ -125,6 +125,9 @@ impl Step<'_> {
         if former.iter().all(|(_, state)| *state != FormerState::Named) {
             first.header.wire_version = version;
         }
+        if first.is_upgraded() {
+            first.header.balance.mode = self.node.options.balance;
+        }
         let mut draft = TableDraft::new(&first, self.node.options.faults());
         let info = facts.info.clone();
         if draft

@@ -5,7 +5,7 @@
 //! | `follower` | every node | keeps the newest table, and tracks unreachable groups |
 //! | `update` | every node | signed tables, and the deltas between them |
 //! | `scan` | every node | what a member reports of its store |
-//! | `client` | every node | confirms the table and declares losses for local callers |
+//! | `client` | every node | confirms and changes the table for local callers |
 //! | `root` | any member of the root | commits commands to the table's register |
 //! | `takeover` | the node that needs one | probes groups declared lost, and starts a new term |
 //! | `agent` | the super-peer | does what the table asks of its group |
@@ -47,6 +47,7 @@ use self::{
     update::SignedTable,
 };
 use crate::{
+    balance::BalanceMode,
     home::{
         GroupName,
         group_message::{GroupRequest, GroupResponse},
@@ -70,6 +71,8 @@ pub struct NetworkOptions {
     pub poll_interval_us: u64,
     /// Cap on the delay before failed work is retried.
     pub backoff_max_us: u64,
+    /// `network.balance`: the mode of a network that this node founds.
+    pub balance: BalanceMode,
     /// Fault flags for the simulation.
     #[cfg(test)]
     pub faults: NetworkFaults,
@@ -82,6 +85,7 @@ impl NetworkOptions {
             node,
             poll_interval_us: 5_000_000,
             backoff_max_us: 1_000_000,
+            balance: BalanceMode::Off,
             #[cfg(test)]
             faults: NetworkFaults::default(),
         }
@@ -122,7 +126,8 @@ enum Purpose {
     Confirm {
         root: GroupName,
     },
-    DeclareLost {
+    /// A local caller's command.
+    Declare {
         op: OpId,
         root: GroupName,
     },
@@ -226,6 +231,7 @@ impl<'a> Step<'a> {
         match event {
             NetworkEvent::Confirm { op } => self.on_confirm(op),
             NetworkEvent::DeclareLost { op, groups } => self.on_declare_lost(op, groups),
+            NetworkEvent::Commit { op, command } => self.on_local_command(op, *command),
             NetworkEvent::Request { op, from, request } => {
                 self.on_request(Caller::Remote(op), from, *request);
             }
@@ -287,7 +293,7 @@ impl<'a> Step<'a> {
             (Purpose::Confirm { root }, Completion::Network(response)) => {
                 self.on_confirmed(&root, response);
             }
-            (Purpose::DeclareLost { op, root }, Completion::Network(response)) => {
+            (Purpose::Declare { op, root }, Completion::Network(response)) => {
                 self.on_declared(op, &root, response);
             }
             (Purpose::Root, Completion::Register(outcome)) => self.on_root_executed(outcome),

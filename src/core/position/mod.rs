@@ -53,8 +53,8 @@ pub struct OtherGroup {
     pub super_peer: NodeId,
     pub site: Position,
     pub is_full: bool,
-    /// Whether its world is the same. A node never migrates to another world.
-    pub is_same_world: bool,
+    /// Whether its world and its label are the same. A node migrates to no other group.
+    pub is_eligible: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -166,7 +166,7 @@ impl Surroundings {
         let distance =
             |other: &OtherGroup| self.geometry.distance_squared(self.position, other.site);
         let nearer = self.others.iter().filter(|other| {
-            other.is_same_world
+            other.is_eligible
                 && self.geometry.is_nearer_by_margin(self.position, (other.site, self.site), margin)
         });
         nearer.min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| a.name.cmp(&b.name)))

@@ -15,7 +15,7 @@ fn other() -> OtherGroup {
         super_peer,
         site: at(10.0),
         is_full: false,
-        is_same_world: true,
+        is_eligible: true,
     }
 }
 
@@ -68,7 +68,7 @@ fn change_of_group_discards_the_previous_check() {
 
 #[test]
 fn group_of_another_world_is_no_target() {
-    let others = vec![OtherGroup { is_same_world: false, ..other() }];
+    let others = vec![OtherGroup { is_eligible: false, ..other() }];
     let around = Surroundings { others, ..member_at(8.0) };
     assert_eq!(step(&mut updater(), 0, &around), [PositionDecision::Stay]);
 }

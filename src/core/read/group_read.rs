@@ -1,5 +1,7 @@
 //! Read-only requests from one group to another, about its objects, directory entries and members.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -8,7 +10,11 @@ use super::{
     network_listing::QuorumPage,
 };
 use crate::{
-    group::view::{MemberPosition, View},
+    balance::GroupLoad,
+    group::{
+        profile::{MemberProfile, Zone},
+        view::{MemberPosition, View},
+    },
     home::{GroupName, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
@@ -40,6 +46,11 @@ pub enum GroupReadRequest {
     /// Asks for the group's part of the report on a lost group. Response:
     /// [`GroupReadResponse::Adoption`]. Since wire version 9.
     Adoption { lost: GroupName, after: Option<String> },
+    /// Like `Report`, with more. Response: [`GroupReadResponse::Details`]. Since wire version 9.
+    Details,
+    /// Asks for the load, with at most this many samples of each kind. Response:
+    /// [`GroupReadResponse::Load`]. Since wire version 9.
+    Load { samples: u32 },
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -52,6 +63,9 @@ pub enum GroupReadResponse {
     /// `None` does not show that the object is absent.
     Object(Option<Object>),
     Adoption(AdoptionReport),
+    Details(GroupReport, Box<GroupDetails>),
+    /// `None` until the member has counted its objects.
+    Load(Option<Box<GroupLoad>>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.
@@ -61,6 +75,20 @@ pub struct GroupReport {
     pub capacity: u32,
     pub epoch: u64,
     pub members: Vec<MemberReport>,
+    /// They travel beside the report. Empty for a group that may run an older release.
+    #[serde(skip)]
+    pub details: GroupDetails,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupDetails {
+    pub label: Option<String>,
+    pub is_pinned: bool,
+    pub profiles: BTreeMap<NodeId, MemberProfile>,
+    /// See [`View::critical_zones`].
+    pub critical_zones: Option<Vec<Zone>>,
+    /// Without samples.
+    pub load: Option<GroupLoad>,
 }
 
 /// A member and its client listeners, each as `host:port`.
@@ -73,7 +101,7 @@ pub struct MemberReport {
 
 impl GroupReport {
     /// Describes the node's own group; `None` if it has none.
-    pub fn of(view: &View) -> Option<Self> {
+    pub fn of(view: &View, load: Option<GroupLoad>) -> Option<Self> {
         let table = view.group()?;
         // Both are in the order of the group table. For this node, the table may lag.
         let members = view.member_positions().into_iter().zip(view.members());
@@ -81,7 +109,23 @@ impl GroupReport {
             let member = if member.node == view.this.node { &view.this } else { member };
             MemberReport { status, rest: member.rest.clone(), storage: member.storage.clone() }
         });
-        Some(Self { capacity: table.capacity, epoch: table.epoch(), members: members.collect() })
+        let details = GroupDetails {
+            label: table.label().map(str::to_owned),
+            is_pinned: table.is_pinned(),
+            profiles: table
+                .entries
+                .keys()
+                .map(|node| (*node, table.profile_of(node).clone()))
+                .collect(),
+            critical_zones: view.critical_zones(),
+            load,
+        };
+        Some(Self {
+            capacity: table.capacity,
+            epoch: table.epoch(),
+            members: members.collect(),
+            details,
+        })
     }
 
     /// Returns the super-peer; `None` during an election.

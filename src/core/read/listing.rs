@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    group::table::Configuration,
+    group::{layout::Layout, table::Configuration},
     model::{
         node_id::NodeId,
         object::{ObjectId, ObjectMeta, Version},
@@ -179,16 +179,15 @@ impl ListingQuery {
 
 /// Returns whether every object of a group has a replica among the members that responded.
 pub fn covers(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
-    let covers = |members: &BTreeSet<NodeId>, replication_factor: u32| {
-        let replicas = members.len().min(replication_factor as usize);
-        members.difference(responded).count() < replicas
+    let covers = |layout: Layout<'_>| {
+        layout.most_replicas_among(|node| !responded.contains(node)) < layout.replica_count()
     };
     match &configuration.old {
         // After a forced change, an object may exist on a single member (rule 14).
         Some(_) if configuration.is_forced() => configuration.participants().is_subset(responded),
         // The new replicas are complete only once the change has finished.
-        Some(old) => covers(&old.members, old.replication_factor),
-        _ => covers(&configuration.members, configuration.replication_factor),
+        Some(old) => covers(old.layout()),
+        _ => covers(configuration.layout()),
     }
 }
 
@@ -545,7 +544,12 @@ mod tests {
         assert!(!covers(&group(2), &responded(&[])));
         let old = |lost: &[u8]| {
             let members = (1..=3).map(node).collect();
-            Some(OldConfiguration { members, replication_factor: 3, lost: responded(lost) })
+            Some(OldConfiguration {
+                members,
+                replication_factor: 3,
+                lost: responded(lost),
+                zones: Default::default(),
+            })
         };
         let joint = Configuration { old: old(&[]), ..group(5) };
         assert!(covers(&joint, &responded(&[3])) && !covers(&joint, &responded(&[4, 5])));

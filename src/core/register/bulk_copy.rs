@@ -19,6 +19,10 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The least time between the starts of two batches, for each object of the first. A batch reads the
 /// store in the steps that also serve clients, so without pauses it would starve them.
 const OBJECT_INTERVAL_US: u64 = 500;
+/// Busy nodes need longer for a batch. So the time is also this multiple of the last batch's duration, up to
+/// the second limit, which holds where the delay is the network's.
+const DURATION_FACTOR: u64 = 12;
+const OBJECT_INTERVAL_MAX_US: u64 = 2_500;
 /// Number of resends after which a batch stops waiting for a replica that it does not need.
 const RESENDS_MAX: u32 = 2;
 
@@ -53,6 +57,8 @@ pub(super) struct BulkCopy {
     /// Replicas that have not responded to the resends. No batch waits for them until they do.
     silent: BTreeSet<NodeId>,
     next_batch_at: MonotonicUs,
+    /// The start of the last batch, and the end of its last step so far.
+    span: (MonotonicUs, MonotonicUs),
 }
 
 #[derive(Debug)]
@@ -79,7 +85,8 @@ struct Item {
 
 impl BulkCopy {
     pub fn new(random: u64) -> Self {
-        Self { batch: None, number: random, silent: BTreeSet::new(), next_batch_at: MonotonicUs(0) }
+        let (silent, next_batch_at, span) = Default::default();
+        Self { batch: None, number: random, silent, next_batch_at, span }
     }
 
     pub fn is_ready(&self, now: MonotonicUs) -> bool {
@@ -148,8 +155,13 @@ impl Registers {
             items.push(item);
         }
         if let Some(rescan) = self.rescan.as_mut().filter(|it| !it.unstarted.is_empty()) {
-            let at = step.now.monotonic.plus_us(items.len() as u64 * OBJECT_INTERVAL_US);
-            rescan.bulk.next_batch_at = at;
+            let (now, count, (begun, ended)) =
+                (step.now.monotonic, items.len() as u64, rescan.bulk.span);
+            let interval_us = ended.since(begun).saturating_mul(DURATION_FACTOR);
+            let at = now.plus_us(
+                interval_us.clamp(count * OBJECT_INTERVAL_US, count * OBJECT_INTERVAL_MAX_US),
+            );
+            (rescan.bulk.next_batch_at, rescan.bulk.span) = (at, (now, now));
             self.timers.insert((at, Timer::NextBatch));
         }
         self.send_batch(step, Batch::new(items, false, |it| it.set.all().without(it.same)));
@@ -272,6 +284,7 @@ impl Registers {
         let Some((batch, rescan)) = self.take_batch().zip(self.rescan.as_mut()) else {
             return false;
         };
+        rescan.bulk.span.1 = step.now.monotonic;
         let mut to_send = Vec::new();
         for item in batch.items {
             let is_decided = item.set.has_old_majority(item.same);

@@ -20,6 +20,7 @@ const RECEIPTS_MAX: usize = 8;
 /// Ownership metadata that a register stores next to its value. A register without it belongs to an
 /// object created in a standalone group: see [`Ownership::implicit`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "EncodedOwnership", into = "EncodedOwnership")]
 pub struct Ownership {
     /// The epoch at which this group is the home, or was when the register was sealed.
     pub epoch: HomeEpoch,
@@ -31,6 +32,46 @@ pub struct Ownership {
     pub receipts: Vec<TransferReceipt>,
     /// Set from an adoption until the object's next change (home rule 14).
     pub adopted: Option<Adopted>,
+    /// Whether an operator has chosen this home (balance rule 2). Set only since wire version 9.
+    pub is_pinned: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedOwnership {
+    epoch: HomeEpoch,
+    top: HomeEpoch,
+    phase: OwnershipPhase,
+    receipts: Vec<TransferReceipt>,
+    adopted: EncodedOrigin,
+}
+
+/// Variant order is part of the format: the first two encode like `Option<Adopted>`.
+#[derive(Serialize, Deserialize)]
+enum EncodedOrigin {
+    Plain,
+    Adopted(Adopted),
+    Pinned(Option<Adopted>),
+}
+
+impl From<Ownership> for EncodedOwnership {
+    fn from(Ownership { epoch, top, phase, receipts, adopted, is_pinned }: Ownership) -> Self {
+        let adopted = match is_pinned {
+            true => EncodedOrigin::Pinned(adopted),
+            false => adopted.map_or(EncodedOrigin::Plain, EncodedOrigin::Adopted),
+        };
+        Self { epoch, top, phase, receipts, adopted }
+    }
+}
+
+impl From<EncodedOwnership> for Ownership {
+    fn from(EncodedOwnership { epoch, top, phase, receipts, adopted }: EncodedOwnership) -> Self {
+        let (adopted, is_pinned) = match adopted {
+            EncodedOrigin::Plain => (None, false),
+            EncodedOrigin::Adopted(adopted) => (Some(adopted), false),
+            EncodedOrigin::Pinned(adopted) => (adopted, true),
+        };
+        Self { epoch, top, phase, receipts, adopted, is_pinned }
+    }
 }
 
 /// Location of an object relative to this group.
@@ -138,6 +179,8 @@ pub enum OwnershipChange {
         /// The target epoch of the seal, if the object was sealed here for the lost group.
         of: Option<HomeEpoch>,
     },
+    /// Exempt an object from spilling while this group is its home (balance rule 2).
+    Pin,
 }
 
 /// A register's content after an ownership transition.
@@ -221,7 +264,7 @@ impl Ownership {
     fn transferred_to(&self, to: &GroupName, next: HomeEpoch) -> Self {
         let phase = OwnershipPhase::Transferred { to: Arc::clone(to), next };
         let (top, receipts) = (self.top.max(next), self.receipts.clone());
-        Self { epoch: self.epoch, top, phase, receipts, adopted: None }
+        Self { epoch: self.epoch, top, phase, receipts, ..Self::default() }
     }
 
     /// Applies a transition to a register with this ownership and value. Returns `None` if nothing
@@ -270,6 +313,11 @@ impl Ownership {
                     ..self.clone()
                 };
                 Some((value.clone(), stays))
+            }
+            OwnershipChange::Pin
+                if self.is_home(value) && value.is_readable() && !self.is_pinned =>
+            {
+                Some((value.clone(), Self { is_pinned: true, ..self.clone() }))
             }
             OwnershipChange::Release { receipt } if self.receipts.contains(receipt) => {
                 let mut released = self.clone();

@@ -8,21 +8,33 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     boot::acks_needed,
-    group::table::{Configuration, OldConfiguration},
+    group::{
+        layout::{Layout, Zones},
+        table::{Configuration, OldConfiguration},
+    },
     model::{node_id::NodeId, object::ObjectId},
 };
 
-/// Returns an object's replicas in rank order, by rendezvous hashing (Thaler and Ravishankar,
-/// 1998). The score is XXH3 (64 bits, seed 0) over the 32 bytes of the member's key followed by the
-/// id. Higher scores come first; the lesser [`NodeId`] wins a tie.
+/// Returns an object's replicas in a group without zones.
 pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) -> Vec<NodeId> {
-    ranked(id, members, replication_factor).into_vec()
+    Layout { members, replication_factor, zones: &Zones::new() }.replicas(id)
+}
+
+impl Layout<'_> {
+    /// Returns an object's replicas in rank order, by rendezvous hashing (Thaler and Ravishankar,
+    /// 1998). The score is XXH3 (64 bits, seed 0) over the 32 bytes of the member's key followed by the
+    /// id. Higher scores come first; the lesser [`NodeId`] wins a tie. The second member of any zone
+    /// ranks after the first of every zone, and so on (rule 27).
+    pub fn replicas(self, id: &ObjectId) -> Vec<NodeId> {
+        ranked(id, self).into_vec()
+    }
 }
 
 /// Room for the largest common replica set, which is computed several times per round.
 type Nodes = SmallVec<[NodeId; 5]>;
 
-fn ranked(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) -> Nodes {
+fn ranked(id: &ObjectId, layout: Layout<'_>) -> Nodes {
+    let Layout { members, replication_factor, zones } = layout;
     let mut input = SmallVec::<[u8; 128]>::new();
     let score = |node: &NodeId| {
         input.clear();
@@ -32,11 +44,17 @@ fn ranked(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) ->
     };
     let mut ranked: SmallVec<[_; 16]> = members.iter().map(score).zip(members).collect();
     ranked.sort_unstable();
+    if !zones.is_empty() {
+        let mut turn = layout.zone_counter();
+        let mut turns: SmallVec<[_; 16]> = ranked.iter().map(|it| (turn(it.1), *it)).collect();
+        turns.sort_unstable();
+        ranked = turns.into_iter().map(|(_, it)| it).collect();
+    }
     ranked.iter().take(replication_factor as usize).map(|(_, node)| **node).collect()
 }
 
-/// Returns whether a node is a replica of an object. If not, it deletes its copy when it installs
-/// the configuration, provided that is stable (rule 3).
+/// Returns whether a node is a replica of an object. If not, it deletes its copy before it installs
+/// the next configuration, provided that this one is stable (rule 3).
 pub fn is_replica(node: NodeId, id: &ObjectId, configuration: &Configuration) -> bool {
     ReplicaSet::of(id, configuration).index_of(node).is_some()
 }
@@ -60,7 +78,7 @@ pub fn rescan_order(
     let Some(old) = &configuration.old else { return ids };
     let mut ids: Vec<_> = ids.into_iter().enumerate().collect();
     ids.sort_by_cached_key(|(at, id)| {
-        let replicas = replicas(id, &old.members, old.replication_factor);
+        let replicas = ranked(id, old.layout());
         let rank = replicas.iter().position(|replica| *replica == node).unwrap_or(0);
         (rank, if rank % 2 == 0 { *at } else { usize::MAX - at })
     });
@@ -108,24 +126,21 @@ pub(super) fn is_acked_for_all(
     node: NodeId,
     is_acked: impl Fn(NodeId) -> bool,
 ) -> bool {
-    let is_enough = |members: &BTreeSet<NodeId>, factor: u32, lost: &BTreeSet<NodeId>| {
-        let replicas = members.len().min(factor as usize);
-        let is_silent = |other: &&NodeId| **other != node && !is_acked(**other);
-        let missing = members.difference(lost).filter(is_silent).count();
+    let is_enough = |layout: Layout<'_>, lost: &BTreeSet<NodeId>| {
+        let replicas = layout.replica_count();
+        let is_silent =
+            |other: &NodeId| *other != node && !lost.contains(other) && !is_acked(*other);
+        let missing = layout.most_replicas_among(is_silent);
         if missing == 0 || !lost.is_empty() {
             return missing == 0;
         }
-        // Worst case: all missing members are replicas of one object, with or without this node.
+        // Worst case: that many replicas of one object are missing, with or without this node.
         let those = [replicas.saturating_sub(1), replicas];
         let has = |others: usize| others.saturating_sub(missing) >= acks_needed(replicas, others);
         those.into_iter().all(has)
     };
-    let Configuration { members, replication_factor, old, .. } = configuration;
-    is_enough(members, *replication_factor, &BTreeSet::new())
-        && old.as_ref().is_none_or(|old| {
-            let OldConfiguration { members, replication_factor, lost } = old;
-            is_enough(members, *replication_factor, lost)
-        })
+    is_enough(configuration.layout(), &BTreeSet::new())
+        && configuration.old.as_ref().is_none_or(|old| is_enough(old.layout(), &old.lost))
 }
 
 /// A subset of a [`ReplicaSet`], as a bit set of replica indices.
@@ -204,11 +219,10 @@ impl ReplicaSet {
     const NODES_MAX: usize = 128;
 
     pub fn of(id: &ObjectId, configuration: &Configuration) -> Self {
-        let Configuration { members, replication_factor, .. } = configuration;
         let mut set = Self::default();
-        set.new = set.add_nodes(ranked(id, members, *replication_factor));
+        set.new = set.add_nodes(ranked(id, configuration.layout()));
         if let Some(old) = &configuration.old {
-            let mut nodes = ranked(id, &old.members, old.replication_factor);
+            let mut nodes = ranked(id, old.layout());
             let count = nodes.len() as u32;
             nodes.retain(|node| !old.lost.contains(node));
             set.old = Some(OldReplicas { surviving: set.add_nodes(nodes), count });
@@ -412,8 +426,12 @@ mod tests {
 
     #[test]
     fn joint_needs_both_quorums_and_forced_needs_all() {
-        let old =
-            OldConfiguration { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) };
+        let old = OldConfiguration {
+            members: nodes(1..=3),
+            replication_factor: 3,
+            lost: nodes([]),
+            zones: Default::default(),
+        };
         let mut joint =
             Configuration { old: Some(old), ..Configuration::stable(2, nodes(3..=5), 3) };
         let id = id("a");
@@ -475,6 +493,7 @@ mod tests {
             members: nodes(1..=3),
             replication_factor: 3,
             lost: nodes([]),
+            zones: Default::default(),
         });
         let (epoch, members) = (2, nodes(2..=4));
         let joint = Configuration { old, ..Configuration::stable(epoch, members, 3) };
@@ -494,6 +513,7 @@ mod tests {
             members: nodes(1..=1),
             replication_factor: 1,
             lost: nodes([]),
+            zones: Default::default(),
         });
         assert!(!ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(1)));
     }

@@ -82,6 +82,11 @@ impl Reconfiguration {
 }
 
 impl Registers {
+    /// Returns the configuration that is installed, or is being persisted.
+    pub fn installed(&self) -> Option<&Configuration> {
+        self.state.as_ref().map(|state| &state.configuration)
+    }
+
     /// Records configurations from the group table.
     pub(super) fn on_configured(&mut self, chain: Vec<Configuration>) {
         let Some(epoch) = self.epoch() else { return self.install_first(chain) };

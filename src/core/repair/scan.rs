@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{PART_MAX, RegisterCursor, SharedPart, SharedRegister};
 use crate::{
-    group::view::{Liveness, View},
+    group::{
+        layout::{Layout, Zones},
+        view::{Liveness, View},
+    },
     home::HomeEpoch,
     model::{
         checksum::Checksum,
         node_id::NodeId,
         object::{ObjectId, Version},
     },
-    register::{Ballot, SHARDS, replicas},
+    register::{Ballot, SHARDS},
     repair::digest::{BucketSet, Digest, Fingerprint, bucket_of},
 };
 
@@ -35,6 +38,7 @@ pub struct RepairScope {
     pub epoch: u64,
     pub members: BTreeSet<NodeId>,
     pub replication_factor: u32,
+    pub zones: Zones,
     /// Registers whose home epochs are at or below this may be purged (home rule 9).
     pub home_floor: HomeEpoch,
 }
@@ -57,6 +61,7 @@ impl RepairScope {
             epoch: configuration.epoch,
             members: configuration.members.clone(),
             replication_factor: configuration.replication_factor,
+            zones: configuration.zones.clone(),
             home_floor: configuration.home_floor(),
         };
         Some((scope, alive))
@@ -64,7 +69,8 @@ impl RepairScope {
 
     /// Returns an object's replicas in rank order.
     pub fn replicas(&self, id: &ObjectId) -> Vec<NodeId> {
-        replicas(id, &self.members, self.replication_factor)
+        let Self { members, replication_factor, zones, .. } = self;
+        Layout { members, replication_factor: *replication_factor, zones }.replicas(id)
     }
 
     /// Returns whether this node and `other` are both replicas of an object.

@@ -2,6 +2,7 @@
 //! oracle that checks every step. They are unit tests of this crate because the fault flags are
 //! compiled only for its tests.
 
+mod balance;
 mod disk;
 mod homes;
 pub mod kernel;

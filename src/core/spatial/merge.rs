@@ -16,15 +16,10 @@ use crate::{
 /// Returns whether the responders intersect every write quorum, so that one of them has each
 /// object's newest state.
 pub fn covers_all_writes(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
-    let shows = |members: &BTreeSet<NodeId>, replication_factor: u32| {
-        let replicas = members.len().min(replication_factor as usize);
-        members.difference(responded).count() <= replicas.saturating_sub(1) / 2
-    };
     if configuration.is_forced() {
         return configuration.participants().is_subset(responded);
     }
-    shows(&configuration.members, configuration.replication_factor)
-        && configuration.old.as_ref().is_none_or(|old| shows(&old.members, old.replication_factor))
+    !configuration.layouts().any(|layout| layout.loses_majority(|node| !responded.contains(node)))
 }
 
 /// Merges several members' pages into one.

@@ -269,7 +269,10 @@ impl Watcher {
     /// Reports a change in what a watch is missing.
     fn report_status(&mut self, watch: &mut Watch, batch: &mut Batch) -> Result<(), WatchError> {
         let (groups, max) = (self.groups_of(watch), self.options.groups_max);
-        if groups.len() > max {
+        let scopes = || watch.scopes().filter_map(|id| self.scopes.index.get(id));
+        if groups.len() > max
+            && (self.topology.unspilled.is_empty() || self.topology.count_groups(scopes()) > max)
+        {
             return Err(WatchError::TooManyGroups { groups: groups.len(), max });
         }
         let mut missing: BTreeSet<_> =

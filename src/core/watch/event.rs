@@ -1,6 +1,6 @@
 //! Events, effects and options of the watcher.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Selector, WatchError, WatchEvent, WatchSpec};
 use crate::{
@@ -55,6 +55,8 @@ pub struct Topology {
     pub world: World,
     /// The live groups, including the node's own, and where they may have objects.
     pub groups: BTreeMap<GroupName, Extent>,
+    /// The groups' cells, if objects spill out of them. Only those count towards the limit of groups.
+    pub unspilled: Arc<BTreeMap<String, Extent>>,
     /// Whether the node is in a group that is standalone or has joined its network. If not, there
     /// may be more groups.
     pub is_complete: bool,

@@ -94,6 +94,7 @@ impl Topology {
         &self,
         range: &ScopeRange,
         homes: Option<&BTreeSet<GroupName>>,
+        counts_spills: bool,
     ) -> BTreeSet<GroupName> {
         let is_listed = |home| self.groups.contains_key(home);
         let rectangles = match (range, homes) {
@@ -113,16 +114,18 @@ impl Topology {
             }
         };
         let matters = |(group, own): &(&GroupName, &Extent)| {
-            own.touches(self.world, &rectangles)
+            let cell = self.unspilled.get(&***group).filter(|_| !counts_spills);
+            cell.unwrap_or(own).touches(self.world, &rectangles)
                 || homes.is_some_and(|homes| homes.contains(*group))
         };
         self.groups.iter().filter(matters).map(|(group, _)| Arc::clone(group)).collect()
     }
 
-    /// Returns the number of groups that these scopes need at first.
-    pub(super) fn count_groups(&self, scopes: &[Scope]) -> usize {
+    /// Returns the number of groups that these scopes need at first, without those that they only spill to.
+    pub(super) fn count_groups<'a>(&self, scopes: impl IntoIterator<Item = &'a Scope>) -> usize {
         let none = BTreeSet::new();
-        let groups = scopes.iter().flat_map(|scope| self.groups_of(&scope.range, Some(&none)));
+        let groups =
+            scopes.into_iter().flat_map(|scope| self.groups_of(&scope.range, Some(&none), false));
         groups.collect::<BTreeSet<_>>().len()
     }
 }
@@ -177,7 +180,8 @@ impl Watcher {
             return;
         };
         let is_absent = matches!(&scope.range, ScopeRange::Id(id) if self.objects.is_absent(id));
-        let groups = self.topology.groups_of(&scope.range, (!is_absent).then_some(&state.homes));
+        let groups =
+            self.topology.groups_of(&scope.range, (!is_absent).then_some(&state.homes), true);
         if groups == state.groups {
             return;
         }

@@ -59,7 +59,13 @@ struct Harness {
 
 fn topology(groups: &[&str]) -> Topology {
     let groups = groups.iter().map(|group| ((*group).into(), Extent::everywhere())).collect();
-    Topology { world: World::plane(100.0, 100.0), groups, is_complete: true, is_adopting: false }
+    Topology {
+        world: World::plane(100.0, 100.0),
+        groups,
+        unspilled: Default::default(),
+        is_complete: true,
+        is_adopting: false,
+    }
 }
 
 fn at(x: f64) -> Position {

@@ -38,12 +38,10 @@ pub struct Cell {
     pub neighbours: Vec<String>,
 }
 
-impl Cell {
-    /// Returns whether the cell has a point in common with a rectangle on a plane.
-    fn touches(&self, bounds: &Bounds) -> bool {
-        Bounds::around(self.corners.iter().copied()).is_some_and(|own| own.touches(bounds))
-            && polygons_intersect(&bounds.corners(), &self.corners)
-    }
+/// Returns whether a cell has a point in common with a rectangle on a plane.
+fn touches(corners: &[Position], bounds: &Bounds) -> bool {
+    Bounds::around(corners.iter().copied()).is_some_and(|own| own.touches(bounds))
+        && polygons_intersect(&bounds.corners(), corners)
 }
 
 /// All cells of a world, sorted by group name.
@@ -120,6 +118,11 @@ impl Cells {
         self.owner(of).filter(|owner| geometry.is_nearer_by_margin(of, (owner.at, own.at), margin))
     }
 
+    /// Returns the world that the cells divide.
+    pub fn world(&self) -> World {
+        self.world
+    }
+
     /// Returns all cells.
     pub fn all(&self) -> &[Cell] {
         &self.cells
@@ -136,13 +139,27 @@ impl Cells {
         let vector = |cell: &Cell| unit_vector(cell.site.at);
         let sites: Vec<_> = self.cells.iter().map(vector).collect();
         let extent = |cell: &Cell| match self.world.geometry {
-            Geometry::Plane => Extent::find(self.world, |it| Overlap::partial_if(cell.touches(it))),
+            Geometry::Plane => {
+                Extent::find(self.world, |it| Overlap::partial_if(touches(&cell.corners, it)))
+            }
             Geometry::Earth => {
                 let neighbours = cell.neighbours.iter().filter_map(|group| self.get(group));
                 earth_cells::extent(vector(cell), neighbours.map(vector).collect(), &sites)
             }
         };
         self.cells.iter().map(|cell| (cell.site.group.clone(), extent(cell))).collect()
+    }
+
+    /// Returns the squares with a point to which none of the `others` is nearer than `site`.
+    pub fn extent_among(world: World, site: Position, others: &[Position]) -> Extent {
+        if world.geometry == Geometry::Earth {
+            let others: Vec<_> = others.iter().copied().map(unit_vector).collect();
+            return earth_cells::extent(unit_vector(site), Vec::new(), &others);
+        }
+        let mut cell = CellBuilder::new(world, 0, site);
+        others.iter().for_each(|other| cell.cut(1, *other));
+        let corners: Vec<_> = cell.corners.iter().map(|corner| corner.at).collect();
+        Extent::find(world, |square| Overlap::partial_if(touches(&corners, square)))
     }
 }
 
@@ -366,10 +383,11 @@ mod tests {
                 let by = 7e-10 * side;
                 let near = Bounds { min: at(x - by, y - by), max: at(x + by, y + by) };
                 // The owner may coincide with another site, whose cell is empty.
-                let is_its = cells.all().iter().filter(|cell| cell.touches(&near)).any(|cell| {
-                    let apart = cell.site.at.distance_squared(owner.at).sqrt();
-                    apart <= 1e-9 * side
-                });
+                let is_its =
+                    cells.all().iter().filter(|cell| touches(&cell.corners, &near)).any(|cell| {
+                        let apart = cell.site.at.distance_squared(owner.at).sqrt();
+                        apart <= 1e-9 * side
+                    });
                 assert!(is_its, "{}: ({x}, {y}) is not in the cell of its owner", context());
             }
         }
@@ -414,7 +432,8 @@ mod tests {
         assert_eq!((a.neighbours.as_slice(), c.neighbours.len()), (&["b".to_owned()][..], 0));
         let left = Bounds { min: at(1.0, 1.0), max: at(4.9, 9.0) };
         let touching = |max| {
-            let touched = cells.all().iter().filter(|cell| cell.touches(&Bounds { max, ..left }));
+            let touched =
+                cells.all().iter().filter(|cell| touches(&cell.corners, &Bounds { max, ..left }));
             touched.map(|cell| cell.site.group.clone()).collect::<Vec<_>>()
         };
         assert_eq!((touching(at(4.9, 9.0)), touching(at(5.0, 9.0)).len()), (vec!["b".into()], 2));

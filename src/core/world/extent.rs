@@ -172,6 +172,18 @@ impl Extent {
         Self::from_ranges([&*self.0, &*other.0].concat())
     }
 
+    /// Returns the squares that both extents have.
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        let common = self.0.iter().flat_map(|(first, last)| {
+            let later = other.0.iter().skip(other.0.partition_point(|range| range.1 < *first));
+            later
+                .take_while(move |range| range.0 <= *last)
+                .map(move |it| (it.0.max(*first), it.1.min(*last)))
+        });
+        Self::from_ranges(common.collect())
+    }
+
     fn overlap(&self, world: World, square: Square) -> Overlap {
         let (first, last) = square.range(world);
         match self.0.get(self.0.partition_point(|range| range.1 < first)) {

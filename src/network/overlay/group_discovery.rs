@@ -78,7 +78,7 @@ impl SwarmLoop {
         let response = self.shared.build_response(node, request);
         self.swarm.respond(responder, SwarmResponse::Groups(response));
         // A requester that is itself seeking a group is a result for this node's searches.
-        if let Some(seeker) = request.seeker.filter(|seeker| seeker.node == node) {
+        if let Some(seeker) = request.seeker.clone().filter(|seeker| seeker.node == node) {
             let response = OverlayResponse { seeker: Some(seeker), ..OverlayResponse::default() };
             for search in self.shared.searches() {
                 let _ = search.responses.try_send((node, response.clone()));

@@ -319,7 +319,7 @@ impl GroupSearch {
     fn found(&self) -> FoundGroups {
         let mut found = FoundGroups {
             adverts: Vec::new(),
-            seekers: self.responses.values().filter_map(|response| response.seeker).collect(),
+            seekers: self.responses.values().filter_map(|it| it.seeker.clone()).collect(),
             whereabouts: self.responses.values().filter_map(|a| a.whereabouts.clone()).collect(),
             responders: self.responses.len(),
             is_trying: self.shared.is_trying.load(Relaxed),

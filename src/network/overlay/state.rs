@@ -195,7 +195,7 @@ impl SharedOverlayState {
         let now = self.clock.monotonic();
         let (own, seeker, whereabouts) = {
             let own = self.own();
-            (own.advert().cloned(), own.seeker, own.whereabouts.clone())
+            (own.advert().cloned(), own.seeker.clone(), own.whereabouts.clone())
         };
         let cache = self.cache.lock();
         let of_asker = cache.by_super_peer(now, from);
@@ -206,12 +206,13 @@ impl SharedOverlayState {
         };
         let others = merged(near, others.chain(&own), is_reachable, ADVERTS_MAX);
         let all = of_asker.chain(others).take(ADVERTS_MAX).cloned();
-        let (adverts, signatures) = all.map(|signed| (signed.advert, signed.signature)).unzip();
-        OverlayResponse { adverts, signatures, seeker, whereabouts }
+        let (adverts, signatures): (Vec<_>, _) = all.map(|it| (it.advert, it.signature)).unzip();
+        let profiles = adverts.iter().map(|advert| advert.profile.clone()).collect();
+        OverlayResponse { adverts, signatures, seeker, whereabouts, profiles }
     }
 
     pub fn build_request(&self, near: Position) -> OverlayRequest {
-        let seeker = self.own().seeker;
+        let seeker = self.own().seeker.clone();
         OverlayRequest { near, seeker, digest: Some(self.digest(self.node)) }
     }
 
@@ -244,7 +245,9 @@ impl SharedOverlayState {
     /// returned.
     pub fn sanitize_response(&self, from: NodeId, response: OverlayResponse) -> OverlayResponse {
         let signatures = response.signatures.into_iter().chain(std::iter::repeat(None));
-        let received = response.adverts.into_iter().zip(signatures).take(ADVERTS_MAX);
+        let mut adverts = response.adverts;
+        adverts.iter_mut().zip(response.profiles).for_each(|(advert, it)| advert.profile = it);
+        let received = adverts.into_iter().zip(signatures).take(ADVERTS_MAX);
         let received = received.map(|(advert, signature)| SignedAdvert { advert, signature });
         let mut adverts = Vec::new();
         for signed in received {
@@ -265,6 +268,7 @@ impl SharedOverlayState {
         OverlayResponse {
             adverts,
             signatures: Vec::new(),
+            profiles: Vec::new(),
             seeker: response.seeker.filter(|seeker| seeker.node == from),
             whereabouts: response
                 .whereabouts

@@ -11,7 +11,8 @@ use nomad_api::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
     grpc,
     metrics::{
-        Metrics, NodeInfo, StoreStatsFn, overlay::OverlayCollector, storage::StorageCollector,
+        Metrics, NodeInfo, StoreStatsFn, load::LoadCollector, overlay::OverlayCollector,
+        storage::StorageCollector,
     },
     rest,
     server::listener::{Listener, ListenerArgs, ListenerMsg},
@@ -83,7 +84,7 @@ pub fn backend(
         limits: service_limits(config),
         latencies,
     });
-    let metrics = metrics.with(service.clone());
+    let metrics = metrics.with(service.clone()).with(Arc::new(LoadCollector(service.clone())));
     let start_guard = |security| Guard::start(security, Arc::clone(&service), &config.security);
     let guard = node.security.clone().map(start_guard).transpose();
     let guard = guard.map_err(|error| SecurityError::invalid("security.tokens", error))?;

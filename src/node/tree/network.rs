@@ -1,5 +1,5 @@
 //! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
-//! `live_positions`, `watcher` and `revocations`.
+//! `balancer`, `live_positions`, `watcher` and `revocations`.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::NETWORK;
 use crate::resources::Resources;
 use nomad_actors::{
+    balancer::{BalancerActor, BalancerArgs},
     homes::{HomesActor, HomesArgs, HomesRpcHandler, HomesStatusCell},
     losses::{LossesActor, LossesArgs},
     network_table::{NetworkHandle, NetworkTableActor, NetworkTableArgs, NetworkTableMsg},
@@ -18,11 +19,14 @@ use nomad_actors::{
         group_client::{GroupClient, GroupRpcHandler, GroupService, LocalGroup},
         handler::RpcHandler,
     },
-    settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
+    settler::{GroupExtent, SelectorProvider, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
 use nomad_api::backend::realtime_options;
 use nomad_config::SpatialConfig;
-use nomad_core::{group::advert_cache::ReceivedAdvert, home::settler::SettlerOptions};
+use nomad_core::{
+    balance::balancer::BalancerOptions, group::advert_cache::ReceivedAdvert,
+    home::settler::SettlerOptions,
+};
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
 use nomad_service::{
@@ -105,6 +109,7 @@ pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -
     let settler_spec = actors.settler(node, storage);
     actors.children =
         vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
+    actors.children.push(wire_balancer(node, storage, addresses));
     actors.children.extend(realtime_specs);
     actors.children.push(revocations_spec);
 
@@ -131,9 +136,9 @@ fn world_map(node: &Resources) -> WorldMap {
 }
 
 impl NetworkActors {
-    fn cells(&self) -> CellsProvider {
+    fn selector(&self) -> SelectorProvider {
         let map = Arc::clone(&self.map);
-        Arc::new(move || map.cells())
+        Arc::new(move || Arc::clone(&map.known().selector))
     }
 
     fn homes(
@@ -151,7 +156,7 @@ impl NetworkActors {
             holders: node.overlay.clone(),
             publisher: storage.feed.publisher.clone(),
             overlay: node.overlay.clone(),
-            cells: self.cells(),
+            selector: self.selector(),
             network: remote.network.clone(),
             save_fork_loser: storage.save_fork_loser.clone(),
             save_adoption: storage.save_adoption.clone(),
@@ -176,6 +181,7 @@ impl NetworkActors {
             transport: node.links.clone(),
             registers: Arc::clone(&storage.register_client),
             own: own.clone(),
+            tables: Arc::clone(&node.tables),
             mode: config.mode,
             inline_bytes: config.inline_bytes,
             bandwidth: config.bandwidth,
@@ -197,13 +203,29 @@ impl NetworkActors {
             ),
             store: node.store.clone(),
             view: Arc::clone(&node.view),
-            cells: self.cells(),
+            selector: self.selector(),
+            census: Arc::clone(&storage.reads.census),
             transfer: storage.writes.transfer_fn(),
             extent_watch: Arc::clone(&self.extent),
             status_cell: Arc::clone(&self.settler_status),
         };
         worker::<SettlerActor>(&node.system, "settler", NETWORK, args).1
     }
+}
+
+fn wire_balancer(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -> ChildSpec {
+    let config = &node.config.network;
+    let args = BalancerArgs {
+        options: BalancerOptions {
+            after_us: config.balance_after.as_micros() as u64,
+            floor: config.balance_floor(),
+            margin: node.config.spatial.margin,
+        },
+        view: Arc::clone(&node.view),
+        network: addresses.remote.network.clone(),
+        collect: storage.reads.collect_loads_fn(),
+    };
+    worker::<BalancerActor>(&node.system, "balancer", NETWORK, args).1
 }
 
 fn wire_network_table(
@@ -224,6 +246,7 @@ fn wire_network_table(
         router: storage.router.clone(),
         homes: remote.homes.clone(),
         membership: node.membership.clone(),
+        balance: node.config.network.balance,
         object_count: Arc::new(move || ledger.read().count.objects),
     };
     let (service, members) = storage.member_filter.serve(table);

@@ -92,7 +92,7 @@ impl ServiceCall {
         Ok(location)
     }
 
-    /// Transfers an object to the group `to`, and waits until that is its home.
+    /// Transfers an object to the group `to`, waits until that is its home, and pins it there.
     ///
     /// # Errors
     /// Fails if the object does not exist, or if the transfer is not known to have completed.
@@ -101,14 +101,15 @@ impl ServiceCall {
         error::ensure_serving(&self.service.view.load())?;
         let homes = &self.service.writes.homes;
         homes.check_target(self.cx, id, &to).await?;
-        let operation = ObjectOp::Transfer { to };
+        let operation = ObjectOp::Transfer { to: Arc::clone(&to) };
         let ended = homes.run(self.from, self.cx, id, operation).await;
         let (ended, provenance) = ended.map_err(ServiceError::of_change)?;
         self.provenance = provenance;
         match ended {
-            RegisterOutcome::Refused(refusal) => Err(refusal.into()),
-            ended => Ok(ended.done()?),
+            RegisterOutcome::Refused(refusal) => return Err(refusal.into()),
+            ended => ended.done()?,
         }
+        homes.pin(self.from, self.cx, id, &to).await
     }
 
     /// Asks an object's home for its replicas. Empty if the home does not respond.
@@ -143,6 +144,32 @@ impl HomePath {
             true => HomeError::GroupUnreachable { group: Arc::clone(to) },
             false => HomeError::NoSuchGroup { group: Arc::clone(to) },
         })
+    }
+
+    /// Pins an object to its home, unless older nodes may have to read that. No plan exists until they are gone.
+    async fn pin(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        home: &GroupName,
+    ) -> Result<(), ServiceError> {
+        let is_upgraded = |it: &&RemoteGroups| {
+            it.network.status().table.as_ref().is_some_and(|it| it.is_upgraded())
+        };
+        let Some(remote) = self.remote().filter(is_upgraded) else { return Ok(()) };
+        let is_done = if self.view.load().is_member_of(home) {
+            let outcome = self
+                .router
+                .run(from, cx, id, RegisterOp::ChangeOwnership(OwnershipChange::Pin))
+                .await;
+            matches!(outcome, Ok(RegisterOutcome::Ownership(_)))
+        } else {
+            let response = remote.groups.ask(cx, home, &GroupRequest::Pin { id: id.clone() }).await;
+            matches!(response, Ok(GroupResponse::Ownership(_)))
+        };
+        // The transfer has taken effect, so this is no refusal.
+        is_done.then_some(()).ok_or_else(|| ReplicationError::Unknown.into())
     }
 
     async fn locate(

@@ -26,9 +26,11 @@ use self::{
 };
 use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
+    ledger::LedgerStatusCell,
     repair_sweeper::RepairStatusCell,
     replica_reader::{LocalRead, ReplicaReaderMsg},
     replica_writer::QUORUM_TIMEOUT,
+    settler::CensusCell,
     shared::{
         group_view::GroupView,
         local_read::{self, Fetched},
@@ -61,7 +63,10 @@ pub struct ReadPath {
     /// Tells whether this node's replicas are up to date.
     pub(crate) repair: Arc<RepairStatusCell>,
     pub(crate) transport: Arc<dyn PeerTransport>,
-    homes: HomePath,
+    pub(crate) homes: HomePath,
+    /// What the node knows of its group's objects: the settler's census, and the ledger's count.
+    pub census: Arc<CensusCell>,
+    pub(crate) ledger: Arc<LedgerStatusCell>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
     home_hedge: Arc<Hedge>,
@@ -89,6 +94,8 @@ impl ReadPath {
             repair,
             transport,
             homes,
+            census: Arc::default(),
+            ledger: Arc::default(),
             hedge,
             home_hedge,
             hedges,

@@ -66,7 +66,8 @@ impl WatchSources for GroupSources {
             own.map(|own| (own, known.own_extent.clone().unwrap_or_else(Extent::everywhere))),
         );
         let is_adopting = known.table.as_ref().is_some_and(|table| table.is_adopting());
-        Topology { world: view.world, groups, is_complete, is_adopting }
+        let unspilled = Arc::clone(&known.unspilled);
+        Topology { world: view.world, groups, unspilled, is_complete, is_adopting }
     }
 
     fn ask(

@@ -56,7 +56,7 @@ impl ServiceCall {
         let now = self.service.system.clock.monotonic();
         map.reports.lock().retain(|_, (at, _)| now.since(*at) < REPORT_TTL_US);
         let mut reports: BTreeMap<_, _> =
-            own.zip(GroupReport::of(&view).map(Arc::new)).into_iter().collect();
+            own.zip(self.service.reads.report().await.map(Arc::new)).into_iter().collect();
         for (group, outcome) in outcomes {
             match outcome {
                 Ok(report) => drop(reports.insert(group, report)),
@@ -75,13 +75,21 @@ impl ServiceCall {
             return outcome;
         }
         let (asked_at, cx) = (clock.wall(), self.context_within(REPORT_TIMEOUT));
-        let outcome = match self.read_group(cx, group, &GroupReadRequest::Report).await {
-            Some(GroupReadResponse::Report(mut report)) => {
-                report.members.truncate(CAPACITY_MAX as usize);
-                Ok(Arc::new(report))
+        let is_upgraded =
+            self.service.map.network().table.as_ref().is_some_and(|it| it.is_upgraded());
+        let request =
+            if is_upgraded { GroupReadRequest::Details } else { GroupReadRequest::Report };
+        let outcome = match self.read_group(cx, group, &request).await {
+            Some(GroupReadResponse::Report(report)) => Ok(report),
+            Some(GroupReadResponse::Details(report, details)) => {
+                Ok(GroupReport { details: *details, ..report })
             }
             _ => Err(asked_at),
         };
+        let outcome = outcome.map(|mut report| {
+            report.members.truncate(CAPACITY_MAX as usize);
+            Arc::new(report)
+        });
         cache.lock().insert(Arc::clone(group), (clock.monotonic(), outcome.clone()));
         outcome
     }

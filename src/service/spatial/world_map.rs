@@ -12,6 +12,7 @@ use super::group_reports::ReportCache;
 use crate::Densities;
 use nomad_actors::shared::group_view::GroupView;
 use nomad_core::{
+    balance::HomeSelector,
     group::{advert_cache::ReceivedAdvert, view::View},
     home::GroupName,
     model::time::MonotonicUs,
@@ -42,7 +43,7 @@ type Timestamped<T> = (MonotonicUs, T);
 pub struct KnownGroup {
     /// Its latest advertisement. A missing or old one does not mean that the group is down.
     pub advert: Option<ReceivedAdvert>,
-    /// The area in which it may have objects: its advertised extent plus its cell, which receives
+    /// The area in which it may have objects: its advertised extent plus the area in which it gets
     /// new ones. While it is unreachable, its last advertised extent counts.
     pub extent: Extent,
     last_advertised: Option<Extent>,
@@ -56,14 +57,17 @@ pub struct KnownWorld {
     /// The cells of the groups that may receive objects. Without a table, the node's own group has
     /// the whole world.
     pub cells: Arc<Cells>,
+    /// The rule that gives each object a group.
+    pub selector: Arc<HomeSelector>,
+    /// The extents of `cells`, if objects can spill out of them.
+    pub(crate) unspilled: Arc<BTreeMap<String, Extent>>,
     /// The other live groups.
     pub groups: BTreeMap<GroupName, KnownGroup>,
     /// The area in which the node's own group may have objects, if it has advertised one.
     pub own_extent: Option<Extent>,
     /// The node's group when it was built.
     own: Option<String>,
-    /// The sites from which the cells were computed, and the extent of each cell.
-    sites: Vec<Site>,
+    /// The area in which each group gets new objects.
     touched: Arc<BTreeMap<String, Extent>>,
 }
 
@@ -83,22 +87,8 @@ pub struct WorldMap {
     pub(crate) geofences: super::geofences::GeofenceCache,
 }
 
-/// Returns the sites of the groups that attract objects.
-fn sites(view: &View, table: Option<&NetworkTable>) -> Vec<Site> {
-    let Some(table) = table else {
-        let own = view.group().map(|own| Site { group: own.name.clone(), at: own.site });
-        return own.into_iter().collect();
-    };
-    let hosts = table.live_groups().filter(|(group, _)| table.can_host(group));
-    let sites = hosts.filter_map(|(group, entry)| {
-        let info = entry.info.as_ref().filter(|info| info.world == view.world)?;
-        Some(Site { group: group.as_ref().to_owned(), at: info.site })
-    });
-    sites.collect()
-}
-
 impl KnownWorld {
-    /// Builds a snapshot. It shares the cells with the `last` one if no site has changed.
+    /// Builds a snapshot. It shares the cells with the `last` one if no site or share has changed.
     fn build(
         view: &View,
         network: &NetworkStatus,
@@ -106,13 +96,20 @@ impl KnownWorld {
         last: &Self,
     ) -> Self {
         let table = network.table.clone();
-        let sites = sites(view, table.as_deref());
-        let (cells, touched) = if sites == last.sites {
-            (Arc::clone(&last.cells), Arc::clone(&last.touched))
+        let selector = match &table {
+            Some(table) => HomeSelector::new(table, view.world, &last.selector),
+            None => {
+                let own = view.group().map(|own| Site { group: own.name.clone(), at: own.site });
+                Cells::new(view.world, own).into()
+            }
+        };
+        let (selector, cells, touched, unspilled) = if selector == *last.selector {
+            let Self { selector, cells, touched, unspilled, .. } = last;
+            (Arc::clone(selector), Arc::clone(cells), Arc::clone(touched), Arc::clone(unspilled))
         } else {
-            let cells = Cells::new(view.world, sites.iter().cloned());
-            let touched = Arc::new(cells.extents());
-            (Arc::new(cells), touched)
+            let (cells, touched) = (selector.planned_cells(), Arc::new(selector.extents()));
+            let unspilled = if selector.has_spills() { cells.extents() } else { BTreeMap::new() };
+            (Arc::new(selector), cells, touched, Arc::new(unspilled))
         };
         let own = view.group().map(|own| own.name.clone());
         let mut adverts: BTreeMap<_, _> = received
@@ -141,7 +138,7 @@ impl KnownWorld {
             (Arc::clone(group), KnownGroup { advert, extent, last_advertised })
         });
         let groups = groups.collect();
-        Self { table, cells, groups, own_extent, own, sites, touched }
+        Self { table, cells, groups, own_extent, own, selector, unspilled, touched }
     }
 }
 

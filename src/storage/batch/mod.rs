@@ -70,6 +70,8 @@ pub struct StagedBatch {
     pub needs_fsync: bool,
     pub responses: Vec<PendingResponse>,
     pub writes: u64,
+    /// The existing objects that are written or moved, for the work meter.
+    pub updated: Vec<ObjectId>,
     pub register_writes: u64,
     pub swept: u64,
     /// Updates of the spatial index, applied after the commit.

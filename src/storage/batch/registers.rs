@@ -366,7 +366,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.observe(latest(record));
         // Rewriting the same version does not count as a write of the object.
         let was = before.record.as_ref().and_then(latest);
-        self.staged.writes += u64::from(latest(record).is_some_and(|latest| Some(latest) != was));
+        let is_written = latest(record).is_some_and(|latest| Some(latest) != was);
+        self.staged.writes += u64::from(is_written);
+        if is_written && was.is_some() && !id.is_hidden() {
+            self.staged.updated.push(id.clone());
+        }
         let index = match &record.value {
             RecordedValue::Live { version, expires_at: Some(at), .. } => {
                 Some((expiring_key(*at, id), *version))

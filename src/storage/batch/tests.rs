@@ -231,6 +231,7 @@ fn wipe_removes_shard_state() {
             old: None,
             federated: None,
             table_floor: None,
+            zones: Default::default(),
         },
         counter_limit: 9,
         version_limit: 9,

@@ -38,13 +38,19 @@ async fn start_network(binary: &Path) -> Network {
     Network::start_in(cluster, &[MEMBERS; GROUPS], MEMBERS).await
 }
 
-/// Replaces a node as `docs/operation/maintenance.md` says. It misses some writes meanwhile.
+/// Replaces a node as `docs/operation/maintenance.md` says. It misses some writes meanwhile, and gets a zone.
 async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
     cluster.stop(number).await;
     load.set_client(number, None);
     load.wait_for_writes(cluster).await;
 
-    cluster.reconfigure(number, |builder| builder.binary(current_binary()));
+    cluster.reconfigure(number, |builder| {
+        let builder =
+            builder.binary(current_binary()).env("NODE_ZONE", format!("z{}", number % MEMBERS));
+        // These would move objects at once, if an upgrade turned balancing on.
+        let builder = builder.env("NODE_GROUP_PINNED", false).env("NETWORK_BALANCE", "all");
+        builder.env("NETWORK_BALANCEOBJECTS", 1).env("NETWORK_BALANCEAFTER", "100ms")
+    });
     cluster.start([number]).await;
     let http = cluster.node(number).http();
     let is_ready = async || (http.get("/readyz").await.status == 200).then_some(());
@@ -77,6 +83,26 @@ async fn assert_previous_release_is_refused(cluster: &mut Cluster, previous: &Pa
     cluster.eventually("the old node learns why it is refused", CONVERGE_TIMEOUT, is_refused).await;
 }
 
+async fn assert_zones_apply_and_balancing_is_off(cluster: &Cluster) {
+    let http = cluster.node(0).http();
+    let has_zones = async || {
+        let groups = table(&http).await["groups"].as_array()?.clone();
+        groups
+            .iter()
+            .all(|it| it["criticalZones"].as_array().is_some_and(Vec::is_empty))
+            .then_some(groups)
+    };
+    for group in
+        cluster.eventually("all groups have their zones", CONVERGE_TIMEOUT, has_zones).await
+    {
+        assert_eq!(
+            (&group["plan"]["site"], group["plan"]["share"].as_f64()),
+            (&group["site"], Some(1.0))
+        );
+    }
+    assert_eq!(http.get("/nomad/v1/balance").await.ok()["state"], "off");
+}
+
 /// Goal: every kind of write succeeds in each mix of the two releases, and afterwards nothing that
 /// was acknowledged is lost, nothing deleted is back, and queries are complete.
 #[tokio::test]
@@ -96,6 +122,7 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     checks::assert_serves(&network, &model).await;
     network.cluster.assert_one_history();
     assert_previous_release_is_refused(&mut network.cluster, &previous).await;
+    assert_zones_apply_and_balancing_is_off(&network.cluster).await;
 }
 
 #[tokio::test]

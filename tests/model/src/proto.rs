@@ -205,6 +205,8 @@ pub struct Rules {
     pub drop: DropRule,
     pub in_order: bool,
     pub purge: bool,
+    pub late_purge: bool, // rule 3: odd nodes delete only before they install the next configuration
+    pub zones: u8,        // rule 27: a node's zone is its id modulo this; 0 = no zones
     pub reeval: bool, // mutation: re-evaluate f after phase 2 started
     pub floor_in_retry: bool,
     pub single_tried: bool, // mutation: remember only the last tried ballot
@@ -264,6 +266,8 @@ impl Rules {
             drop: DropRule::Safe,
             in_order: true,
             purge: true,
+            late_purge: true,
+            zones: 0,
             reeval: false,
             floor_in_retry: true,
             single_tried: false,
@@ -296,6 +300,10 @@ impl Rules {
     pub fn rset(&self, k: Key, m: Set) -> Vec<Nid> {
         let mut v: Vec<Nid> = (0..16).filter(|i| m >> i & 1 == 1).collect();
         v.sort_by_key(|n| (self.rank)(k, *n));
+        if self.zones > 0 {
+            let ranked = v.clone();
+            v.sort_by_key(|n| ranked.iter().take_while(|x| *x != n).filter(|x| *x % self.zones == n % self.zones).count());
+        }
         v.truncate(self.rf);
         v
     }
@@ -591,24 +599,31 @@ impl Node {
         Ballot { era: if env.r.era { self.epoch } else { 0 }, ctr: c, node: self.id }
     }
 
+    /// In a stable configuration, deletes the keys of which this node is no replica.
+    fn purge(&mut self, env: &Env) {
+        if let (Cfg::Stable(m), true) = (self.cfg(env), env.r.purge) {
+            let id = self.id;
+            self.ents.retain(|x| env.r.rmask(x.0, m) >> id & 1 == 1);
+            self.undo.clear();
+        }
+    }
     /// Installs the configurations up to epoch `e`, in order.
     pub fn install_config(&mut self, e: u16, env: &Env, out: &mut Vec<Out>) {
         if e <= self.epoch {
             return;
         }
         while self.epoch < e {
+            if self.epoch > 0 {
+                self.purge(env);
+            }
             self.epoch = if env.r.in_order { self.epoch + 1 } else { e };
             let cfg = self.cfg(env);
             for (k, r) in &mut self.rounds {
                 let is_replica = env.r.targets(*k, cfg) >> self.id & 1 == 1 && !env.r.is_forced(*k, cfg);
                 r.unpurged &= is_replica || env.r.combine == Combine::IgnoresPurge;
             }
-            if let Cfg::Stable(m) = self.cfg(env) {
-                if env.r.purge {
-                    let id = self.id;
-                    self.ents.retain(|x| env.r.rmask(x.0, m) >> id & 1 == 1);
-                    self.undo.clear();
-                }
+            if !env.r.late_purge || self.id % 2 == 0 {
+                self.purge(env);
             }
         }
         if !env.r.piggy_cross {

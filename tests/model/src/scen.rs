@@ -79,6 +79,7 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "damage-any-epoch" => r.damage = Damage::AnyEpoch,
         "damage-counts" => r.damage = Damage::Counts,
         "good-force" => {}
+        "good-zones" | "good-zones-force" => r.zones = 3,
         "force-majority" => r.force_sees_all = false,
         "force-missing" => r.force_all_ack = false,
         "force-old-ack" => r.force_new_ack = false,

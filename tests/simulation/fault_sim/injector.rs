@@ -12,7 +12,7 @@ use nomad_core::group::{control::ControlRequest, view::RoleState};
 use nomad_node::Node;
 
 /// The counts of the faults.
-pub const KINDS: [&str; 14] = [
+pub const KINDS: [&str; 15] = [
     "kill",
     "cold start",
     "partition",
@@ -27,6 +27,7 @@ pub const KINDS: [&str; 14] = [
     "return",
     "long outage",
     "backlog",
+    "new zone",
 ];
 const NODES_MAX: usize = 30;
 
@@ -108,6 +109,10 @@ impl<'a> Injector<'a> {
         let longest_ms = [500, 4_000, 14_000][self.random.below(3)];
         let start = async |machine: &Arc<Machine>| {
             sleep(self.random.millis(50..longest_ms)).await;
+            if self.random.chance(0.15) {
+                self.report("new zone", std::slice::from_ref(machine));
+                machine.set_zone(["a", "b", "c"][self.random.below(3)]);
+            }
             machine.start().await;
             sleep(self.random.millis(0..1_000)).await;
             if self.clients.has_joined(machine) {

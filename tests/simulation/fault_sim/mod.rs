@@ -1,6 +1,7 @@
 //! Networks of 9 to 30 nodes under random faults, while clients check the guarantees.
 
 mod adoption;
+mod balance;
 mod bank;
 mod clients;
 mod creates;
@@ -16,10 +17,12 @@ mod resends;
 mod restarts;
 mod scenario;
 mod setup;
+mod starts;
 mod transfers;
 mod vehicles;
 mod visibility;
 mod watchers;
+mod zones;
 
 use std::{collections::BTreeMap, num::NonZero, panic, thread, time::Duration};
 
@@ -83,6 +86,10 @@ async fn scenario(seed: u64, world: World) -> Result<Summary, String> {
     watchers.check().await?;
     until(EVICTION_TIMEOUT, || check_evicted(&world)).await?;
     clients.result()?;
+    let table = world.running().first().and_then(|machine| machine.network_table());
+    if table.is_some_and(|table| table.live_groups().any(|(_, it)| it.assignment.is_some())) {
+        clients.count("balanced");
+    }
     Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
 }
 
@@ -163,6 +170,7 @@ fn guarantees_hold_under_random_faults() {
         let missing: Vec<_> =
             injector::KINDS.iter().filter(|kind| !counts.contains_key(*kind)).collect();
         assert!(missing.is_empty(), "no seed has injected {missing:?}");
+        assert!(counts.contains_key("balanced"), "no seed has made a plan");
     }
 }
 

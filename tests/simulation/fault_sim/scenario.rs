@@ -38,16 +38,20 @@ pub struct Group {
     pub members: Vec<Arc<Machine>>,
 }
 
+/// Runs a scenario that starts its own nodes.
+pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(World)) {
+    crate::run(seed, Conditions { base_ms: 1.0, side_ms: 4.0, jitter: 0.5, loss: 0.0 }, scenario);
+}
+
 /// Runs a scenario on `N` groups of three, whose configuration `configure` may change.
 pub fn run<const N: usize>(
     configure: impl FnOnce(&mut Config),
     scenario: impl AsyncFnOnce(World, [Group; N]),
 ) {
-    let conditions = Conditions { base_ms: 1.0, side_ms: 4.0, jitter: 0.5, loss: 0.0 };
     let mut config = base_config();
     (config.node.max_peers, config.node.group.voronoi_grouping) = (4, true);
     configure(&mut config);
-    crate::run(1, conditions, async |world: World| {
+    simulate(1, async |world: World| {
         start_at_sites(&world, &config, &SITES[..N], 3).await.unwrap();
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
         let groups = std::array::from_fn(|index| {

@@ -1,14 +1,16 @@
 //! Starts the network of a seed.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::SETTLE_TIMEOUT;
-use crate::{Random, World, base_config, until};
-use nomad_config::Config;
+use crate::{Machine, Random, World, base_config, until};
+use nomad_config::{BalanceMode, Config};
 use nomad_core::world::Position;
+
+const BALANCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The default world is 10 by 10.
 pub fn random_position(random: &Random) -> Position {
@@ -25,6 +27,13 @@ pub async fn start_network(world: &World) -> Result<Config, String> {
     config.group.remove_after = Duration::from_secs([10, 30, 300][random.below(3)]);
     config.node.storage.replication_factor = if random.chance(0.2) { size } else { 3 };
     config.node.max_peers = size;
+    if random.chance(0.5) {
+        // With so few objects, the balancer makes new plans throughout.
+        (config.node.group.pinned, config.network.balance) = (Some(false), BalanceMode::All);
+        (config.network.balance_objects, config.network.balance_operations) = (2, 1);
+        (config.network.balance_after, config.spatial.settle_after) =
+            (BALANCE_AFTER, BALANCE_AFTER);
+    }
     if random.chance(0.3) {
         start_at_once(world, &config, groups * size).await;
     } else {
@@ -42,11 +51,16 @@ async fn start_at_once(world: &World, config: &Config, count: usize) {
         let known: Vec<_> = world.machines().into_iter().take(2).collect();
         world.add(config, random_position(&world.random), false, &known);
     }
-    let start = async |machine: std::sync::Arc<crate::Machine>| {
+    start_all(world, &world.machines()).await;
+}
+
+/// Starts nodes within a second, in random order.
+pub async fn start_all(world: &World, machines: &[Arc<Machine>]) {
+    let start = async |machine: &Arc<Machine>| {
         sleep(world.random.millis(0..1_000)).await;
         machine.start().await;
     };
-    join_all(world.machines().into_iter().map(start)).await;
+    join_all(machines.iter().map(start)).await;
 }
 
 /// Like [`start_at_sites`], at random sites.

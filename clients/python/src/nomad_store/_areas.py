@@ -71,6 +71,16 @@ def query_area(area: Area) -> _wire.AskedArea:
     raise Invalid(f"{area!r:.80} is not a Box, Circle, Polygon, GeoJson or Fence")
 
 
+def point_of(query: Mapping[str, Any]) -> tuple[float, float] | None:
+    """Returns a point of a query's origin or encoded area, if one is at hand."""
+    match query:
+        case {"x": x, "y": y} | {"circle": {"x": x, "y": y}}:
+            return x, y
+        case {"bbox": [x, y, *_]} | {"polygon": [[x, y], *_]}:
+            return x, y
+    return None
+
+
 def watch_area(area: Area | Around) -> Mapping[str, object]:
     match area:
         case Box(min_x, min_y, max_x, max_y):

@@ -4,6 +4,7 @@ import asyncio
 import builtins
 import inspect
 import itertools
+import json
 import math
 import time
 import weakref
@@ -11,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from typing import Any, Literal, Self
 
 from . import _requests, _wire
-from ._areas import Area, query_area
+from ._areas import Area, point_of, query_area
 from ._arguments import checked
 from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
@@ -48,6 +49,7 @@ from ._operations import (
 )
 from ._positions import AsyncPositionStream
 from ._requests import JSON, condition, expiry, object_path, with_query, write
+from ._router import Subject
 from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
 from ._view import AsyncView
@@ -114,7 +116,8 @@ class AsyncClient:
         self, id: str, *, mode: Mode | None = None, timeout: float | None = None
     ) -> Object | None:
         """Returns the object, or None if it is absent."""
-        request = Request("GET", object_path(id), Resend.READ, {"nomad-mode": mode or self._mode})
+        mode_header = {"nomad-mode": mode or self._mode}
+        request = Request("GET", object_path(id), Resend.READ, mode_header, subject=id)
         try:
             response = await self._send(request, timeout, Get(id))
         except NotFound:
@@ -468,11 +471,17 @@ class AsyncClient:
         return await self._transport.send(request, self._transport.deadline(timeout), operation)
 
     async def _read(
-        self, target: str, mode: Mode | None, timeout: float | None, body: bytes | None = None
+        self,
+        target: str,
+        mode: Mode | None,
+        timeout: float | None,
+        body: bytes | None = None,
+        subject: Subject = None,
     ) -> Response:
         method, headers = ("GET", {}) if body is None else ("POST", JSON)
         headers = {**headers, "nomad-mode": mode or self._mode}
-        return await self._send(Request(method, target, Resend.READ, headers, body), timeout)
+        request = Request(method, target, Resend.READ, headers, body, subject=subject)
+        return await self._send(request, timeout)
 
     async def _pages(
         self,
@@ -482,10 +491,10 @@ class AsyncClient:
         mode: Mode | None,
         timeout: float | None,
     ) -> AsyncIterator[Any]:
-        cursor = None
+        cursor, point = None, point_of(json.loads(body) if body else query)
         while True:
             target = with_query(path, {**query, "cursor": cursor})
-            page = (await self._read(target, mode, timeout, body)).json()
+            page = (await self._read(target, mode, timeout, body, point)).json()
             for warning in page.get("warnings", ()) if cursor is None else ():
                 LOGGER.warning("%s", warning)
             yield page

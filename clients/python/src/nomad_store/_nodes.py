@@ -49,6 +49,14 @@ class Nodes:
         if self.current not in self.all:
             self.current = self.all[0]
 
+    def find(self, address: str) -> str | None:
+        """Returns the known node at a discovered address."""
+        scheme = self._given[0].partition(":")[0]
+        with suppress(Invalid):
+            node = _origin(f"{scheme}://{address}", scheme)
+            return node if node in self.all else None
+        return None
+
     def leave(self, node: str) -> None:
         """Goes to the next node, unless a concurrent call has already left this one."""
         if node == self.current:

@@ -113,6 +113,9 @@ class Pipeline:
                 future.set_exception(OutcomeUnknown(message))
         self._unsent.clear()
 
+    def is_replaceable(self) -> bool:
+        return self.replace_at is not None and self.replace_at <= time.monotonic()
+
     def _retire(self, pause_s: float) -> None:
         if self.replace_at is None:
             self.replace_at = time.monotonic() + pause_s
@@ -146,22 +149,19 @@ class Pipeline:
 
 
 class Pipelines:
-    """The pipeline in use, and those that are finishing their operations."""
+    """The pipeline in use at each node, and those that are finishing their operations."""
 
     def __init__(self, tls: ssl.SSLContext, open_timeout: float) -> None:
         self._tls, self._open_timeout = tls, open_timeout
-        self._current: Pipeline | None = None
+        self._current: dict[str, Pipeline] = {}
         self._running: dict[asyncio.Task[None], Pipeline] = {}
 
     def choose(self, node: str, token: str | None, id: str) -> Pipeline | None:
         """Returns the pipeline for an operation on `id`, if one takes it."""
-        current = self._current
-        if (
-            current is None
-            or (current.node, current.token) != (node, token)
-            or (current.replace_at is not None and current.replace_at <= time.monotonic())
-        ):
-            current = self._current = Pipeline(node, token)
+        current = self._current.get(node)
+        if current is None or current.token != token or current.is_replaceable():
+            self._current = {at: it for at, it in self._current.items() if not it.is_replaceable()}
+            current = self._current[node] = Pipeline(node, token)
             task = asyncio.create_task(current.run(self._tls, self._open_timeout))
             self._running[task] = current
             task.add_done_callback(self._running.pop)

@@ -55,9 +55,8 @@ def write(
         resend = Resend.UNTIL_DEADLINE
     else:
         resend = Resend.WITHIN_WINDOW
-    return Request(
-        method, object_path(id) + suffix, resend, {**headers, "nomad-mode": mode}, body, id
-    )
+    headers = {**headers, "nomad-mode": mode}
+    return Request(method, object_path(id) + suffix, resend, headers, body, id, subject=id)
 
 
 def several(operations: Sequence[Operation], mode: str, *, in_batch: bool) -> Request:

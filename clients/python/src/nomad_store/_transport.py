@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
+from urllib.parse import quote
 
 import httpx
 
@@ -33,6 +34,7 @@ from ._errors import (
 from ._nodes import Nodes, backoff
 from ._operations import Operation
 from ._pipeline import OPERATION_BYTES_MAX, OTHER_CALLS_MIN, Pipelined, Pipelines
+from ._router import Router, Subject
 
 CALLS_MAX = 64
 """Calls in flight. Further ones wait for their turn, until their deadline."""
@@ -63,6 +65,7 @@ class Request:
     """The object that a write is about, or its first one."""
     is_operation: bool = False
     """Whether it is a batch of one operation, whose result stands for the response."""
+    subject: Subject = None
 
     def as_retry_of(self, operation: Pipelined) -> "Request":
         headers = {"content-type": "application/x-ndjson", "nomad-mode": operation.mode}
@@ -114,6 +117,7 @@ class Failure(Exception):
 def response_of(node: str, result: _wire.ShownResult) -> Response:
     """Returns the response that an operation would have had as a request, or raises its failure."""
     headers, found = {"etag": result.get("version") or ""}, result.get("object")
+    headers["nomad-home"] = result.get("home") or ""
     if result["status"] >= 300:
         raise Failure.of_response(node, result["status"], "1", json.dumps(result).encode())
     if found is None:
@@ -159,6 +163,7 @@ class Transport:
                 f"and resend_window ({resend_window}) at least 0"
             )
         self.nodes = addresses
+        self._router = Router()
         self.tokens = Tokens(token)
         self.attempt_timeout = attempt_timeout
         self._timeout = timeout
@@ -180,6 +185,7 @@ class Transport:
         self.tokens.forget_loop()
         self._calls = asyncio.Semaphore(CALLS_MAX)
         self._in_flight = 0
+        self._probes: set[asyncio.Task[None]] = set()
         self._pipelines = Pipelines(self.tls, self.attempt_timeout / 2)
         # A pool serves one request at a time: httpx's cost grows with the square of a pool's size.
         self._pools: list[httpx.AsyncClient] = []
@@ -215,6 +221,10 @@ class Transport:
     async def close(self) -> None:
         self.enter_loop()
         self._is_closed = True
+        for probe in self._probes:
+            probe.cancel()
+        if self._probes:
+            await asyncio.wait(self._probes)
         for pool in self._pools:
             await pool.aclose()
         await self._pipelines.close()
@@ -252,11 +262,14 @@ class Transport:
         is_uncertain, has_new_token, attempts, last_start = False, False, 0, deadline
         previous_key, first_start = self.last_keys.get(request.id), time.monotonic()
         last_refusal: NomadError | None = None
+        subject, mode = request.subject, request.headers.get("nomad-mode")
         while True:
             if not is_uncertain:
                 await self.discover(deadline)
             node, token, started = self.nodes.current, None, time.monotonic()
             attempts += 1
+            if attempts == 1:
+                node = self._router.choose(subject, mode, self._start_probe) or node
             try:
                 token = await self.token(deadline)
                 headers = authorization(token) | ({REQUEST_ID: key} if key else {})
@@ -272,6 +285,7 @@ class Transport:
                         request = request.as_retry_of(pipelined)
                         raise
                 response = response or await self._attempt(node, request, headers, deadline)
+                self._router.learn(subject, response.headers.get("nomad-home"))
                 if key is not None and request.resend is not Resend.NEVER:
                     self._remember(request.id, key)
                 return replace(response, was_resent=True) if is_uncertain else response
@@ -301,6 +315,19 @@ class Transport:
                 raise recast(error, Unavailable, summary)
             raise error
 
+    def _start_probe(self, node: str, group: str) -> None:
+        task = asyncio.create_task(self._probe(node, group))
+        self._probes.add(task)
+        task.add_done_callback(self._probes.discard)
+
+    async def _probe(self, node: str, group: str) -> None:
+        # Only a node of the same network knows the group.
+        request = Request("GET", f"/groups/{quote(group, safe='')}", Resend.READ)
+        deadline = self.deadline(self.attempt_timeout)
+        with suppress(Failure):
+            await self._attempt(node, request, authorization(await self.token(deadline)), deadline)
+            self._router.reachable.add(node)
+
     def _remember(self, id: str, key: str) -> None:
         self.last_keys[id] = key
         self.last_keys.move_to_end(id)
@@ -315,6 +342,7 @@ class Transport:
             return False
         if error.status != 429:
             self.nodes.leave(node)
+            self._router.record_failure(node)
         return True
 
     async def token(self, deadline: float) -> str | None:
@@ -397,3 +425,4 @@ class Transport:
             table: _wire.Groups = response.json()
             self.nodes.learn(it["rest"] for group in table["groups"] for it in group["nodes"])
             self._next_discovery = now + DISCOVERY_INTERVAL_S
+            self._router.set_groups(table, self.nodes.find)

@@ -93,6 +93,14 @@ class GroupDensity(TypedDict):
     squares: list[list[int]]
 
 
+class GroupLoad(TypedDict):
+    bytes: int
+    misplaced: int
+    objects: int
+    operations: int
+    ratio: NotRequired[float | None]
+
+
 class Health(TypedDict):
     nodeId: str
     status: str
@@ -101,6 +109,12 @@ class Health(TypedDict):
 class HomeItem(TypedDict):
     epoch: str
     group: str
+
+
+class HotObject(TypedDict):
+    group: str
+    id: str
+    operations: int
 
 
 class Identity(TypedDict):
@@ -171,8 +185,10 @@ class LostObjects(TypedDict):
 
 class MemberAddress(TypedDict):
     grpc: str
+    name: NotRequired[str | None]
     node: str
     rest: str
+    zone: NotRequired[str | None]
 
 
 class Migration(TypedDict):
@@ -203,6 +219,11 @@ class NetworkGroup(TypedDict):
     slots: int
     state: str
     unreachableSince: NotRequired[int | None]
+
+
+class NewBalance(TypedDict):
+    mode: NotRequired[str | None]
+    paused: NotRequired[bool | None]
 
 
 class NewCapture(TypedDict):
@@ -633,13 +654,23 @@ class GameObject(TypedDict):
     version: str
 
 
+class GroupPlan(TypedDict):
+    pinned: bool
+    share: float
+    site: PositionStatus
+
+
 class GroupSummary(TypedDict):
     capacity: int
+    criticalZones: NotRequired[list[str] | None]
     epoch: int
+    label: NotRequired[str | None]
+    load: NotRequired[GroupLoad | None]
     memberCount: int
     members: int
     name: str
     nodes: list[MemberAddress]
+    plan: NotRequired[GroupPlan | None]
     reachable: bool
     site: PositionStatus
     slots: int
@@ -689,6 +720,7 @@ class MemberStatus(TypedDict):
     state: str
     storage: str
     voter: bool
+    zone: NotRequired[str | None]
 
 
 class NewObject(TypedDict):
@@ -748,6 +780,7 @@ class PlacedNode(TypedDict):
     position: PositionStatus
     role: str
     state: str
+    zone: NotRequired[str | None]
 
 
 class Problem(TypedDict):
@@ -766,6 +799,7 @@ class ShownResult(TypedDict):
     detail: NotRequired[str | None]
     durability: str
     field: NotRequired[str | None]
+    home: NotRequired[str | None]
     number: NotRequired[int | None]
     numberText: NotRequired[str | None]
     object: NotRequired[GameObject | None]
@@ -786,6 +820,7 @@ class Status(TypedDict):
     connectionsMax: int
     epoch: int
     group: NotRequired[str | None]
+    groupLabel: NotRequired[str | None]
     groups: list[NetworkGroup]
     knownGroups: int
     ledger: LedgerStatus
@@ -812,6 +847,7 @@ class Status(TypedDict):
     state: str
     store: StoreStatus
     superPeer: NotRequired[str | None]
+    survivesZoneLoss: NotRequired[bool | None]
     term: int
     tolerates: int
     underReplicatedObjects: NotRequired[int | None]
@@ -857,6 +893,13 @@ class WatchEvent(TypedDict):
     watch: NotRequired[int]
 
 
+class BalancedGroup(TypedDict):
+    label: NotRequired[str | None]
+    load: NotRequired[GroupLoad | None]
+    name: str
+    plan: NotRequired[GroupPlan | None]
+
+
 class BatchResults(TypedDict):
     results: list[ShownResult]
 
@@ -865,9 +908,12 @@ class Cell(TypedDict):
     capacity: int
     corners: list[PositionStatus]
     group: str
+    label: NotRequired[str | None]
+    load: NotRequired[GroupLoad | None]
     members: int
     neighbours: list[str]
     nodes: NotRequired[list[PlacedNode] | None]
+    plan: NotRequired[GroupPlan | None]
     site: PositionStatus
     superPeer: NotRequired[str | None]
 
@@ -913,6 +959,15 @@ class World(TypedDict):
     lost: list[LostGroupStatus]
     nodeId: str
     world: WorldSides
+
+
+class Balance(TypedDict):
+    groups: list[BalancedGroup]
+    hot: list[HotObject]
+    mode: str
+    paused: bool
+    reason: str
+    state: str
 
 
 class NewBatch(TypedDict):

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
-use crate::{Mode, op::AnyOperation};
+use crate::{Mode, op::AnyOperation, router::Subject};
 
 /// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
 /// path.
@@ -42,6 +42,7 @@ pub struct Request {
     body: Bytes,
     /// The same call in the form that a pipeline takes.
     pub(crate) operation: Option<Box<(AnyOperation, Mode)>>,
+    pub(crate) subject: Option<Subject>,
 }
 
 impl Request {
@@ -53,12 +54,21 @@ impl Request {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             operation: None,
+            subject: None,
         }
     }
 
     /// The path with the query string.
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    pub(crate) fn about(self, subject: Option<Subject>) -> Self {
+        Self { subject, ..self }
+    }
+
+    pub(crate) fn is_fast(&self) -> bool {
+        self.headers.get("nomad-mode").is_some_and(|mode| mode == Mode::Fast.name())
     }
 
     /// Sets a header.

@@ -30,3 +30,12 @@ resources:
 storageClassName: {{ . | quote }}
 {{- end }}
 {{- end }}
+
+{{/* The groups, as JSON. */}}
+{{- define "nomad.groups" -}}
+{{- $numbered := list }}
+{{- range until (int .Values.groupCount) }}
+{{- $numbered = append $numbered (dict "name" (printf "g%d" .) "replicas" $.Values.groupSize) }}
+{{- end }}
+{{- toJson ($numbered | default .Values.groups) }}
+{{- end }}

@@ -15,7 +15,7 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames:
-      {{- range .Values.groups }}
+      {{- range include "nomad.groups" . | fromJsonArray }}
       - {{ $.Release.Name }}-{{ .name }}
       {{- end }}
     verbs: [get]

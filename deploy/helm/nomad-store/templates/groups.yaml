@@ -2,14 +2,14 @@
 {{- $namespace := .Release.Namespace }}
 {{- $names := dict }}
 {{- $sites := dict }}
-{{- range .Values.groups }}
+{{- range include "nomad.groups" . | fromJsonArray }}
 {{- $name := printf "%s-%s" $release .name }}
 {{- $labels := printf "%s, nomad-store/group: %q" (include "nomad.labels" $) .name }}
 {{- $site := join "," .position }}
 {{- if hasKey $names .name }}
 {{- fail (printf "two groups are named %s; rename one" .name) }}
 {{- end }}
-{{- if hasKey $sites $site }}
+{{- if and $site (hasKey $sites $site) }}
 {{- fail (printf "the groups %s and %s are both at %s, so one would have no cell; move one" (get $sites $site) .name $site) }}
 {{- end }}
 {{- if gt (int .replicas) (int $.Values.maxPeers) }}
@@ -88,21 +88,30 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NODE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             {{- $env := dict
               "NODE_NETWORKHOSTNAMES_PEERSERVER" "$(POD_IP)"
               "NODE_NETWORKHOSTNAMES_SUPERPEERSERVER" "$(POD_IP)"
               "NODE_NETWORKHOSTNAMES_GROUPSTORAGESERVER" "$(POD_IP)"
               "NODE_NETWORKHOSTNAMES_OVERLAYHOSTNAME" "$(POD_IP)"
               "NODE_MAXPEERS" (toString $.Values.maxPeers)
-              "NODE_POSITION_X" (toString (first .position))
-              "NODE_POSITION_Y" (toString (last .position))
-              "NODE_GROUP_VORONOIGROUPING" "true"
+              "NETWORK_BALANCE" "all"
               "BOOTSTRAP_DNS" (printf "%s.%s.svc" $release $namespace)
               "BOOTSTRAP_MDNS" "false"
               "NOMAD_STATEFULSET" (printf "http://127.0.0.1:8001/apis/apps/v1/namespaces/%s/statefulsets/%s" $namespace $name)
             }}
+            {{- if .position }}
+            {{- $env = merge $env (dict
+              "NODE_POSITION_X" (toString (first .position))
+              "NODE_POSITION_Y" (toString (last .position))
+              "NODE_GROUP_VORONOIGROUPING" "true"
+            ) }}
             {{- /* A pod that starts before its pod 0 may join another group. It then migrates to its own. */}}
             {{- $env = merge $env (dict "NODE_GROUP_MIGRATION" "true" "GROUP_MIGRATIONCOOLDOWN" "10s") }}
+            {{- else }}
+            {{- $env = merge $env (dict "NODE_GROUP_NAME" $name) }}
+            {{- end }}
             {{- if $.Values.networkKeySecret }}
             {{- $hosts := list }}
             {{- range $host := list (printf "%s-client" $release) (printf "$(NODE_NAME).%s" $release) }}

@@ -171,7 +171,7 @@ impl Harness {
     /// Announces a node on the overlay as a member of the called group.
     fn announce(&self, secret: u8) {
         let (node, peer) = (node(secret), address(secret));
-        let entry = Whereabouts { node, peer, group: group(2).to_string() };
+        let entry = Whereabouts { node, peer, group: group(2).to_string(), label: None };
         self.overlay.whereabouts.lock().push(entry);
     }
 

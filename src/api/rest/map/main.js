@@ -192,8 +192,22 @@ async function clickNode(node) {
   }
 }
 
-/** @param {{nodes: DemoNode[]}} response */
-function setDemoNodes({ nodes }) {
+/** @param {string} what @param {string} path @param {string} method */
+async function changeDemo(what, path, method) {
+  try {
+    setDemoNodes(await connection.request(`/nomad/demo/${path}`, method));
+  } catch (error) {
+    logEvent(`cannot ${what}: ${reasonOf(error)}`);
+  }
+}
+
+/** @param {Demo} response */
+function setDemoNodes({ nodes: all, canAddGroup, hasCrowd }) {
+  // An added node has no id until it has started.
+  const nodes = all.filter(({ nodeId }) => nodeId), crowd = byId("crowd", HTMLButtonElement);
+  byId("add-group", HTMLButtonElement).disabled = !canAddGroup || all.some(({ nodeId, error }) => !nodeId && !error);
+  crowd.value = hasCrowd ? "DELETE" : "POST";
+  showText("crowd", hasCrowd ? "Disperse the crowd" : "Gather a crowd");
   for (const { name, state, error } of nodes) {
     const last = topology.demoNodes.find((node) => node.name === name)?.state ?? state;
     const wasUp = last === "running" || last === "starting", isUp = state === "running" || state === "starting";
@@ -276,6 +290,8 @@ onClickOf("pause", () => {
   showText("pause", isPaused ? "Resume" : "Pause");
   restartWatches();
 });
+onClickOf("crowd", () => changeDemo("steer the walkers", "crowd", byId("crowd", HTMLButtonElement).value || "POST"));
+onClickOf("add-group", () => changeDemo("add a group", "groups", "POST"));
 onClickOf("sign-out", () => switchToken(""));
 onClickOf("close", () => inspect({}));
 onClickOf("groups", ({ target }) => {
@@ -341,6 +357,6 @@ document.addEventListener("visibilitychange", restartWatches);
 
 void poll(POLL_MS, pollWorld);
 if (demoOrigins.length > 0) {
-  byId("demo", HTMLElement).hidden = false;
+  for (const id of ["demo", "demo-actions"]) byId(id, HTMLElement).hidden = false;
   void poll(POLL_MS, async () => setDemoNodes(await connection.request("/nomad/demo/nodes")));
 }

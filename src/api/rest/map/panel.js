@@ -6,6 +6,8 @@ const EVENTS_MAX = 50;
 const VALUE_LENGTH_MAX = 2000;
 const HEX_BYTES_MAX = 256;
 const PREFIXES_SHOWN_MAX = 8;
+/** The multiple of its fair part at which a group's bar is full. */
+const LOAD_SHOWN_MAX = 3;
 
 /** Returns the page's element with this id. @template {HTMLElement} T @param {string} id @param {new () => T} type @returns {T} */
 export function byId(id, type) {
@@ -75,6 +77,23 @@ export function showPrefixes(prefixes, topology) {
   )));
 }
 
+/** @type {(plan: Cell["plan"]) => string | undefined} */
+const shareOf = (plan) => plan ? plan.pinned ? "pinned" : `share ${Math.round(plan.share * 100)} %` : undefined;
+
+/** Returns a line with a group's objects, load and share, and a bar for the load. @param {Cell | undefined} cell @param {number} hue */
+function loadOf(cell, hue) {
+  if (!cell?.load) return [];
+  const { load: { objects, ratio }, plan } = cell;
+  const texts = [counted(objects, "object"), ratio === null ? undefined : `load ${ratio.toFixed(2)}`, shareOf(plan)];
+  const line = element("p", "load soft", texts.filter(Boolean).join(", "));
+  if (ratio === null) return [line];
+  const bar = element("div", "bar");
+  bar.style.setProperty("--hue", String(hue));
+  bar.style.setProperty("--fill", `${Math.round(100 * Math.min(ratio / LOAD_SHOWN_MAX, 1))}%`);
+  bar.style.setProperty("--fair", `${Math.round(100 / LOAD_SHOWN_MAX)}%`);
+  return [line, bar];
+}
+
 /** @param {import("./topology.js").Topology} topology */
 export function showGroups(topology) {
   const nodes = topology.nodes();
@@ -88,7 +107,9 @@ export function showGroups(topology) {
       button.title = `${node.role}, ${node.state}${action ? `: click to ${action} it` : ""}`;
       return button;
     });
-    return [element("h3", "", swatchOf(topology.hueOf(name)), element("span", "", name), note), ...buttons];
+    const cell = topology.world?.cells.find(({ group }) => group === name), hue = topology.hueOf(name);
+    const heading = element("h3", "", swatchOf(hue), element("span", "", cell?.label ? `${name} (${cell.label})` : name), note);
+    return [heading, ...loadOf(cell, hue), ...buttons];
   }));
 }
 
@@ -123,14 +144,16 @@ export function objectDetails({ id, put, marker, location, absence }, topology, 
 }
 
 /** @param {MapNode} node @param {Space} world */
-export function nodeDetails({ name, nodeId, group, role, state, position, cell, demo }, world) {
+export function nodeDetails({ name, nodeId, group, zone, role, state, position, cell, demo }, world) {
   const at = formatPoint(world, position) + (cell ? `, in the cell of ${cell}` : "");
-  return { node: name, id: nodeId, group, role, state, position: at, address: demo?.url, error: demo?.error ?? undefined };
+  return { node: name, id: nodeId, group, zone: zone ?? undefined, role, state, position: at, address: demo?.url, error: demo?.error ?? undefined };
 }
 
 /** @param {Cell} cell @param {World} world */
-export function cellDetails({ group, members, capacity, site, neighbours }, { groups, world }) {
+export function cellDetails({ group, label, members, capacity, site, neighbours, load, plan }, { groups, world }) {
   const status = groups.find(({ name }) => name === group), since = status?.unreachableSince;
   const state = status && `${status.state}, ${counted(status.slots, "slot")}${since ? `, no response since ${new Date(since).toLocaleString()}` : ""}`;
-  return { group, members: `${members} of ${capacity}${since ? " when it last responded" : ""}`, site: formatPoint(world, site), neighbours: neighbours.join(", ") || "none", state };
+  const amounts = load && `${counted(load.objects, "object")}, ${counted(load.bytes, "byte")}, ${counted(load.operations, "operation")} a second`;
+  const balance = { load: amounts ?? undefined, plan: shareOf(plan) };
+  return { group, label: label ?? undefined, ...balance, members: `${members} of ${capacity}${since ? " when it last responded" : ""}`, site: formatPoint(world, site), neighbours: neighbours.join(", ") || "none", state };
 }

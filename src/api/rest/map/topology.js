@@ -111,7 +111,7 @@ export class Topology {
   nodes() {
     // All nodes of the demo stay on the map, so that they can be restarted.
     const unlisted = this.demoNodes.filter(({ nodeId }) => !this.#members.has(nodeId)).map(({ nodeId, position }) => ({
-      member: { nodeId, position, name: null, role: "peer", state: "suspect", cell: null },
+      member: { nodeId, position, name: null, zone: null, role: "peer", state: "suspect", cell: null },
       group: this.cellAt(position, () => true)?.group ?? "",
     }));
     const nodes = [...this.#members.values(), ...unlisted].map(({ member, group }) => {

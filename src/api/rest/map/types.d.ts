@@ -20,6 +20,9 @@ interface World {
 
 interface Cell {
   group: string;
+  label: string | null;
+  plan: { share: number; pinned: boolean } | null;
+  load: { objects: number; bytes: number; operations: number; ratio: number | null } | null;
   superPeer: string | null;
   members: number;
   capacity: number;
@@ -32,6 +35,7 @@ interface Cell {
 interface Member {
   nodeId: string;
   name: string | null;
+  zone: string | null;
   role: string;
   state: string;
   position: Point;
@@ -55,7 +59,9 @@ interface ObjectLocation {
   replicas: { nodeId: string; state: string; version: string | null }[];
 }
 
-/** An item of `GET /nomad/demo/nodes`. */
+/** `GET /nomad/demo/nodes`. */
+interface Demo { nodes: DemoNode[]; canAddGroup: boolean; hasCrowd: boolean }
+
 interface DemoNode {
   name: string;
   nodeId: string;

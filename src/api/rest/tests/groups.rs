@@ -26,7 +26,7 @@ async fn status_shows_members_with_local_liveness() {
     let members = status["members"].as_array().unwrap();
     let of = |id: &str| members.iter().find(|member| member["nodeId"] == id).unwrap();
     let expected = json!({
-        "nodeId": other.to_string(), "name": null, "role": "peer", "state": "alive", "voter": true,
+        "nodeId": other.to_string(), "name": null, "zone": null, "role": "peer", "state": "alive", "voter": true,
         "rest": "a:80", "peer": "a:81", "storage": "a:82",
         "position": { "x": 0.0, "y": 0.0 }, "lastSeen": NOW * 1000,
     });
@@ -141,12 +141,15 @@ async fn groups_lists_own_and_advertised_groups() {
         "name": "group-b", "superPeer": NodeId::from_key([9; 32]).to_string(), "members": 4,
         "capacity": 6, "epoch": 11, "site": { "x": 1.0, "y": 2.0 }, "state": "unlisted", "slots": 0,
         "memberCount": 4, "nodes": [], "reachable": true, "unreachableSince": null,
+        "label": null, "plan": null, "load": null, "criticalZones": null,
     });
     let own = json!({
         "name": "group-TestNode", "superPeer": NODE, "members": 1,
         "capacity": 5, "epoch": 1, "site": { "x": 5.0, "y": 5.0 }, "state": "active", "slots": 16_384,
         "memberCount": 1, "reachable": true, "unreachableSince": null,
-        "nodes": [{ "node": NODE, "rest": "127.0.0.1:8080", "grpc": "127.0.0.1:6735" }],
+        "nodes": [{ "node": NODE, "name": null, "zone": null, "rest": "127.0.0.1:8080", "grpc": "127.0.0.1:6735" }],
+        "label": null, "plan": null, "criticalZones": null,
+        "load": { "objects": 0, "bytes": 0, "operations": 0, "misplaced": 0, "ratio": null },
     });
     let root = "group-TestNode";
     assert_eq!(

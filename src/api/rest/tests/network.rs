@@ -55,7 +55,8 @@ async fn unreachable_group_is_shown_everywhere() {
         }
     }
     let contact = NodeId::from_key([9; 32]).to_string();
-    let nodes = json!([{ "node": contact, "rest": "b:2", "grpc": "b:3" }]);
+    let nodes =
+        json!([{ "node": contact, "name": null, "zone": null, "rest": "b:2", "grpc": "b:3" }]);
     assert_eq!(listed["groups"][1]["nodes"], nodes);
     assert_eq!(client.get("/nomad/v1/groups/group-d").await.json()["groups"][0]["state"], "ended");
 

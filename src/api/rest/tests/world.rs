@@ -114,7 +114,8 @@ async fn demo_kills_and_restarts_only_on_valid_requests() {
         error: None,
     };
     let nodes = [Running, Running, Killed].into_iter().enumerate().map(node).collect();
-    let demo = Arc::new(Demo { nodes: watch::Sender::new(nodes), files: &[] });
+    let demo =
+        Arc::new(Demo { nodes: watch::Sender::new(nodes), has_crowd: false.into(), files: &[] });
     client.node.backend.demo.set(Arc::clone(&demo)).unwrap();
     let states = || demo.nodes.borrow().iter().map(|node| node.state).collect::<Vec<_>>();
 

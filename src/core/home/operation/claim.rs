@@ -12,6 +12,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
+    model::object::ObjectId,
     register::{RegisterOp, RegisterOutcome, Value, intent::TransactionStep},
 };
 
@@ -30,7 +31,8 @@ impl HomeOp {
             _ => None,
         };
         // A draining group creates no objects, and neither does one that is too small.
-        let required = cx.env.successor().or_else(|| full_sized_host(cx, operation.as_ref()?));
+        let required =
+            cx.env.successor().or_else(|| full_sized_host(cx, &self.id, operation.as_ref()?));
         let is_required = required.is_some();
         let host = required.or_else(|| self.preferred_host(cx));
         if let Some((operation, group)) = operation.zip(host) {
@@ -52,13 +54,14 @@ impl HomeOp {
         self.claim_epoch(cx, epoch)
     }
 
-    /// Returns the group whose cell contains the object to be created, at most once per operation.
+    /// Returns the group to which the object to be created belongs, at most once per operation.
     /// Skips a group that may not host new objects.
     fn preferred_host(&mut self, cx: &HomeOpContext<'_>) -> Option<GroupName> {
         let HomeOpKind::Object(operation) = &self.kind else { return None };
-        let at = operation
-            .position()
-            .filter(|_| !self.is_host_chosen && self.lookup_state.lost.is_none())?;
+        if self.is_host_chosen || self.lookup_state.lost.is_some() {
+            return None;
+        }
+        let host = cx.env.host_for(&self.id, operation.position())?;
         self.is_host_chosen = true;
         let is_known = |group: &GroupName| {
             *group != cx.options.group
@@ -67,7 +70,7 @@ impl HomeOp {
                 && !self.skips(cx, group)
                 && cx.table().is_some_and(|table| table.can_host(group))
         };
-        cx.env.cell_owner(at).filter(is_known)
+        Some(host).filter(is_known)
     }
 
     /// Handles the response to [`GroupRequest::ExecuteOrCreate`].
@@ -301,17 +304,23 @@ impl HomeOp {
 }
 
 /// Returns the group that creates an object for this one, if this one is too small (network rule
-/// 11): the nearest full-sized one, preferring those that respond.
-fn full_sized_host(cx: &HomeOpContext<'_>, operation: &ObjectOp) -> Option<GroupName> {
+/// 11): the planned or else the nearest full-sized one, preferring those that respond.
+fn full_sized_host(
+    cx: &HomeOpContext<'_>,
+    id: &ObjectId,
+    operation: &ObjectOp,
+) -> Option<GroupName> {
     let (table, own) = (cx.table().filter(|_| cx.env.is_undersized())?, &cx.options.group);
     let site = table.entry(own).and_then(|entry| entry.info.as_ref()).map(|info| info.site);
     let near = operation.position().or(site).unwrap_or_default();
     let groups =
         table.live_groups().filter_map(|(group, entry)| Some((group, entry.info.as_ref()?)));
     let hosts = groups.filter(|(group, it)| *group != own && it.is_full_sized() && !it.is_draining);
+    let planned = cx.env.host_for(id, operation.position());
     let ranked = hosts.map(|(group, info)| {
         let distance = info.world.geometry.distance_squared(near, info.site);
-        (cx.unreachable.is_backing_off(cx.now.monotonic, group), distance, group)
+        let is_silent = cx.unreachable.is_backing_off(cx.now.monotonic, group);
+        ((is_silent, planned.as_ref() != Some(group)), distance, group)
     });
     ranked.min_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))).map(|(.., group)| group.clone())
 }

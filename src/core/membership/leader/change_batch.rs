@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     group::{
         credentials::GroupCredentials,
+        profile::MemberProfile,
         table::{Applied, GroupTable, MemberEntry, TableCommand},
     },
     membership::{
@@ -34,6 +35,8 @@ pub(in crate::membership) struct PendingJoin {
     pub request_id: RequestId,
     /// Whether the node has confirmed its incarnation.
     confirmed: bool,
+    /// It comes with the confirmation.
+    profile: MemberProfile,
     /// Earliest admission time, delayed so that other joins can be batched with it.
     ready_at: ActiveTime,
 }
@@ -80,11 +83,12 @@ impl Membership {
         let (incarnation, group) =
             (entry.incarnation, self.hard_state.group.clone().unwrap_or_default());
         let address = entry.member.peer.clone();
-        let waiting = PendingJoin { entry, request_id, confirmed, ready_at };
+        let profile = MemberProfile::default();
+        let waiting = PendingJoin { entry, request_id, confirmed, profile, ready_at };
         match lead.waiting.insert(from, waiting) {
             Some(earlier) if earlier.entry.incarnation == incarnation => {
                 if let Some(waiting) = lead.waiting.get_mut(&from) {
-                    waiting.confirmed = earlier.confirmed;
+                    (waiting.confirmed, waiting.profile) = (earlier.confirmed, earlier.profile);
                     waiting.ready_at = earlier.ready_at;
                 }
                 self.reply(earlier.request_id, MembershipResponse::Later { after_ms: LATER_MS });
@@ -169,8 +173,9 @@ impl Membership {
     /// Builds the `Full` response, suggesting another group for a node at `near`.
     pub(in crate::membership) fn full_response(&self, near: Position) -> MembershipResponse {
         // Without a suggestion the node searches itself.
+        let others = self.other_groups().filter(|advert| self.has_same_label(advert));
         let next =
-            group_choice::choose(self.other_groups(), near, self.config.voronoi_grouping, |_| true);
+            group_choice::choose(others, (near, None), self.config.voronoi_grouping, |_| true);
         MembershipResponse::Full { next: next.cloned() }
     }
 
@@ -180,14 +185,28 @@ impl Membership {
         by: Option<NodeId>,
         response: AskResult,
     ) {
-        let Some(lead) = &mut self.lead else { return };
-        let is_bound = response == Ok(MembershipResponse::Bound) && by == Some(node);
-        if is_bound && let Some(waiting) = lead.waiting.get_mut(&node) {
-            waiting.confirmed = true;
+        let Some((table, lead)) = self.table().cloned().zip(self.lead.as_mut()) else { return };
+        let profile = match &response {
+            _ if by != Some(node) => None,
+            Ok(MembershipResponse::Bound) => Some(MemberProfile::default()),
+            // Older members could not read it. The node reports it again after their upgrade.
+            Ok(MembershipResponse::BoundWithProfile(_)) if !table.wire_version().is_newest() => {
+                Some(MemberProfile::default())
+            }
+            Ok(MembershipResponse::BoundWithProfile(it)) => it.is_valid().then(|| it.clone()),
+            _ => None,
+        };
+        let has_other_label =
+            profile.as_ref().is_some_and(|it| it.label.as_deref() != table.label());
+        if let Some(profile) = profile.filter(|_| !has_other_label)
+            && let Some(waiting) = lead.waiting.get_mut(&node)
+        {
+            (waiting.confirmed, waiting.profile) = (true, profile);
             return;
         }
         let Some(waiting) = lead.waiting.remove(&node) else { return };
         let response = match response {
+            _ if has_other_label => MembershipResponse::Refused(MembershipRefusal::OtherLabel),
             Ok(MembershipResponse::Void) => {
                 MembershipResponse::Refused(MembershipRefusal::StaleIncarnation)
             }
@@ -270,11 +289,14 @@ impl Membership {
         if gathered_at.is_some_and(|at| !self.clock.is_due(at)) {
             return;
         }
-        let add: Vec<_> = adding.into_iter().map(|(_, entry)| entry).collect();
+        let add: Vec<_> = adding.into_iter().map(|(_, joiner)| joiner).collect();
         if let Some(lead) = &mut self.lead {
-            lead.adding = add.iter().map(|entry| entry.member.node).collect();
+            lead.adding = add.iter().map(|(entry, _)| entry.member.node).collect();
         }
-        self.propose_change(TableCommand::Change { add, remove });
+        self.propose_change(match add.iter().all(|(_, profile)| profile.is_empty()) {
+            true => TableCommand::Change { add: add.into_iter().map(|it| it.0).collect(), remove },
+            false => TableCommand::ChangeWithProfiles { add, remove },
+        });
     }
 
     fn due_removals(&self, table: &GroupTable) -> Vec<(NodeId, u64)> {
@@ -287,7 +309,7 @@ impl Membership {
             .collect()
     }
 
-    fn due_joins(&self, table: &GroupTable) -> Vec<(ActiveTime, MemberEntry)> {
+    fn due_joins(&self, table: &GroupTable) -> Vec<(ActiveTime, (MemberEntry, MemberProfile))> {
         let Some(lead) = &self.lead else { return Vec::new() };
         let staying = (table.count() as usize).saturating_sub(self.due_removals(table).len());
         let slots = (table.capacity as usize).saturating_sub(staying);
@@ -313,7 +335,9 @@ impl Membership {
             .filter(|(node, waiting)| {
                 waiting.confirmed && is_eligible(node) && tags.insert(node.tag()) && has_slot(node)
             })
-            .map(|(_, waiting)| (waiting.ready_at, waiting.entry.clone()))
+            .map(|(_, waiting)| {
+                (waiting.ready_at, (waiting.entry.clone(), waiting.profile.clone()))
+            })
             .take(slots)
             .collect()
     }

@@ -49,10 +49,11 @@ pub(in crate::membership) struct Federation {
 }
 
 /// Returns whether two groups must stay separate: neither has capacity for the other, both have a
-/// permanent super-peer, or their worlds differ.
+/// permanent super-peer and no label, or their worlds or labels differ.
 fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
     let fits = |a: &GroupAdvert, b: &GroupAdvert| a.members <= b.free_slots();
-    (mine.permanent && other.permanent)
+    (mine.permanent && other.permanent && mine.profile.label.is_none())
+        || mine.profile.label != other.profile.label
         || mine.world != other.world
         || !(fits(mine, other) || fits(other, mine))
 }

@@ -2,7 +2,8 @@
 //!
 //! A provisional super-peer merges its whole group into a better one with enough capacity. A lone
 //! permanent super-peer takes over a provisional group, except with Voronoi grouping, where it
-//! retains its own cell.
+//! retains its own cell. Groups with the same label merge whatever their super-peers are, and those with
+//! different labels never do. A group of spares needs only one free slot: its other members search again.
 //!
 //! Two groups never merge into each other: the ranking is strict, a group with a reservation
 //! request in flight grants none, and a group that has granted one does not merge away for a while.
@@ -48,6 +49,8 @@ pub(in crate::membership) struct GroupMerge {
     failures: BTreeMap<String, (u64, ActiveTime)>,
     /// The last merge target that was reported.
     reported: Option<String>,
+    /// The group's epoch, and since when this super-peer has seen it.
+    epoch: (u64, ActiveTime),
 }
 
 impl GroupMerge {
@@ -89,6 +92,7 @@ impl Membership {
             seq: 0,
             world: self.world(),
             extent: self.extent(table),
+            profile: table.profile(),
         }
     }
 
@@ -99,11 +103,12 @@ impl Membership {
             self.clock.now().since(lead.since) < self.config.discovery_window_us * 2
         });
         let mut entries = table.entries.iter();
-        let awaits_dedicated = entries.any(|(node, entry)| entry.permanent && self.is_alive(*node));
+        let awaits_dedicated = table.label().is_none()
+            && entries.any(|(node, entry)| entry.permanent && self.is_alive(*node));
         // A permanent super-peer searches only while it is new and the sole member, and never with
         // Voronoi grouping. A provisional one with a live permanent member is about to transfer
         // leadership instead.
-        if self.permanent {
+        if self.is_dedicated() {
             is_single_member && is_young && self.log.term <= 1 && !self.config.voronoi_grouping
         } else {
             !awaits_dedicated
@@ -134,8 +139,19 @@ impl Membership {
                 && !lead.group_merge.is_skipped(self.clock.now(), advert)
         });
         let strict = !self.config.faults().merge_without_ranking;
-        self.permanent
-            || group_choice::merge_target(candidates, &self.advert(table), strict, false).is_some()
+        let (mine, slots) = (self.advert(table), self.slots_needed(table));
+        self.is_dedicated()
+            || group_choice::merge_target(candidates, (&mine, slots), strict, false).is_some()
+    }
+
+    /// Returns the free slots that a group must have for this one to merge into it. Spares wait for two
+    /// discovery windows, since their own group may still be filling.
+    fn slots_needed(&self, table: &GroupTable) -> u32 {
+        let is_settled = self.lead.as_ref().is_some_and(|lead| {
+            self.clock.now().since(lead.group_merge.epoch.1) >= 2 * self.config.discovery_window_us
+        });
+        let is_spare = is_settled && table.is_spare() && table.configuration().is_federated();
+        if is_spare { 1 } else { table.count() }
     }
 
     pub(in crate::membership) fn run_merge(&mut self, table: &GroupTable) {
@@ -147,7 +163,10 @@ impl Membership {
             return;
         }
         self.run_dissolve(table);
-        let Some(lead) = &self.lead else { return };
+        let Some(lead) = &mut self.lead else { return };
+        if lead.group_merge.epoch.0 != table.epoch() {
+            lead.group_merge.epoch = (table.epoch(), self.clock.now());
+        }
         let next_at = lead.group_merge.next_at;
         let is_busy =
             lead.group_merge.is_asking() || lead.into.is_some() || lead.transfer.is_some();
@@ -157,7 +176,7 @@ impl Membership {
             return;
         }
         let poll_us = self.config.provisional_poll_us;
-        if self.seeks_merge(table) && !self.permanent {
+        if self.seeks_merge(table) && !self.is_dedicated() {
             // Search continuously, with a short delay in between, to notice a better group at once.
             let next_at = self.clock.jittered(RETRY_US);
             if let Some(lead) = &mut self.lead {
@@ -168,7 +187,7 @@ impl Membership {
             self.find(
                 PendingRequest::SearchToMerge,
                 poll_us,
-                SearchGoal::Better { than, excluded },
+                SearchGoal::Better { than, slots: self.slots_needed(table), excluded },
             );
             return;
         }
@@ -192,7 +211,8 @@ impl Membership {
         let is_draining = table.draining_into.is_some();
         let may_merge = !is_draining && now >= self.merges_after;
         let seeks = may_merge && self.seeks_merge(&table) && !self.is_merge_blocked(&table);
-        let (permanent, nearest) = (self.permanent, self.config.voronoi_grouping);
+        let (permanent, nearest) = (self.is_dedicated(), self.prefers_nearest());
+        let slots = self.slots_needed(&table);
         let Some(lead) = &mut self.lead else { return };
         let mut candidates = found.adverts;
         // Peers may still forward this node's earlier adverts.
@@ -204,7 +224,17 @@ impl Membership {
             return;
         }
         let adverts = &candidates;
-        let better = group_choice::merge_target(adverts, &mine, strict, nearest);
+        // Spares first refill a group that lacks replicas.
+        let lacks_replicas = |advert: &&GroupAdvert| {
+            table.is_spare() && advert.members < table.settings.replication_factor
+        };
+        let better = group_choice::merge_target(
+            adverts.iter().filter(lacks_replicas),
+            (&mine, slots),
+            strict,
+            nearest,
+        )
+        .or_else(|| group_choice::merge_target(adverts, (&mine, slots), strict, nearest));
         let better = if permanent { group_choice::takeover_target(adverts, &mine) } else { better };
         let Some(advert) = better.cloned() else { return };
         lead.group_merge.asking = Some(advert.clone());
@@ -214,8 +244,8 @@ impl Membership {
             let (group, other) = (mine.group, advert.group.clone());
             self.report(MembershipReport::MergeCandidate { group, other });
         }
-        let request =
-            MembershipRequest::ReserveCapacity { group: advert.group, members: mine.members };
+        let members = mine.members.min(advert.free_slots());
+        let request = MembershipRequest::ReserveCapacity { group: advert.group, members };
         self.ask_address(advert.peer, PendingRequest::ReserveCapacity, request);
     }
 
@@ -229,14 +259,13 @@ impl Membership {
 
     pub(in crate::membership) fn on_reserve_capacity_response(&mut self, response: AskResult) {
         let Some(table) = self.table().cloned() else { return };
-        let mine = self.advert(&table);
-        let is_bound = self.is_merge_blocked(&table);
+        let (slots, is_bound) = (self.slots_needed(&table), self.is_merge_blocked(&table));
         let Some(lead) = &mut self.lead else { return };
         let Some(asked) = lead.group_merge.asking.take() else { return };
         let Ok(MembershipResponse::Reserved(advert)) = response else {
             return lead.group_merge.record_failure(self.clock.now(), asked, &self.known_adverts);
         };
-        let still_fits = advert.group == asked.group && mine.members <= advert.free_slots();
+        let still_fits = advert.group == asked.group && slots <= advert.free_slots();
         if still_fits && !is_bound && !lead.is_changing() {
             lead.group_merge.reserved_until = self.clock.now().plus(PROMISE_US);
             lead.into = Some(advert);
@@ -261,7 +290,7 @@ impl Membership {
         let is_leaving = self.is_leaving();
         // A new, lone permanent super-peer is searching for a group to take over, possibly the
         // requester.
-        let takes_over = self.permanent && self.seeks_merge(&table);
+        let takes_over = self.is_dedicated() && self.seeks_merge(&table);
         let is_accepting = leads && has_majority && !is_leaving && !takes_over;
         let Some(lead) = self.lead.as_mut().filter(|_| is_accepting) else {
             return no;

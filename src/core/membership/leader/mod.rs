@@ -25,6 +25,7 @@ use crate::{
     group::{
         Member,
         advert::GroupAdvert,
+        profile::MemberProfile,
         table::{Applied, GroupTable, TableCommand},
     },
     model::node_id::NodeId,
@@ -246,6 +247,22 @@ impl Membership {
         self.propose_once((member.node, 0), TableCommand::UpdateMember { member, incarnation });
     }
 
+    /// Proposes a member's new profile. The member repeats it while the table cannot take it.
+    pub(super) fn record_profile(
+        &mut self,
+        node: NodeId,
+        incarnation: u64,
+        profile: MemberProfile,
+    ) {
+        let Some((table, lead)) = self.table().zip(self.lead.as_ref()) else { return };
+        let is_blocked =
+            table.configuration().is_joint() || lead.is_changing() || lead.is_dissolving();
+        let change_at = lead.change_at;
+        if table.wire_version().is_newest() && !is_blocked && self.clock.is_due(change_at) {
+            self.propose_change(TableCommand::SetProfile { node, incarnation, profile });
+        }
+    }
+
     /// Queues the removal of members that no node has reached for `group.removeAfter`.
     fn find_dead(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
@@ -312,7 +329,7 @@ impl Membership {
                 lead.void.insert((node, incarnation));
             }
             self.queue_removal(node, incarnation, RemovalReason::Void);
-        } else if response == Ok(MembershipResponse::Bound) {
+        } else if response.is_ok_and(|response| response.is_bound()) {
             self.record_contact(node);
         }
     }

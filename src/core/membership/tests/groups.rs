@@ -59,6 +59,18 @@ impl Harness {
         Self::new(n, false, MembershipHardState::default(), LogState::default())
     }
 
+    /// Like [`groupless`](Self::groupless), without a position, so that any group will do.
+    fn unpositioned(seed: u64) -> Self {
+        let (mut member, log) = (member_entry(2, false).member, LogState::default());
+        member.position = config().world.centre();
+        let membership =
+            Membership::new(config(), member, false, MembershipHardState::default(), seed);
+        let mut harness =
+            Self { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+        harness.step(MembershipEvent::Started { log });
+        harness
+    }
+
     /// Node `this` in a group led by node 1, with a link to node 1.
     fn member(this: u8, members: &[u8], permanent: bool) -> Self {
         let mut table =
@@ -283,7 +295,7 @@ fn founding_waits_for_bootstrap_addresses() {
 
 #[test]
 fn search_ends_at_first_group_not_avoided() {
-    let mut harness = Harness::groupless(2);
+    let mut harness = Harness::unpositioned(2);
     harness.find_adverts(&[advert("group-a", 1, 4)]);
     harness.respond(1, Ok(MembershipResponse::Full { next: None }));
     let (_, goal) = harness.search();
@@ -299,7 +311,7 @@ fn search_ends_at_first_group_not_avoided() {
 /// A flood of forged adverts must not make a node found a group beside the real one.
 #[test]
 fn forged_adverts_do_not_hide_live_group() {
-    let mut harness = Harness::groupless(2);
+    let mut harness = Harness::unpositioned(2);
     let forged: Vec<_> = (10..74).map(|n| advert(&format!("forged-{n}"), n, 1)).collect();
     harness.find_adverts(&forged);
     for _ in 0..3 {
@@ -313,7 +325,7 @@ fn forged_adverts_do_not_hide_live_group() {
     assert!(!goal.is_met(&found), "other nodes may still respond");
     found.adverts.push(advert("group-a", 1, 4));
     let (peer, group) = ("n3:1".into(), "group-a".into());
-    found.whereabouts.push(Whereabouts { node: node(3), peer, group });
+    found.whereabouts.push(Whereabouts { node: node(3), peer, group, label: None });
     assert!(goal.is_met(&found));
     harness.step(MembershipEvent::Found { ticket, found });
     assert_eq!(harness.requested_addresses().last(), Some(&"n1:1"));
@@ -405,7 +417,8 @@ fn members_share_leader_address() {
 #[test]
 fn linked_member_ignores_other_addresses() {
     let mut harness = Harness::member(2, &[1, 2, 3], false);
-    let member = Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into() };
+    let member =
+        Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into(), label: None };
     let found = FoundGroups { whereabouts: vec![member], ..FoundGroups::default() };
     harness.set_leader(None);
     harness.wait(3 * S);
@@ -558,12 +571,7 @@ fn unresponsive_merge_target_is_skipped_until_its_next_advert() {
 fn refused_joiners_spread_over_groups_with_free_slots() {
     let adverts: Vec<_> = (100..120).map(|n| advert(&format!("group-{n}"), n, 1)).collect();
     let second_choice = |seed| {
-        let (member, log) = (member_entry(2, false).member, LogState::default());
-        let membership =
-            Membership::new(config(), member, false, MembershipHardState::default(), seed);
-        let mut harness =
-            Harness { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
-        harness.step(MembershipEvent::Started { log });
+        let mut harness = Harness::unpositioned(seed);
         harness.find_adverts(&adverts);
         harness.respond(100, Ok(MembershipResponse::Full { next: Some(adverts[1].clone()) }));
         harness.find_adverts(&adverts);

@@ -124,7 +124,15 @@ impl Net {
     fn scope(&self, this: NodeId) -> RepairScope {
         let members = self.members.keys().copied().collect();
         let (group, epoch, home_floor) = ("group-x".into(), self.epoch, HomeEpoch::NONE);
-        RepairScope { this, group, epoch, members, replication_factor: 3, home_floor }
+        RepairScope {
+            this,
+            group,
+            epoch,
+            members,
+            replication_factor: 3,
+            home_floor,
+            zones: Default::default(),
+        }
     }
 
     /// Delivers the current view to all live members.

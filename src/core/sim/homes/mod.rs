@@ -259,8 +259,8 @@ impl HomeEnv for SimEnv {
         self.successor.clone()
     }
 
-    fn cell_owner(&self, index: Position) -> Option<GroupName> {
-        self.cells.get(index.x as usize).cloned()
+    fn host_for(&self, _: &ObjectId, index: Option<Position>) -> Option<GroupName> {
+        self.cells.get(index?.x as usize).cloned()
     }
 
     fn unlisted_claims(&self) -> Vec<HomeClaim> {

@@ -86,6 +86,7 @@ impl World {
             is_permanent: group.is_permanent,
             is_draining: group.successor.is_some(),
             forced: group.forced,
+            profile: Default::default(),
         };
         let facts = GroupFacts {
             info,

@@ -87,8 +87,11 @@ impl Sim {
         let known = known.filter_map(|m| self.nodes[m].process.as_ref()).flat_map(|process| {
             process.advert_cache.known(MonotonicUs(self.now), HERE, |_| false, ADVERTS_MAX)
         });
-        let is_full = |advert: GroupAdvert| advert.group == name && advert.free_slots() == 0;
+        // Nodes that search together plan a new group if they do not all fit.
+        let others = self.nodes[n].seekers_found;
+        let is_full = |it: GroupAdvert| it.group == name && it.free_slots() as usize <= others;
         is_joinable
+            && table.capacity.saturating_sub(table.count()) as usize > others
             && !known.into_iter().any(is_full)
             && is_long(self.free_slots.get(name).and_then(|(_, since)| since.as_ref()))
             && !table.entries.contains_key(&self.nodes[n].id)

@@ -66,6 +66,8 @@ pub struct Node {
     pub paused_until: u64,
     /// Latest possible end of a rejoin ban.
     pub banned_until: u64,
+    /// The other seekers that its last search has found.
+    pub seekers_found: usize,
     /// Offset of the wall clock from simulated time.
     pub wall_offset_ms: i64,
     pub boots: Option<BootRecords>,
@@ -89,6 +91,7 @@ impl Node {
             leaving_incarnation: None,
             paused_until: 0,
             banned_until: 0,
+            seekers_found: 0,
             wall_offset_ms: 0,
             boots: None,
         }

@@ -516,7 +516,7 @@ impl Sim {
             let process = self.nodes[to].process.as_ref().unwrap();
             let own = process.advert.clone().map(|advert| GroupAdvert { seq: now.0, ..advert });
             found.responders += 1;
-            found.seekers.extend(process.seeker);
+            found.seekers.extend(process.seeker.clone());
             found.whereabouts.extend(process.whereabouts.clone());
             reported.extend(process.advert_cache.known(now, near, |_| false, ADVERTS_MAX));
             if let Some(own) = own {
@@ -533,6 +533,7 @@ impl Sim {
         let is_present = |advert: &GroupAdvert| found.has_live_member(&advert.group);
         let adverts = merged(near, known.into_iter().chain(reported), is_present, ADVERTS_MAX);
         found.adverts = adverts;
+        self.nodes[n].seekers_found = found.seekers.len();
         found
     }
 

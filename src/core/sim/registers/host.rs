@@ -158,8 +158,11 @@ impl Machine {
             Job::InstallConfiguration(state) => {
                 let configuration = &state.configuration;
                 self.disk.first.get_or_insert_with(|| configuration.clone());
-                if !configuration.is_joint() && !no_purge {
-                    self.disk.registers.retain(|id, _| is_replica(self.id, id, configuration));
+                // A purge ends at some time before the next installation. Even nodes take the earliest.
+                let last = self.disk.state.as_ref().map(|state| &state.configuration);
+                let due = [last, Some(configuration).filter(|_| self.id.tag().is_multiple_of(2))];
+                for stable in due.into_iter().flatten().filter(|it| !it.is_joint() && !no_purge) {
+                    self.disk.registers.retain(|id, _| is_replica(self.id, id, stable));
                 }
                 self.disk.state = Some(state.clone());
             }

@@ -216,6 +216,7 @@ impl Scenario {
             members: last.members.clone(),
             replication_factor: last.replication_factor,
             lost: BTreeSet::new(),
+            zones: Default::default(),
         };
         let (epoch, members) = (last.epoch + 1, nodes(members));
         self.chain.push(Configuration { epoch, members, old: Some(old), ..last.clone() });

@@ -279,6 +279,7 @@ impl World {
             | OwnershipChange::Refuse { .. }
             | OwnershipChange::Release { .. }
             | OwnershipChange::Yield { .. }
+            | OwnershipChange::Pin
             | OwnershipChange::Adopt { .. } => {}
         }
     }

@@ -93,7 +93,13 @@ impl World {
             members.fold(Extent::default(), |all, node| all.union(&node.extent))
         };
         let groups = self.groups.iter().enumerate().map(|(at, it)| (it.name.clone(), extent(at)));
-        Topology { world: WORLD, groups: groups.collect(), is_complete: true, is_adopting: false }
+        Topology {
+            world: WORLD,
+            groups: groups.collect(),
+            unspilled: Default::default(),
+            is_complete: true,
+            is_adopting: false,
+        }
     }
 
     pub(super) fn start(&mut self, n: usize) {

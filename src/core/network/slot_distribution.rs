@@ -47,7 +47,7 @@ impl TableDraft<'_> {
     /// Starts handovers from groups that must give up their slots, and from those that have over
     /// half as many more as another. A group takes part in one handover at a time. That tolerance
     /// keeps the number of handovers per new group constant.
-    pub(super) fn balance(&mut self) {
+    pub(super) fn distribute_slots(&mut self) {
         let eligible = self.eligible();
         let mut receivers = self.receivers(&eligible);
         let root = self.groups.get(&self.header.root);
