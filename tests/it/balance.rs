@@ -63,7 +63,13 @@ async fn second_group_gets_half_of_the_objects_once_the_mode_allows_it() {
         ["(first)", "(second)", "objects", "share"].iter().all(|it| groups.contains(it)),
         "{groups}"
     );
-    assert!((1..OBJECTS).contains(&cluster.node(1).http().metric("nomad_group_objects").await));
+    // A value has one to three bytes.
+    let [count, bytes] =
+        [http.metric("nomad_group_objects").await, http.metric("nomad_group_bytes").await];
+    assert!(
+        (1..OBJECTS).contains(&count) && (count..=3 * count).contains(&bytes),
+        "{count}, {bytes}"
+    );
     let paused =
         nomad(["balance", "pause", "--output", "json"]).on(cluster.node(0)).ok().await.json();
     assert_eq!([&paused["mode"], &paused["state"]], ["all", "paused"]);

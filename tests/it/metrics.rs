@@ -81,6 +81,10 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     const ACTORS: &str = "src/runtime/supervisor.rs";
     const WATCHED: Expectation =
         TestedBy("tests/it/watch_edges.rs", "metrics_and_status_count_watches_and_live_moves");
+    const BALANCED: Expectation = TestedBy(
+        "tests/it/balance.rs",
+        "second_group_gets_half_of_the_objects_once_the_mode_allows_it",
+    );
     const SECURED: Expectation =
         TestedBy("tests/it/permissions.rs", "node_counts_and_audits_callers_and_logs_no_token");
     const REVOKED: Expectation = TestedBy(
@@ -160,6 +164,14 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("group_voters", Exactly(members)),
         ("group_majority", Exactly(1.0)),
         ("group_tolerates", Exactly(1.0)),
+        ("group_info", Exactly(1.0)),
+        ("group_share", Exactly(1.0)),
+        ("group_critical_zones", Exactly(0.0)),
+        ("group_misplaced_objects", Exactly(0.0)),
+        ("group_objects", BALANCED),
+        ("group_bytes", BALANCED),
+        ("group_operations", AtLeast(0.0)),
+        ("cpu_seconds", AtLeast(0.01)),
         ("group_super_peer", AtLeast(0.0)),
         ("group_joins", AtLeast(0.0)),
         ("group_removals", AtLeast(0.0)),

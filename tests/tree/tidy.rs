@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 23] = [
+const CORE_LAYERS: [&str; 24] = [
     "model",
     "state_machine",
     "boot",
@@ -55,6 +55,7 @@ const CORE_LAYERS: [&str; 23] = [
     "position",
     "revocation",
     "network",
+    "balance",
     "register",
     "ledger",
     "home",

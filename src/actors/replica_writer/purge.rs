@@ -12,6 +12,8 @@ use nomad_core::{group::table::Configuration, model::object::ObjectId, register:
 
 /// Registers deleted by one commit. Clients' writes wait for at most one of those.
 const COMMIT_LEN: usize = 128;
+/// The same while the next configuration waits, since the rounds of members that have it wait too.
+const URGENT_COMMIT_LEN: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) enum Purge {
@@ -60,8 +62,9 @@ impl Shard {
             self.purge = Purge::Done(configuration.clone());
             return self.on_view_changed(cx);
         }
-        let writes =
-            left.drain(left.len().saturating_sub(COMMIT_LEN)..).map(|id| (id, None)).collect();
+        let is_urgent = self.args.view.load().epoch() > configuration.epoch;
+        let len = if is_urgent { URGENT_COMMIT_LEN } else { COMMIT_LEN };
+        let writes = left.drain(left.len().saturating_sub(len)..).map(|id| (id, None)).collect();
         self.persist(cx, CommitKind::Purge, None, writes);
     }
 

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 
 use strum::IntoStaticStr;
 
-use super::{
-    load::GroupLoad,
-    plan::{BalanceMode, id_hash},
-};
+use super::{BalanceMode, load::GroupLoad, plan::id_hash};
 use crate::{
     model::{GroupName, object::ObjectId},
     network::{

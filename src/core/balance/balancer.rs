@@ -6,9 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
+    Assignment, Share,
     assessment::{Assessment, BalanceFloor, BalanceState, balanced_groups},
     load::{GroupLoad, SAMPLES_MAX},
-    plan::{Assignment, Share},
     planner::PlanInput,
 };
 use crate::{

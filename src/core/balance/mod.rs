@@ -28,6 +28,8 @@ pub use assessment::{
 pub use load::{
     Census, CensusBuilder, GroupLoad, SAMPLES_MAX, SampledObject, WorkSample, WorkSampler,
 };
-pub use plan::{Assignment, BalanceMode, BalanceSettings, Share, id_hash};
+pub use plan::id_hash;
 pub use planner::PlanInput;
 pub use selector::HomeSelector;
+
+pub use crate::network::assignment::{Assignment, BalanceMode, BalanceSettings, Share};

@@ -1,71 +1,12 @@
 //! The sites and shares of the balanced groups, and the group that they give an object (balance rule 1).
 
-use serde::{Deserialize, Serialize};
-use strum::{EnumString, IntoStaticStr};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     model::{GroupName, object::ObjectId},
+    network::assignment::Share,
     world::{Geometry, Origin, Position},
 };
-
-/// Which objects are spread over the groups.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, EnumString, IntoStaticStr,
-)]
-#[strum(serialize_all = "lowercase")]
-#[serde(rename_all = "lowercase")]
-pub enum BalanceMode {
-    /// None: each group's site follows its super-peer.
-    #[default]
-    Off,
-    /// Those with a position.
-    Positions,
-    /// Also those without one.
-    All,
-}
-
-/// The network's settings, which its table records.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BalanceSettings {
-    pub mode: BalanceMode,
-    /// Whether the plan stays as it is, and no object is transferred for it.
-    pub is_paused: bool,
-}
-
-/// The fraction of all ids that a group takes, in units of 1/10,000.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Share(u16);
-
-/// A group's part of the plan.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Assignment {
-    /// `None` until there are objects with a position. The group's own site counts meanwhile.
-    pub site: Option<Position>,
-    pub share: Share,
-}
-
-impl BalanceMode {
-    /// Returns the mode's name in the API.
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
-}
-
-impl Share {
-    /// The share of a group that takes every object.
-    pub const FULL: Self = Self(10_000);
-
-    pub fn fraction(self) -> f64 {
-        f64::from(self.0) / f64::from(Self::FULL.0)
-    }
-
-    /// Multiplies the share by a factor of at most 1, and rounds down.
-    #[must_use]
-    pub fn scaled(self, factor: f64) -> Self {
-        Self((f64::from(self.0) * factor.min(1.0)) as u16)
-    }
-}
 
 /// Returns the hash by which shares divide the ids. All nodes must compute the same.
 pub fn id_hash(id: &ObjectId) -> u64 {
@@ -91,8 +32,7 @@ impl PlannedGroup {
     }
 
     pub fn takes(&self, hash: u64) -> bool {
-        self.share >= Share::FULL
-            || self.score(hash) % u64::from(Share::FULL.0) < u64::from(self.share.0)
+        self.share >= Share::FULL || self.share.covers(self.score(hash))
     }
 }
 
@@ -132,32 +72,36 @@ impl Plan {
         nearest.map(|(index, _)| index)
     }
 
-    /// Returns the index of the group for an object that is in the group `home`, if that is a planned one.
-    ///
-    /// A home that takes the object retains it until it is beyond their border by `margin` of half the
-    /// distance between the two sites.
-    pub fn group_for(
-        &self,
-        hash: u64,
-        at: Option<Position>,
-        home: Option<usize>,
-        margin: f64,
-    ) -> Option<usize> {
-        let own = home.and_then(|home| self.groups.get(home));
+    /// Returns the index of the group for an object that is in the group `home`, if that is a planned one,
+    /// without a margin.
+    pub fn target(&self, hash: u64, at: Option<Position>, home: Option<usize>) -> Option<usize> {
         let takes = |group: &PlannedGroup| group.takes(hash);
         let Some(at) = at else {
-            let spilled = own.filter(|own| self.spreads_all && !takes(own));
+            let spilled = self.group(home).filter(|own| self.spreads_all && !takes(own));
             return spilled.and_then(|own| self.nearest(own.site, hash, takes)).or(home);
         };
         // There is no full share for a moment after its group has ended.
-        let nearest =
-            self.nearest(at, hash, takes).or(home).or_else(|| self.nearest(at, hash, |_| true))?;
-        let (other, square) =
-            (self.groups.get(nearest)?.site, |a, b| self.geometry.distance_squared(a, b));
-        let stays = own.filter(|_| margin > 0.0).is_some_and(|own| {
-            takes(own)
-                && square(at, own.site) - square(at, other) <= margin * square(own.site, other)
-        });
-        if stays { home } else { Some(nearest) }
+        self.nearest(at, hash, takes).or(home).or_else(|| self.nearest(at, hash, |_| true))
+    }
+
+    /// Returns `home` if that retains the object, or else `target`. A home that takes an object retains it
+    /// until it is beyond their border by `margin` of half the distance between the two sites.
+    pub fn with_margin(
+        &self,
+        (hash, at): (u64, Option<Position>),
+        (home, target): (Option<usize>, Option<usize>),
+        margin: f64,
+    ) -> Option<usize> {
+        let (Some(at), Some(own), Some(other)) = (at, self.group(home), self.group(target)) else {
+            return target;
+        };
+        let square = |a, b| self.geometry.distance_squared(a, b);
+        let is_near =
+            square(at, own.site) - square(at, other.site) <= margin * square(own.site, other.site);
+        if margin > 0.0 && is_near && own.takes(hash) { home } else { target }
+    }
+
+    pub fn group(&self, index: Option<usize>) -> Option<&PlannedGroup> {
+        self.groups.get(index?)
     }
 }

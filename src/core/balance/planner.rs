@@ -4,11 +4,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
+    Assignment, BalanceMode, Share,
     assessment::{
         Assessment, BalanceState, OBJECT_OVERHEAD_BYTES, UNEVEN_RATIO, Weights, balanced_groups,
     },
     load::{GroupLoad, SAMPLES_MAX, SampledObject},
-    plan::{Assignment, BalanceMode, Plan, PlannedGroup, Share},
+    plan::{Plan, PlannedGroup},
     sites::SiteSearch,
 };
 use crate::{model::GroupName, network::table::NetworkTable};
@@ -157,19 +158,27 @@ impl Sample {
 }
 
 impl Planner<'_> {
-    /// Returns the index of the planned group that gets a sample; `None` if it stays in another one.
-    fn place(&self, plan: &Plan, Sample { object, home, .. }: &Sample) -> Option<usize> {
+    /// Returns the index of the planned group that would get a sample without a margin; `None` if it stays
+    /// in another one.
+    fn target(plan: &Plan, Sample { object, home, .. }: &Sample) -> Option<usize> {
         let home = plan.index_of(home)?;
         match object.is_pinned && object.position.is_none() {
             true => Some(home),
-            false => plan.group_for(object.hash, object.position, Some(home), self.input.margin),
+            false => plan.target(object.hash, object.position, Some(home)),
         }
     }
 
-    /// Returns each balanced group's multiple of its fair part, if the samples go to these `places`.
-    fn ratios(&self, plan: &Plan, places: &[Option<usize>]) -> Vec<f64> {
+    fn targets(&self, plan: &Plan) -> Vec<Option<usize>> {
+        self.samples.iter().map(|sample| Self::target(plan, sample)).collect()
+    }
+
+    /// Returns each balanced group's multiple of its fair part, given the samples' `targets`.
+    fn ratios(&self, plan: &Plan, targets: &[Option<usize>]) -> Vec<f64> {
         let mut planned = vec![[0.0; 2]; plan.groups.len()];
-        for (sample, place) in self.samples.iter().zip(places) {
+        for (sample, target) in self.samples.iter().zip(targets) {
+            let (object, home) =
+                ((sample.object.hash, sample.object.position), plan.index_of(&sample.home));
+            let place = plan.with_margin(object, (home, *target), self.input.margin);
             let sums = place.and_then(|place| planned.get_mut(place)).into_iter().flatten();
             sums.zip(sample.parts).for_each(|(sum, part)| *sum += part);
         }
@@ -181,7 +190,6 @@ impl Planner<'_> {
     }
 
     fn forecast(&self, plan: &Plan) -> Forecast {
-        let places: Vec<_> = self.samples.iter().map(|sample| self.place(plan, sample)).collect();
         let is_spilled = |Sample { object, .. }: &&Sample| {
             let owner = object
                 .position
@@ -190,18 +198,17 @@ impl Planner<'_> {
         };
         let all: f64 = self.samples.iter().map(Sample::weight).sum();
         let spilled: f64 = self.samples.iter().filter(is_spilled).map(Sample::weight).sum();
-        let ratio = self.ratios(plan, &places).into_iter().fold(0.0, f64::max);
+        let ratio = self.ratios(plan, &self.targets(plan)).into_iter().fold(0.0, f64::max);
         Forecast { ratio, spilled: spilled / all.max(f64::MIN_POSITIVE) }
     }
 
     /// Finds the largest shares that keep every group at the cap, or else those that come closest. The
     /// plan has all balanced groups, with full shares.
     fn lower_shares(&self, plan: &mut Plan) {
-        let mut places: Vec<_> =
-            self.samples.iter().map(|sample| self.place(plan, sample)).collect();
+        let mut targets = self.targets(plan);
         let mut best = (f64::INFINITY, Vec::new());
         for _ in 0..ITERATIONS_MAX {
-            let ratios = self.ratios(plan, &places);
+            let ratios = self.ratios(plan, &targets);
             // Load that cannot move keeps one group above the cap, so the excess of all groups counts.
             let excess: f64 = ratios.iter().map(|ratio| (ratio - CAP).max(0.0).powi(2)).sum();
             if excess < best.0 {
@@ -223,11 +230,10 @@ impl Planner<'_> {
                     group.share = group.share.scaled(CAP / ratio);
                 }
             }
-            // Shares only fall, so a sample moves only when its group stops taking it.
-            for (sample, place) in self.samples.iter().zip(&mut places) {
-                let group = place.and_then(|place| plan.groups.get(place));
-                if group.is_some_and(|group| !group.takes(sample.object.hash)) {
-                    *place = self.place(plan, sample);
+            // Shares only fall, so a target changes only when it stops taking the sample.
+            for (sample, target) in self.samples.iter().zip(&mut targets) {
+                if plan.group(*target).is_some_and(|group| !group.takes(sample.object.hash)) {
+                    *target = Self::target(plan, sample);
                 }
             }
         }

@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use super::plan::{BalanceMode, Plan, PlannedGroup, Share, id_hash};
+use super::{
+    BalanceMode, Share,
+    plan::{Plan, PlannedGroup, id_hash},
+};
 use crate::{
     model::{GroupName, object::ObjectId},
     network::table::NetworkTable,
@@ -128,9 +131,12 @@ impl HomeSelector {
                 _ => {}
             }
         }
-        let home = self.plan.index_of(own);
-        let index =
-            self.plan.group_for(id_hash(id), at, home, margin).filter(|it| Some(*it) != home)?;
+        let (hash, home) = (id_hash(id), self.plan.index_of(own));
+        let target = self.plan.target(hash, at, home);
+        let index = self
+            .plan
+            .with_margin((hash, at), (home, target), margin)
+            .filter(|it| Some(*it) != home)?;
         Some(Arc::clone(&self.plan.groups.get(index)?.name))
     }
 

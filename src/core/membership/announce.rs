@@ -66,7 +66,7 @@ impl Membership {
 
     /// Older nodes drop an advert with a profile (network rule 14). Only a label is needed before there is
     /// a network table, and it is withdrawn if that shows older nodes.
-    fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
+    pub(super) fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
         match self.network.as_ref().map(|network| network.is_upgraded()) {
             Some(true) => table.profile(),
             Some(false) => GroupProfile::default(),

@@ -58,7 +58,7 @@ pub(super) struct Discovery {
     /// The group that this node was directed to.
     prefer: Option<String>,
     /// The seeker whose group this node is to join, once that is founded.
-    awaited: Option<NodeId>,
+    founder_to_join: Option<NodeId>,
 }
 
 /// A temporarily avoided group.
@@ -170,14 +170,14 @@ impl Membership {
             windows: 0,
             next_at: now,
             prefer,
-            awaited: None,
+            founder_to_join: None,
         }));
     }
 
     pub(super) fn run_discovery(&mut self) {
         let MembershipStage::Discovering(discovery) = &self.stage else { return };
         let (since, windows, next_at) = (discovery.since, discovery.windows, discovery.next_at);
-        let (prefer, awaited) = (discovery.prefer.clone(), discovery.awaited);
+        let (prefer, founder_to_join) = (discovery.prefer.clone(), discovery.founder_to_join);
         if self.is_pending(|pending_request| *pending_request == PendingRequest::Search)
             || !self.clock.is_due(next_at)
         {
@@ -195,7 +195,7 @@ impl Membership {
         let silence_us = self.config.silence_us.saturating_sub(spent);
         let is_first = self.permanent && silence_us > 0;
         let window_us = if is_first { window_us.min(silence_us) } else { window_us };
-        let goal = match (prefer, awaited) {
+        let goal = match (prefer, founder_to_join) {
             (Some(group), _) => SearchGoal::Group(group),
             (None, Some(founder)) => SearchGoal::SuperPeer(founder),
             (None, None) if self.is_selective() => SearchGoal::Never,
@@ -219,14 +219,14 @@ impl Membership {
         self.spread_joiners(&mut found.adverts);
         let MembershipStage::Discovering(discovery) = &mut self.stage else { return };
         let now = self.clock.now();
-        let (prefer, awaited) = (discovery.prefer.take(), discovery.awaited.take());
+        let (prefer, founder_to_join) = (discovery.prefer.take(), discovery.founder_to_join.take());
         self.expire_avoided();
         let joinable = || found.adverts.iter().filter(|advert| self.can_join(advert));
         let led_by =
             |node: Option<NodeId>| joinable().find(|advert| Some(advert.super_peer) == node);
         let planned = self.planned_super_peer(&found);
         let preferred = (joinable().find(|advert| prefer.as_ref() == Some(&advert.group)))
-            .or_else(|| led_by(awaited))
+            .or_else(|| led_by(founder_to_join))
             .or_else(|| led_by(planned));
         // Two permanent super-peers lead separate groups.
         let is_joinable = |advert: &GroupAdvert| {
@@ -277,7 +277,8 @@ impl Membership {
         let (next_at, this) = (self.clock.jittered(self.search_interval_us()), self.node());
         if let MembershipStage::Discovering(discovery) = &mut self.stage {
             discovery.windows += u64::from(is_over && !is_trying);
-            (discovery.next_at, discovery.awaited) = (next_at, planned.filter(|it| *it != this));
+            (discovery.next_at, discovery.founder_to_join) =
+                (next_at, planned.filter(|it| *it != this));
         }
     }
 

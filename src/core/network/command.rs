@@ -15,9 +15,9 @@ use super::{
     },
 };
 use crate::{
-    balance::{Assignment, BalanceMode},
     group::advert::is_group_name,
     model::{GROUPS_MAX, GroupName, time::UnixMs, wire::CommonVersion},
+    network::assignment::{Assignment, BalanceMode},
     world::Geometry,
 };
 
@@ -446,7 +446,8 @@ impl<'a> TableDraft<'a> {
         let importing = EntryState::Importing { since: self.header.version };
         for (group, theirs) in other.groups() {
             let state = if theirs.is_live() { importing } else { theirs.state };
-            let new = GroupEntry::new(state, theirs.info.clone());
+            let info = theirs.info.as_ref().map(|info| info.readable_at(self.header.wire_version));
+            let new = GroupEntry::new(state, info);
             let entry = self.groups.entry(group.clone()).or_insert(new);
             if entry.is_live() && theirs.is_live() {
                 entry.state = importing;

@@ -13,8 +13,8 @@ use super::{
     },
 };
 use crate::{
-    balance::{Assignment, BalanceSettings},
     model::{GroupName, node_id::NodeId, wire::CommonVersion},
+    network::assignment::{Assignment, BalanceSettings},
     world::{Position, World},
 };
 

@@ -8,6 +8,7 @@
 //!
 #![doc = include_str!("network.md")]
 
+pub mod assignment;
 pub mod command;
 mod encoding;
 mod faults;

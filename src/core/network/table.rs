@@ -17,9 +17,9 @@ use super::{
     slot::SlotRange,
 };
 use crate::{
-    balance::{Assignment, BalanceSettings},
     group::layout::Zones,
     model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
+    network::assignment::{Assignment, BalanceSettings},
     world::{Geometry, Position, World},
 };
 

@@ -16,12 +16,14 @@ use super::{
     scan::{ScanCursor, ScanItem, ScanKind, ScanPage, ScanRequest},
 };
 use crate::{
+    group::layout::Layout,
     home::{
         GroupName,
         directory::{BATCH_MAX, DirectoryOp, DirectoryRequest, DirectoryResponse, Homes, entry_id},
         group_message::{GroupRequest, GroupResponse},
         holder_message::HomeClaim,
     },
+    model::node_id::NodeId,
     model::{
         change::{Change, Condition},
         object::ObjectId,
@@ -89,7 +91,7 @@ struct ScanJob {
     kinds: Vec<ScanKind>,
     after: Option<ScanCursor>,
     /// The members' pages at the cursor; `None` for a member that failed.
-    pages: Vec<Option<ScanPage>>,
+    pages: Vec<(NodeId, Option<ScanPage>)>,
     /// Work from the last pages that is not done yet.
     tasks: Vec<Task>,
     in_flight: usize,
@@ -108,8 +110,13 @@ pub(super) enum Task {
 #[derive(Debug)]
 pub(super) struct ScanStep {
     lane: Lane,
-    /// `None` for a request for a page.
-    task: Option<(GroupName, Task)>,
+    request: StepRequest,
+}
+
+#[derive(Debug)]
+enum StepRequest {
+    Page(NodeId),
+    Task(GroupName, Task),
 }
 
 impl Goal {
@@ -189,7 +196,8 @@ impl Step<'_> {
                     let request =
                         NetworkRequest::Scan(ScanRequest { epoch: facts.epoch, kind, after });
                     for member in &facts.info.members {
-                        let purpose = Purpose::Scan(ScanStep { lane, task: None });
+                        let purpose =
+                            Purpose::Scan(ScanStep { lane, request: StepRequest::Page(*member) });
                         self.ask(
                             Peer::Member(*member),
                             request.clone(),
@@ -209,8 +217,11 @@ impl Step<'_> {
 
     /// Turns the members' pages into tasks, and advances to the end of the shortest page.
     fn merge_pages(&self, scans: &mut ScanJobs, job: &mut ScanJob, table: Option<&NetworkTable>) {
-        let pages = mem::take(&mut job.pages);
-        let missing = pages.iter().filter(|page| page.is_none()).count();
+        let members: BTreeSet<_> = job.pages.iter().map(|(member, _)| *member).collect();
+        let failed = job.pages.iter().filter(|(_, page)| page.is_none());
+        let failed: BTreeSet<_> = failed.map(|(member, _)| *member).collect();
+        let pages: Vec<_> = mem::take(&mut job.pages).into_iter().map(|(_, page)| page).collect();
+        let missing = failed.len();
         if job.goal == Goal::Emptiness {
             // A member that is still installing the configuration responds to a retry.
             if missing > 0 && job.failures < EMPTINESS_RETRIES_MAX {
@@ -225,10 +236,15 @@ impl Step<'_> {
             }
             return;
         }
-        let replicas = pages.len().min(self.facts().info.replication_factor as usize);
+        let info = &self.facts().info;
+        let layout = Layout {
+            members: &members,
+            replication_factor: info.replication_factor,
+            zones: &info.profile.zones,
+        };
         // A granted claim is on a majority of its replicas, but a single one can revive a create.
         let needs_all = matches!(job.goal, Goal::Import(_) | Goal::Rebuild(_) | Goal::Adoption(_));
-        if missing > if needs_all { 0 } else { replicas.saturating_sub(1) / 2 } {
+        if needs_all && missing > 0 || layout.loses_majority(|member| failed.contains(member)) {
             return self.retry_later(job);
         }
         job.failures = 0;
@@ -281,7 +297,7 @@ impl Step<'_> {
         {
             job.in_flight += 1;
             let purpose = |to: &GroupName, task| {
-                Purpose::Scan(ScanStep { lane, task: Some((to.clone(), task)) })
+                Purpose::Scan(ScanStep { lane, request: StepRequest::Task(to.clone(), task) })
             };
             match task {
                 Task::Delete(id, condition) => {
@@ -317,12 +333,13 @@ impl Step<'_> {
         let ScanJobs { jobs, copied, .. } = &mut agent.scans;
         if let Some(job) = jobs.get_mut(&step.lane) {
             job.in_flight -= 1;
-            match (step.task, completion) {
-                (None, Completion::Network(Ok(NetworkResponse::Scanned(page)))) => {
-                    job.pages.push(page)
-                }
-                (None, _) => job.pages.push(None),
-                (Some((to, task)), completion) => {
+            match (step.request, completion) {
+                (
+                    StepRequest::Page(member),
+                    Completion::Network(Ok(NetworkResponse::Scanned(page))),
+                ) => job.pages.push((member, page)),
+                (StepRequest::Page(member), _) => job.pages.push((member, None)),
+                (StepRequest::Task(to, task), completion) => {
                     self.on_task_done((job, copied), &to, task, completion)
                 }
             }

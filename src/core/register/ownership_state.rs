@@ -198,7 +198,12 @@ pub struct OwnershipState {
 impl OwnershipChange {
     /// Returns whether the change is a read-only query.
     pub fn is_query(&self) -> bool {
-        *self == Self::Refuse { epoch: HomeEpoch::NONE }
+        *self == Self::query()
+    }
+
+    /// Returns the step that only reads the ownership.
+    pub(super) fn query() -> Self {
+        Self::Refuse { epoch: HomeEpoch::NONE }
     }
 
     /// Returns the source group of an incoming object and its version there, for the version

@@ -197,6 +197,12 @@ impl Registers {
             RegisterOp::Expire => RoundTask::Expire,
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair,
+            // Older members could not read a pin.
+            RegisterOp::ChangeOwnership(OwnershipChange::Pin)
+                if !self.options.wire_version.is_newest() =>
+            {
+                RoundTask::ChangeOwnership(op, Box::new(OwnershipChange::query()))
+            }
             RegisterOp::ChangeOwnership(step) => RoundTask::ChangeOwnership(op, Box::new(step)),
             // Only a nested one gets here: `step` has unwrapped the outer one.
             RegisterOp::Create { .. } | RegisterOp::Granted { .. } => RoundTask::Identity,

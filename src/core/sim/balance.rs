@@ -267,8 +267,7 @@ const LOW_FLOOR: BalancerOptions =
     BalancerOptions { floor: BalanceFloor { objects: 500, operations: 500 }, ..OPTIONS };
 
 fn check_growth(distribution: Distribution) {
-    let seeds = if std::env::var_os("NOMAD_LONG").is_some() { 4 } else { 1 };
-    for seed in 0..seeds {
+    for seed in super::seeds::seeds(4, 0, 1) {
         let mut network = Network::new(seed, distribution, LOW_FLOOR);
         while network.groups < 16 {
             network.add_group(MIDDLE);
@@ -343,12 +342,16 @@ fn crowd_that_forms_and_dissolves_is_followed() {
 #[test]
 fn work_is_spread_like_objects() {
     let mut network = Network::balanced(3, uniform, 4);
+    let (plans, work) = (network.plans, |object: &Object| object.writes);
     let is_busy = |object: &&mut Object| object.at.is_some_and(|at| at.x < 200.0 && at.y < 200.0);
     network.objects.iter_mut().filter(is_busy).for_each(|object| object.writes = 20);
-    assert!(network.ratio_of(|object| object.writes) > 2.0);
+    assert!(network.ratio_of(work) > 3.0);
     network.run_minutes(4);
-    let ratios = [network.ratio(), network.ratio_of(|object| object.writes)];
-    assert!(ratios.iter().all(|ratio| *ratio <= 1.3), "{ratios:?}");
+    // One share cannot even out both the work in a corner and the bytes everywhere.
+    let (ratios, compromise) = ([network.ratio(), network.ratio_of(work)], network.plans);
+    assert!(compromise > plans && ratios.iter().all(|ratio| *ratio < 2.0), "{ratios:?}");
+    network.run_minutes(3);
+    assert_eq!(network.plans, compromise);
 }
 
 #[test]

@@ -38,6 +38,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::RetrievalMode,
+    group::table::GroupTable,
     model::{
         change::Written,
         object::{Object, ObjectId, Tier, Version},
@@ -161,6 +162,8 @@ impl ReadPath {
             }
             response => response?,
         };
+        let fetched =
+            if tier == Tier::Group { self.unless_awaiting_purge(id, fetched) } else { fetched };
         let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
         let fetched = match fetched {
             Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
@@ -200,6 +203,20 @@ impl ReadPath {
             Fetched::Live(object) => Ok((Some(object), provenance)),
             Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
         }
+    }
+
+    /// Discards the result of a local read if this node is no longer a replica. No write reaches such a
+    /// copy while it waits to be deleted (rule 3).
+    fn unless_awaiting_purge(&self, id: &ObjectId, fetched: Fetched) -> Fetched {
+        let view = self.view.load();
+        let has_all =
+            |table: &Arc<GroupTable>| table.count() <= table.configuration().replication_factor;
+        let is_current = fetched == Fetched::Nothing
+            || view.group().is_none_or(has_all)
+            || self.is_replica(id, &view)
+            || self.store.outbox_entry(id).is_ok_and(|queued| queued.is_some())
+            || self.store.outbox_move(id).is_ok_and(|queued| queued.is_some());
+        if is_current { fetched } else { Fetched::Nothing }
     }
 
     /// Reads a value that shows this node's last write: the newer of the outbox's and a quorum's.
@@ -250,6 +267,7 @@ impl ReadPath {
         must_confirm: bool,
     ) -> Result<Value, ServiceError> {
         let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
+        let fetched = self.unless_awaiting_purge(id, fetched);
         let view = self.view.load_full();
         if view.is_federated() && !id.is_hidden() {
             if matches!(fetched, Fetched::Live(_) | Fetched::Gone(_)) {

@@ -291,7 +291,9 @@ impl Membership {
         // A new, lone permanent super-peer is searching for a group to take over, possibly the
         // requester.
         let takes_over = self.is_dedicated() && self.seeks_merge(&table);
-        let is_accepting = leads && has_majority && !is_leaving && !takes_over;
+        // While its label is not advertised, the group would attract members that it then refuses.
+        let is_label_known = self.advertised_profile(&table).label.as_deref() == table.label();
+        let is_accepting = leads && has_majority && !is_leaving && !takes_over && is_label_known;
         let Some(lead) = self.lead.as_mut().filter(|_| is_accepting) else {
             return no;
         };
