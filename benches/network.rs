@@ -183,7 +183,9 @@ fn main() -> ExitCode {
 async fn bench(flags: Flags) -> Result<()> {
     let only = &flags.common.only;
     let rows: Vec<_> = rows().into_iter().filter(|row| only.matches(&row.name)).collect();
-    let has_capacity = capacity::ROWS.iter().any(|name| only.matches(name));
+    let is_routed = |row: &str, groups: usize| only.matches(&format!("{row}-{groups}"));
+    let has_routed = |groups: &usize| capacity::ROWS.iter().any(|row| is_routed(row, *groups));
+    let has_capacity = GROUPS.iter().any(has_routed);
     ensure!(!rows.is_empty() || has_capacity || only.matches(scale_out::NAME), only.no_match());
     let mut report = Report {
         rounds: flags.rounds(),
@@ -203,13 +205,13 @@ async fn bench(flags: Flags) -> Result<()> {
             record_failure(&mut report.failures, &name, &error);
         }
     }
-    for groups in GROUPS.into_iter().filter(|_| has_capacity) {
+    for groups in GROUPS.into_iter().filter(has_routed) {
         let name = format!("routed-{groups}");
         let (dir, rounds) = (
             subdir(dir.path(), &name)?,
             (flags.rounds(), ROUTED_DURATION_FACTOR * flags.duration()),
         );
-        match capacity::measure(groups, &dir, rounds, |row| only.matches(row)).await {
+        match capacity::measure(groups, &dir, rounds, |row| is_routed(row, groups)).await {
             Ok(rows) => report.capacity.extend(rows),
             Err(error) => record_failure(&mut report.failures, &name, &error),
         }

@@ -85,6 +85,9 @@ pub async fn measure(
         let [_, errors] = load.counts();
         let (per_second, busiest_us, all_us) =
             (median(|[it, ..]| *it), median(|[_, it, _]| *it), median(|[.., it]| *it));
+        eprintln!(
+            "{per_second:.0}/s; {busiest_us:.1} µs of the busiest node, {all_us:.0} µs of all"
+        );
         results.push(Capacity { name, groups, per_second, busiest_us, all_us, errors });
     }
     Ok(results)

@@ -22,9 +22,9 @@ const SCAN_INTERVAL_US: u64 = 5_000_000;
 const MEASURE_INTERVAL_US: u64 = 1_000_000;
 /// The pause after a scan is at least this multiple of its duration, or the second one while a new plan is carried out.
 const SCAN_IDLE_FACTOR: u64 = 50;
-const BUSY_SCAN_IDLE_FACTOR: u64 = 20;
+const BUSY_SCAN_IDLE_FACTOR: u64 = 10;
 /// Maximum number of misplaced objects tracked. Later scans find the rest.
-const STRAYS_MAX: usize = 10_000;
+const STRAYS_MAX: usize = 30_000;
 /// A new plan counts as carried out once at most one object in this many is misplaced.
 const SETTLED_DIVISOR: u64 = 50;
 

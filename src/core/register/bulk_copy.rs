@@ -16,6 +16,8 @@ use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::
 
 /// Maximum value bytes in a batch. A single value may exceed it.
 const BATCH_BYTES_MAX: usize = 512 << 10;
+/// Members begin with different objects. A short first batch keeps them apart in a small shard too.
+const FIRST_BATCH_MAX: usize = 32;
 /// The least time between the starts of two batches, for each object of the first. A batch reads the
 /// store in the steps that also serve clients, so without pauses it would starve them.
 const OBJECT_INTERVAL_US: u64 = 500;
@@ -139,7 +141,9 @@ impl Registers {
             return false;
         }
         let (mut items, mut bytes) = (Vec::new(), 0);
-        for _ in 0..self.options.bulk_max {
+        let is_first =
+            self.rescan.as_ref().is_some_and(|it| it.bulk.next_batch_at == MonotonicUs(0));
+        for _ in 0..self.options.bulk_max.min(if is_first { FIRST_BATCH_MAX } else { usize::MAX }) {
             let Some(id) = self.rescan.as_mut().and_then(|it| it.unstarted.pop()) else { break };
             let item = self.bulk_item(step, &id);
             let Some(rescan) = &mut self.rescan else { break };

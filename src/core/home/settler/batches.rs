@@ -1,7 +1,7 @@
 //! Starts the queued transfers in batches, with pauses for the clients.
 //!
 //! The transfers of a batch take each step at about the same time, so they share frames, commits and
-//! signatures. A busy node needs longer for a batch, and so pauses longer.
+//! signatures. Each pause is as long as its batch took, which leaves the clients of a busy node half of the time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,12 +10,10 @@ use crate::model::{
 };
 
 /// Maximum size of a batch, and the queueing delay of a transfer at which batches shrink.
-const BATCH_MAX: usize = 128;
-const QUEUEING_DELAY_MAX_US: u64 = 500_000;
-/// The pause after a batch, as a multiple of its duration.
-const PAUSE_FACTOR: u64 = 2;
+const BATCH_MAX: usize = 400;
+const QUEUEING_DELAY_MAX_US: u64 = 1_000_000;
 /// The time after which a batch counts as ended, so that a silent group delays the others no longer.
-const BATCH_TIMEOUT_US: u64 = 2_000_000;
+const BATCH_TIMEOUT_US: u64 = 4_000_000;
 /// Backoff for a target group that took no object of a batch.
 const BACKOFF_US: u64 = 30_000_000;
 
@@ -38,8 +36,8 @@ pub(super) struct Batches {
 
 impl Batches {
     pub fn new(interval_us: u64) -> Self {
-        // A batch takes at most a second of the rate.
-        let max = (1_000_000 / interval_us.max(1)).clamp(1, BATCH_MAX as u64) as usize;
+        // A batch takes at most two seconds of the rate.
+        let max = (2_000_000 / interval_us.max(1)).clamp(1, BATCH_MAX as u64) as usize;
         Self {
             interval_us,
             queue: VecDeque::new(),
@@ -103,7 +101,7 @@ impl Batches {
         }
         let is_last = self.in_flight.values().all(|other| *other != since);
         if self.running_since.take_if(|running| is_last && *running == since).is_some() {
-            self.next_at = self.next_at.max(now.plus_us(now.since(since) * PAUSE_FACTOR));
+            self.next_at = self.next_at.max(now.plus_us(now.since(since)));
         }
     }
 }
