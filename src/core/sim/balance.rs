@@ -113,7 +113,7 @@ impl Network {
             writes: 0,
         };
         let objects = distribution(&mut rng).into_iter().enumerate().map(object).collect();
-        let mut table = NetworkTable::found(NetworkId(seed.into()), name(0), group_at(MIDDLE));
+        let mut table = NetworkTable::found(NetworkId(seed), name(0), group_at(MIDDLE));
         table.header.wire_version = CommonVersion::NEWEST;
         table.header.balance.mode = BalanceMode::All;
         let status = Arc::new(NetworkStatus { table: Some(Arc::new(table)), ..Default::default() });

@@ -66,7 +66,7 @@ pub(crate) enum Payload {
     SynAck,
     Fin,
     Frames(Box<Frames>),
-    Swarm(Packet),
+    Swarm(Box<Packet>),
 }
 
 pub(super) struct Connection {

@@ -142,7 +142,12 @@ impl ModelSwarm {
     }
 
     fn send(&self, end: Endpoint, packet: Packet, category: Category, bytes: usize) {
-        self.own.network.send(end, Payload::Swarm(packet), category, bytes + FRAMING_BYTES);
+        self.own.network.send(
+            end,
+            Payload::Swarm(Box::new(packet)),
+            category,
+            bytes + FRAMING_BYTES,
+        );
     }
 
     fn next_id(&mut self) -> u64 {
@@ -157,7 +162,7 @@ impl ModelSwarm {
             Delivery::Closed(end, error) => {
                 self.on_closed(end, error.unwrap_or("connection closed"))
             }
-            Delivery::Data(end, Payload::Swarm(packet)) => self.on_packet(end, packet),
+            Delivery::Data(end, Payload::Swarm(packet)) => self.on_packet(end, *packet),
             Delivery::Data(..) => unreachable!("only swarms connect to a swarm"),
             Delivery::Timer(Timer::Hello(end)) => self.send_hello(end),
             Delivery::Timer(Timer::Ping(end)) => self.ping(end),

@@ -84,7 +84,7 @@ impl Drop for Inbound {
     fn drop(&mut self) {
         let bytes = self.response.as_ref().map_or(0, |response| response.size().1) + FRAMING_BYTES;
         let packet = Packet::Response(self.id, self.response.take());
-        self.network.send(self.end, Payload::Swarm(packet), self.category, bytes);
+        self.network.send(self.end, Payload::Swarm(Box::new(packet)), self.category, bytes);
     }
 }
 
