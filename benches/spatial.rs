@@ -1,9 +1,9 @@
 //! `cargo bench --bench spatial`: the cost of proximity queries and moves. Compares a node with
 //! Redis's geo commands and with bare tonic over an rstar R-tree. Each holds a million objects; all
 //! run at once and get the same load in turn. Further rows compare a node on Earth with one on the
-//! plane, and check its hits against Redis's.
+//! plane, and check its hits against Redis's. Filters and shapes are compared with PostGIS.
 //!
-//! Only the ratio of the medians is meaningful. `benches/peers/install.sh` installs Redis.
+//! Only the ratio of the medians is meaningful. `benches/peers/install.sh` installs both.
 //! benches/README.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
@@ -36,6 +36,7 @@ use positions::{
     load::{CLIENT_MAX, COOLDOWN, Load, Protocol, RunResult, drive},
     name,
     redis::RedisGeo,
+    searches::{self, Searches},
 };
 use serde::Serialize;
 use support::{
@@ -164,6 +165,7 @@ struct Report {
     index: Option<IndexResult>,
     earth: Vec<EarthRow>,
     costs: Vec<Cost>,
+    searches: Searches,
     geosearch: Option<Agreement>,
     failures: Vec<String>,
 }
@@ -194,7 +196,7 @@ async fn bench(flags: Flags) -> Result<()> {
     let is_plane_wanted = !rows.is_empty() || is_index_wanted;
     let is_check_wanted = only.matches(geosearch::NAME);
     let is_any_wanted = is_plane_wanted || !earth_rows.is_empty() || is_check_wanted;
-    ensure!(is_any_wanted || !cost_rows.is_empty(), only.no_match());
+    ensure!(is_any_wanted || !cost_rows.is_empty() || searches::is_wanted(only), only.no_match());
     let dir = flags.common.make_dir()?;
     let mut report = Report {
         rounds: flags.rounds(),
@@ -205,6 +207,7 @@ async fn bench(flags: Flags) -> Result<()> {
         index: None,
         earth: Vec::new(),
         costs: Vec::new(),
+        searches: Searches::default(),
         geosearch: None,
         failures: Vec::new(),
     };
@@ -237,6 +240,9 @@ async fn bench(flags: Flags) -> Result<()> {
             Ok(cost) => report.costs.push(cost),
             Err(error) => record_failure(&mut report.failures, row.name, &error),
         }
+    }
+    if let Err(error) = report.searches.measure(&flags.common, flags.objects(), dir.path()).await {
+        record_failure(&mut report.failures, "filters and shapes", &error);
     }
     if is_check_wanted {
         eprintln!("comparing hits with redis ...");
@@ -385,7 +391,7 @@ impl Row {
             Kind::Move => {
                 Some(counted.fsyncs_per_write().context("the node has counted no write")?)
             }
-            Kind::Nearest | Kind::Radius => None,
+            _ => None,
         };
         Ok(RowResult {
             name: self.name,
@@ -445,6 +451,7 @@ fn text(report: &Report) -> String {
     }
     text += &earth::text(&report.earth);
     text += &costs::text(&report.costs);
+    text += &report.searches.text();
     if let Some(agreement) = &report.geosearch {
         text += &format!("\n{}: {agreement}: pass\n", geosearch::NAME);
     }

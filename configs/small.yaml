@@ -4,6 +4,7 @@ node:
   storage:
     maxObjectBytes: 256KiB
     cacheBytes: 4MiB
+    searchCacheBytes: 8MiB
     minFreeBytes: 16MiB
 
 limits:

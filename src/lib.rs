@@ -69,6 +69,7 @@
 
 pub use nomad_config::Config;
 pub use nomad_core::{
+    filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
     model::{
         change::Condition,
@@ -78,7 +79,7 @@ pub use nomad_core::{
         time::{Expiry, UnixSecs},
     },
     read::listing::ListingPage,
-    spatial::{PlacedObject, SpatialQuery},
+    spatial::{PlacedObject, SpatialQuery, SpatialSearch},
     watch::{
         ExitCause, ObjectEventKind, ResumeToken, Ring, Selector, WatchError, WatchEvent, WatchSpec,
         WatchedObject,

@@ -53,11 +53,18 @@ impl SpatialService for Bare {
                 position_version: VERSION.to_owned(),
                 distance: Some(distance.sqrt()),
                 home: HOME.to_owned(),
-                value: None,
+                ..Item::default()
             }
         });
         let items = items.collect();
         Ok(Response::new(QueryResponse { items, complete: true, ..QueryResponse::default() }))
+    }
+
+    async fn intersects(
+        &self,
+        _: Request<WithinRequest>,
+    ) -> Result<Response<QueryResponse>, Status> {
+        Err(Status::unimplemented("not used by any row"))
     }
 
     async fn within(&self, _: Request<WithinRequest>) -> Result<Response<QueryResponse>, Status> {

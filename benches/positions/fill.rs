@@ -26,13 +26,24 @@ pub async fn wait_until_serving(node: &Server) -> Result<()> {
     retry_until_ok("a spatial query response", ask).await.map(drop)
 }
 
-/// Puts the objects into a node.
+/// Puts objects with positions into a node.
 pub async fn fill(storage: &str, objects: u64, position: fn(u64) -> (f64, f64)) -> Result<()> {
+    let object = |number| {
+        let (x, y) = position(number);
+        GameObjectGrpc { position: Some(Position { x, y, z: None }), ..GameObjectGrpc::default() }
+    };
+    fill_with(storage, objects, object).await
+}
+
+/// Puts objects into a node, and gives them their ids.
+pub async fn fill_with(
+    storage: &str,
+    objects: u64,
+    object: impl Fn(u64) -> GameObjectGrpc + Copy,
+) -> Result<()> {
     let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
     let put = |number| {
-        let (x, y) = position(number);
-        let position = Some(Position { x, y, z: None });
-        let object = GameObjectGrpc { id: name(number), position, ..GameObjectGrpc::default() };
+        let object = GameObjectGrpc { id: name(number), ..object(number) };
         let put = BatchPut { object: Some(object), create: true };
         BatchOperation { operation: Some(Operation::Put(put)) }
     };

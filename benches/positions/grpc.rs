@@ -5,7 +5,9 @@
 use anyhow::{Result, bail, ensure};
 use nomad::proto::{
     models::Position,
-    spatial::{NearbyRequest, SetPositionRequest},
+    spatial::{
+        Area, Circle, Filter, NearbyRequest, SetPositionRequest, WithinRequest, area::Shape,
+    },
 };
 use prost::Message;
 use tokio::{
@@ -22,8 +24,9 @@ use super::{
 pub struct GrpcClient {
     stream: TcpStream,
     next_id: u32,
-    /// Pre-encoded headers of the two calls.
+    /// Pre-encoded headers of the calls.
     nearby: Vec<u8>,
+    intersects: Vec<u8>,
     set_position: Vec<u8>,
     out: Vec<u8>,
     input: Vec<u8>,
@@ -39,9 +42,19 @@ impl GrpcClient {
         stream.set_nodelay(true)?;
         stream.write_all(&http2::preface()).await?;
         let head = |method| http2::headers(address, method, &[("nomad-mode", "fast")]);
-        let (nearby, set_position) = (head("Nearby"), head("SetPosition"));
+        let [nearby, intersects, set_position] = ["Nearby", "Intersects", "SetPosition"].map(head);
         let (out, input, message) = (Vec::new(), Vec::new(), Vec::new());
-        Ok(Self { stream, next_id: 1, nearby, set_position, out, input, message, received: 0 })
+        Ok(Self {
+            stream,
+            next_id: 1,
+            nearby,
+            intersects,
+            set_position,
+            out,
+            input,
+            message,
+            received: 0,
+        })
     }
 
     /// Runs a query and returns the number of objects in the response.
@@ -52,16 +65,23 @@ impl GrpcClient {
                 let radius = (limit == 0).then_some(radius);
                 let limit = if limit == 0 { 1_000 } else { limit };
                 let request = NearbyRequest { x, y, radius, limit, ..Default::default() };
-                self.call(true, &request).await?;
-                let (items, is_complete) = count(&self.message)?;
-                ensure!(is_complete, "the response is incomplete");
-                Ok(items)
+                self.find(query, &request).await
+            }
+            Query::Matching((x, y), percent) => {
+                let filter =
+                    Some(Filter { r#where: format!("grade < {percent}"), ..Filter::default() });
+                self.find(query, &NearbyRequest { x, y, limit: 10, filter, ..Default::default() })
+                    .await
+            }
+            Query::Containing((x, y)) => {
+                let area = Some(Area { shape: Some(Shape::Circle(Circle { x, y, radius: 0.0 })) });
+                self.find(query, &WithinRequest { area, ..Default::default() }).await
             }
             Query::Move(number, (x, y)) => {
                 let position = Some(Position { x, y, z: None });
                 let request =
                     SetPositionRequest { id: name(number), position, ..Default::default() };
-                self.call(false, &request).await?;
+                self.call(query, &request).await?;
                 // Field 1, `result`, is true.
                 ensure!(self.message.starts_with(&[8, 1]), "there is no {}", name(number));
                 Ok(1)
@@ -69,11 +89,22 @@ impl GrpcClient {
         }
     }
 
+    async fn find(&mut self, query: Query, request: &impl Message) -> Result<usize> {
+        self.call(query, request).await?;
+        let (items, is_complete) = count(&self.message)?;
+        ensure!(is_complete, "the response is incomplete");
+        Ok(items)
+    }
+
     /// Sends a request and leaves the response in `self.message`.
-    async fn call(&mut self, is_nearby: bool, request: &impl Message) -> Result<()> {
+    async fn call(&mut self, query: Query, request: &impl Message) -> Result<()> {
         let id = self.next_id;
         self.next_id += 2;
-        let head = if is_nearby { &self.nearby } else { &self.set_position };
+        let head = match query {
+            Query::Near { .. } | Query::Matching(..) => &self.nearby,
+            Query::Containing(_) => &self.intersects,
+            Query::Move(..) => &self.set_position,
+        };
         frame(&mut self.out, (HEADERS, END_HEADERS), id, head);
         frame(&mut self.out, (DATA, END_STREAM), id, &http2::prefixed(request));
         if self.received >= GRANT {

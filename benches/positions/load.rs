@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use rand::{SeedableRng as _, rngs::SmallRng};
 use tokio::task::LocalSet;
 
-use super::{Kind, Query, grpc::GrpcClient, name, redis::RedisClient};
+use super::{Kind, Query, grpc::GrpcClient, name, postgis::PostgresClient, redis::RedisClient};
 use crate::peers::{
     nodes::{Mode, NodeClient},
     now,
@@ -30,6 +30,8 @@ pub enum Protocol {
     Pipeline,
     /// Redis.
     Resp,
+    /// PostGIS.
+    Postgres,
 }
 
 enum AnyClient {
@@ -37,6 +39,7 @@ enum AnyClient {
     GrpcOnEarth(GrpcClient),
     Pipeline(PipelineClient),
     Redis(RedisClient),
+    Postgres(PostgresClient),
 }
 
 impl AnyClient {
@@ -49,6 +52,9 @@ impl AnyClient {
                     clients.push(Self::GrpcOnEarth(GrpcClient::connect(address).await?));
                 }
                 Protocol::Resp => clients.push(Self::Redis(RedisClient::connect(address).await?)),
+                Protocol::Postgres => {
+                    clients.push(Self::Postgres(PostgresClient::connect(address).await?))
+                }
                 Protocol::Pipeline => {
                     let mut node =
                         NodeClient::connect([address].into_iter(), 1, Some(Mode::Fast)).await?;
@@ -71,6 +77,7 @@ impl AnyClient {
                 client.move_to(name(number), to).await.map(|()| 1)
             }
             Self::Redis(client) => client.ask(query).await,
+            Self::Postgres(client) => client.ask(query).await,
         }
     }
 }

@@ -9,7 +9,9 @@ pub mod geosearch;
 pub mod grpc;
 pub mod http2;
 pub mod load;
+pub mod postgis;
 pub mod redis;
+pub mod searches;
 
 use std::f64::consts::PI;
 
@@ -41,6 +43,10 @@ pub enum Kind {
     Radius,
     /// A change of one object's position.
     Move,
+    /// The ten nearest of the objects that match a filter, which is true of this percentage.
+    Matching(u8),
+    /// The shapes that contain a point.
+    Containing,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +61,10 @@ pub enum Query {
     },
     /// Moves the object with this number to this position.
     Move(u64, (f64, f64)),
+    /// The ten nearest to a point whose `grade` is below a number.
+    Matching((f64, f64), u8),
+    /// The shapes that contain a point.
+    Containing((f64, f64)),
 }
 
 impl Query {
@@ -79,6 +89,8 @@ impl Kind {
             // million queries.
             Self::Nearest => Query::Near { at: at(BORDER_MARGIN), radius: with(30.0), limit: 10 },
             Self::Radius => Query::Near { at: at(BORDER_MARGIN), radius: with(100.0), limit: 0 },
+            Self::Matching(percent) => Query::Matching(at(BORDER_MARGIN), percent),
+            Self::Containing => Query::Containing(at(BORDER_MARGIN)),
             Self::Move => {
                 let to = at(0.0);
                 Query::Move(rng.random_range(0..objects), to)

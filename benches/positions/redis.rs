@@ -123,6 +123,7 @@ impl RedisClient {
             Query::Move(number, (x, y)) => {
                 self.call(&["GEOADD", KEY, &x.to_string(), &y.to_string(), &name(number)]).await
             }
+            Query::Matching(..) | Query::Containing(_) => bail!("no row sends {query:?} to Redis"),
         }
     }
 

@@ -118,8 +118,10 @@ class Driver:
             case "nearby":
                 centre = given.pop("position", None) or given.pop("id")
                 return await self.collect(client.nearby(centre, **given))
-            case "within":
-                return await self.collect(client.within(**given))
+            case "within" | "intersects":
+                return await self.collect(getattr(client, op)(**given))
+            case "bind":
+                return nomad.bind(given["where"], *given["parameters"])
             case "watch" | "view":
                 if op in streams:
                     await self.call(streams.pop(op).close)

@@ -17,6 +17,7 @@ DOCUMENT = json.loads((ROOT / "src/api/rest/openapi.json").read_text())
 CALLS = {
     ("get", "nearby"): ("nearby", "nearby"),
     ("post", "within"): ("within", "within"),
+    ("post", "intersects"): ("intersects", "intersects"),
     ("post", "watch"): ("watch", "watch"),
     ("get", "objects"): ("list", "list"),
     ("put", "objects/{id}/position"): ("move", "move"),
@@ -50,6 +51,8 @@ def snake(name):
 
 def in_clients(operation, call):
     names = {CLIENT_NAMES.get(it, it) for it in parameters(*operation) - NOT_IN_CLIENTS}
+    # A shape has no height.
+    names -= {"minZ", "maxZ"} if call == "intersects" else set()
     return {"pageSize" if (call, name) == ("list", "limit") else name for name in names}
 
 
@@ -74,6 +77,8 @@ class TestParameters:
         file = {"watch": "watch", "move": "objects", "increment": "op"}.get(call, "query")
         source = (ROOT / f"clients/rust/src/{file}.rs").read_text()
         offered = set(re.findall(r"pub fn (\w+)", source)) | set(re.findall(r"(\w+): i64", source))
+        # `where` is a keyword.
+        offered |= {"where"} if "matching" in offered else set()
         assert {snake(name) for name in in_clients(operation, call)} <= offered
 
     def test_command_line(self, operation):

@@ -100,6 +100,27 @@ def test_trade_recipe_sells_an_item_once(group, capsys):
         assert store.get("owner:ring").text == str(winner)
 
 
+def test_driver_recipe_gives_each_driver_one_ride(group, capsys):
+    dispatch = run_recipe("dispatch", group, capsys)
+    with Client(group.address) as store:
+        for x in range(4):
+            store.put(f"driver:{x}", {"state": "free", "seats": 4}, position=(x, 2))
+    rides = race(group, lambda store, _: dispatch(store, (0, 0), 3))
+    assert sorted(filter(None, rides)) == [f"driver:{x}" for x in range(4)]
+
+
+def test_zone_recipe_includes_the_border(group, capsys):
+    zone_of = run_recipe("zone_of", group, capsys)
+    assert set(race(group, lambda store, _: zone_of(store, (4, 3)))) == {("tariff:centre", 5)}
+
+
+def test_leaderboard_recipe_follows_concurrent_increments(group, capsys):
+    leaders = run_recipe("leaders", group, capsys)
+    race(group, lambda store, _: store.increment("rank:ada", 5, pointer="/score"))
+    with Client(group.address) as store:
+        assert leaders(store, 1) == [("rank:ada", 100)]
+
+
 def test_fleet_enters_and_exits_its_geofence(earth):
     command = [sys.executable, ROOT / "examples/fleet/fleet.py", earth.address, "--lap", "2"]
     kinds = {f"vehicle:{number}": [] for number in range(3)}

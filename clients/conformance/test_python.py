@@ -242,6 +242,11 @@ def test_callback_that_waits_for_the_client_fails_and_the_view_goes_on(store, ca
     assert "on_change cannot wait" in caplog.text
 
 
+def test_put_logs_why_a_value_is_no_shape(store, caplog):
+    store.put("python:shape", {"type": "Polygon"}, content_type="application/geo+json")
+    assert "coordinates" in caplog.text
+
+
 def test_forked_process_is_refused_and_leaves_the_streams_alone(store):
     view, stream = store.view("python:fork"), store.positions()
     if (child := os.fork()) == 0:

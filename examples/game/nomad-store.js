@@ -177,6 +177,10 @@ function checkArea(area) {
   if (typeof area === "object" && area !== null && Array.isArray(box) && box.length === 4 && Array.isArray(polygon)) return;
   throw new Invalid("the area must be an object such as {box: [minX, minY, maxX, maxY]}, {circle, radius} or {polygon: [...]}");
 }
+function asArea(place) {
+  const isPosition = Array.isArray(place) || ["x", "lon"].some((key) => key in Object(place));
+  return isPosition ? { circle: place, radius: 0 } : place;
+}
 function queryArea(area) {
   checkArea(area);
   if ("box" in area) return { bbox: [...area.box] };
@@ -227,10 +231,11 @@ function objectOfJson({ id, value, version, contentType, ttl, position, position
   const point = position ? decodePoint(position) : void 0;
   return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail) });
 }
-function hitOf({ id, version, position, distance, value }, hasValues) {
+function hitOf({ id, version, position, distance, value, sortKey }, hasValues) {
   const bytes = hasValues ? fromBase64(value ?? "") : void 0;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey) });
 }
+var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};
 
 // src/operations.ts
 var BATCH_CONDITIONS = {
@@ -344,6 +349,8 @@ var TYPES = {
   discover: "boolean",
   pipeline: "boolean",
   prefix: "string",
+  where: "string",
+  orderBy: "string",
   pointer: "string",
   resume: "string",
   onChange: "function",
@@ -355,8 +362,8 @@ var TYPES = {
   dwellMs: "number"
 };
 var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
-var FILTER = ["prefix", "minZ", "maxZ"];
-var QUERY = [...FILTER, "limit", "values", "pageSize"];
+var FILTER = ["prefix", "where", "minZ", "maxZ"];
+var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
 var OPTIONS = {
   Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
@@ -374,9 +381,10 @@ var OPTIONS = {
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
   move: ["ttl", "upsert", "detail"],
-  list: ["prefix", "pageSize"],
+  list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
+  intersects: QUERY,
   count: FILTER,
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
@@ -385,7 +393,7 @@ var OPTIONS = {
 };
 function inheritedOptions(call) {
   if (call === "view") return OPTIONS.watch;
-  return ["list", "within", "count"].includes(call) ? OPTIONS.nearby : [];
+  return ["list", "within", "intersects", "count"].includes(call) ? OPTIONS.nearby : [];
 }
 var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
 function check(call, options, names) {
@@ -822,6 +830,7 @@ function responseOf(result, requestId) {
     "etag": version ?? void 0,
     "retry-after": "1",
     "nomad-home": result.home ?? void 0,
+    "nomad-warning": result.warnings?.join("; "),
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0,
@@ -1080,6 +1089,8 @@ var Transport = class {
     const subject = call.subject ?? (call.isApplied ? void 0 : call.id);
     const decode = (response, wasUncertain) => {
       this.#router.learn(subject, response.header("nomad-home"));
+      const warning = response.header("nomad-warning");
+      if (warning) warn(warning);
       return call.decode(response, wasUncertain);
     };
     for (let attempts = 1; ; attempts++) {
@@ -1376,10 +1387,10 @@ var Watch = class {
   /** Whether the current link has had an event. */
   #isAccepted = false;
   constructor(transport, options) {
-    const { ids, area, prefix, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
+    const { ids, area, prefix, where, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
     transport.checkOpen();
     if (![ids, kinds, rings].every((list) => Array.isArray(list ?? []))) throw new Invalid("ids, kinds and rings must be arrays");
-    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, minZ, maxZ, value: values } };
+    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, where, minZ, maxZ, value: values } };
     this.#start = copyOf({ ...start, snapshot, kinds, maxHz, rings, margin, dwellMs, versions: true });
     [this.#hasValues, this.#bookmark, this.#hasStarted] = [values, resume || void 0, Boolean(resume)];
     this.#scope = transport.scope.child();
@@ -1669,10 +1680,10 @@ var BaseClient = class {
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options = {}) {
     checkOptions("list", options);
-    const query = { scope: "network", prefix: options.prefix, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
+    const query = { scope: "network", prefix: options.prefix, where: options.where, orderBy: options.orderBy, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
-      for (const { id, version, size, contentType, ttl } of items) {
-        yield { id, version, sizeBytes: size, contentType: contentType ?? void 0, expiresAt: ttl || void 0 };
+      for (const { id, version, size, contentType, ttl, sortKey } of items) {
+        yield { id, version, sizeBytes: size, contentType: contentType ?? void 0, expiresAt: ttl || void 0, ...decodeSortKey(sortKey) };
       }
     }
   }
@@ -1686,14 +1697,22 @@ var BaseClient = class {
   /** Iterates over the objects in an area, by id. */
   async *within(area, options = {}) {
     checkOptions("within", options);
-    yield* this.#hits(this.#withinRequest(area, options), {}, options);
+    yield* this.#hits(this.#areaRequest("within", area, options), {}, options);
+  }
+  /**
+   * Iterates over the shapes that contain a point or meet an area, by id. A shape is an object with the content type
+   * `application/geo+json` and a valid geometry.
+   */
+  async *intersects(place, options = {}) {
+    checkOptions("intersects", options);
+    yield* this.#hits(this.#areaRequest("intersects", asArea(place), options), {}, options);
   }
   /** Counts the objects in an area. */
   async count(area, options = {}) {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
     let sum = 0;
-    for await (const { count } of this.#pages(this.#withinRequest(area, options), query, options)) sum += count ?? 0;
+    for await (const { count } of this.#pages(this.#areaRequest("within", area, options), query, options)) sum += count ?? 0;
     return sum;
   }
   /** Returns the events of some ids, an area, or a prefix. The watch starts with its first event. */
@@ -1755,25 +1774,27 @@ var BaseClient = class {
       isApplied: (results) => results.every(({ error }) => !error)
     }, this.#transport.deadline(options));
   }
-  #withinRequest(area, options) {
+  #areaRequest(path, area, options) {
     const asked = queryArea(area), [x, y] = asked.bbox ?? asked.polygon?.[0] ?? [asked.circle?.x, asked.circle?.y];
     const subject = typeof x === "number" && typeof y === "number" ? { x, y } : void 0;
-    return { ...jsonRequest("POST", "/nomad/v1/within", asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
+    return { ...jsonRequest("POST", `/nomad/v1/${path}`, asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
   }
   async *#pages(request, query, options) {
     let cursor;
     do {
       const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson);
       if (cursor === void 0) page.warnings?.forEach(warn);
+      if (query.orderBy && !page.complete) throw new Invalid("the node ran out of time before it had examined all objects for orderBy; narrow the prefix or the area");
       yield page;
       cursor = page.next ?? void 0;
     } while (cursor !== void 0);
   }
   async *#hits(request, origin, options) {
-    const { prefix, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
+    const { prefix, where, orderBy, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
     let left = options.limit === void 0 ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
-    const query = { ...origin, prefix, minZ, maxZ, value: values || void 0, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
+    const limit = orderBy && left < Infinity ? left : Math.min(checkInteger("pageSize", pageSize, 1), left);
+    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, value: values || void 0, limit, partial: "refuse" };
     for await (const { items } of this.#pages(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);
@@ -1782,6 +1803,20 @@ var BaseClient = class {
     }
   }
 };
+
+// src/filter.ts
+var QUOTED_OR_PLACEHOLDER = /'[^']*'?|"[^"]*"?|\?/g;
+function literal(value) {
+  if (typeof value === "string") return `'${value.replaceAll("'", "''")}'`;
+  if (typeof value === "boolean" || typeof value === "bigint" || typeof value === "number" && Number.isFinite(value)) return String(value);
+  throw new Invalid("a value of a filter must be a string, a finite number, a boolean, or an array of those that is not empty");
+}
+function bind(where, ...values) {
+  const count = where.match(QUOTED_OR_PLACEHOLDER)?.filter((part) => part === "?").length ?? 0;
+  if (count !== values.length) throw new Invalid(`the filter has ${count} placeholders, but ${values.length} values`);
+  const literals = values.map((value) => Array.isArray(value) && value.length > 0 ? `(${value.map(literal).join(", ")})` : literal(value));
+  return where.replace(QUOTED_OR_PLACEHOLDER, (part) => part === "?" ? literals.shift() ?? "" : part);
+}
 
 // src/browser.ts
 var browser = {
@@ -1826,5 +1861,6 @@ export {
   Point,
   PreconditionFailed,
   Unauthenticated,
-  Unavailable
+  Unavailable,
+  bind
 };

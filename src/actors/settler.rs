@@ -199,6 +199,7 @@ impl SettlerActor {
             }
             SettlerEffect::Measure => {
                 let (store, world) = (Arc::clone(&self.args.store), self.args.view.load().world);
+                store.index_shapes(world.geometry);
                 let measure = move || Ok(store.extent(world));
                 self.driver.spawn_blocking(cx, measure, |measured| {
                     SettlerEvent::Measured(measured.unwrap_or_default())

@@ -1,17 +1,26 @@
-//! Validation of the areas of queries and watches. Every edge first parses them into the protobuf
-//! type.
+//! Validation of the areas of queries and watches, which every edge first parses into the protobuf type, and
+//! of the shapes that are written.
 
+use bytes::Bytes;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::error::{ApiError, ErrorCode};
+use crate::{
+    backend::Call,
+    error::{ApiError, ErrorCode},
+};
 use nomad_core::{
-    model::object::ObjectId,
-    world::{Area, Bounds, Circle, Geometry, Position, Shape},
+    model::{
+        change::{Change, Content},
+        object::ObjectId,
+    },
+    world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape, is_geojson_type},
 };
 use nomad_proto::spatial::{Around, area::Shape as WireShape};
 
 /// GeoJSON up to this size is parsed on the async thread, in well under a millisecond.
 const INLINE_BYTES_MAX: usize = 16 << 10;
+
+const NO_SHAPE: &str = "the value was stored, but intersects will not find it";
 
 /// One permit per larger text that is being parsed, so that they cannot take all cores and blocking
 /// threads. Admission limits the bytes that wait.
@@ -44,7 +53,9 @@ impl AreaSource {
             WireShape::Polygon(given) => Shape::Polygon(
                 given.corners.iter().map(|at| Position { x: at.x, y: at.y }).collect(),
             ),
-            WireShape::Geojson(text) => return geojson(geometry, text).await.map(Self::Fixed),
+            WireShape::Geojson(text) => {
+                return geojson(geometry, text, Area::from_geojson).await.map(Self::Fixed);
+            }
             WireShape::Geofence(text) => return id("geofence", &text).map(Self::Geofence),
             WireShape::Around(Around { object_id, radius }) => {
                 return Ok(Self::Around { id: id("around", &object_id)?, radius });
@@ -59,23 +70,58 @@ pub fn validate(geometry: Geometry, shape: Shape) -> Result<Area, ApiError> {
         .map_err(|error| ApiError::invalid("area", error.to_string()))
 }
 
-async fn geojson(geometry: Geometry, text: String) -> Result<Area, ApiError> {
-    let is_small = text.len() <= INLINE_BYTES_MAX;
-    let parse = move || {
-        Area::from_geojson(geometry, text.as_bytes())
-            .map_err(|error| ApiError::invalid("geojson", error.to_string()))
-    };
-    if is_small {
-        return parse();
+pub async fn geojson(
+    geometry: Geometry,
+    text: String,
+    read: fn(Geometry, &[u8]) -> Result<Area, AreaError>,
+) -> Result<Area, ApiError> {
+    let parsed = parse(text.len(), move || read(geometry, text.as_bytes())).await?;
+    parsed.map_err(|error| ApiError::invalid("geojson", error.to_string()))
+}
+
+/// Runs a parser of GeoJSON, on a blocking thread if its text is large.
+async fn parse<T: Send + 'static>(
+    len_bytes: usize,
+    parser: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    if len_bytes <= INLINE_BYTES_MAX {
+        return Ok(parser());
     }
     let permit = PARSERS.acquire().await;
     let parsed = spawn_blocking(move || {
         let _permit = permit;
-        parse()
+        parser()
     });
     parsed.await.map_err(|error| {
         ApiError::new(ErrorCode::Internal, format!("the GeoJSON parser has failed: {error}"))
-    })?
+    })
+}
+
+/// The value of a write that has the content type of a shape.
+pub struct ClaimedShape(Bytes);
+
+impl ClaimedShape {
+    pub fn of_content(content: &Content) -> Option<Self> {
+        is_geojson_type(content.content_type.as_deref()).then(|| Self(content.value.clone()))
+    }
+
+    pub fn of(change: &Change) -> Option<Self> {
+        if let Change::Write { content, .. } = change { Self::of_content(content) } else { None }
+    }
+
+    /// Returns why a stored value is no shape, or may be another than was meant. The text fits into a header.
+    pub async fn warning(shape: Option<Self>, call: &Call) -> Option<String> {
+        let (Self(value), geometry) = (shape?, call.backend().service.view.load().world.geometry);
+        let parsed = parse(value.len(), move || match Area::from_any_geojson(geometry, &value) {
+            Ok(area) => area.warning(),
+            Err(AreaError::GeoJson(reason)) => {
+                Some(format!("{NO_SHAPE}: it is not valid GeoJSON: {reason}"))
+            }
+            Err(error) => Some(format!("{NO_SHAPE}: {error}")),
+        });
+        let warning = Box::pin(parsed).await.ok()??;
+        Some(warning.replace(|it| !matches!(it, ' '..='~'), "?"))
+    }
 }
 
 /// Parses the id of an object that selects others. An error names `field`.

@@ -260,6 +260,8 @@ const HOME: HeaderName = HeaderName::from_static("nomad-home");
 const SOURCE: HeaderName = HeaderName::from_static("nomad-source");
 /// Names the lost group from which this request adopted the object, and the version of the copy.
 const ADOPTED: HeaderName = HeaderName::from_static("nomad-adopted");
+/// A probable error in a request that has succeeded.
+pub const WARNING: HeaderName = HeaderName::from_static("nomad-warning");
 /// The number of replicas of a written object.
 const REPLICAS: HeaderName = HeaderName::from_static("nomad-replicas");
 

@@ -9,6 +9,7 @@ use super::{
     backend::Call,
     error::{ApiError, ErrorCode},
 };
+use crate::area::ClaimedShape;
 use nomad_core::{
     group::StorageMode,
     home::GroupName,
@@ -52,6 +53,8 @@ pub struct OperationResult {
     pub durability: DurabilityGuarantee,
     /// Set for an operation of a pipeline that has succeeded, if there are several groups.
     pub home: Option<GroupName>,
+    /// See [`ClaimedShape::warning`].
+    pub warning: Option<String>,
 }
 
 /// Builds a conditional put: `version` replaces only that version, `is_new` only creates. The two
@@ -118,6 +121,7 @@ pub async fn run_all(
     call.count_items(items.len())?;
     let mut operations = Vec::with_capacity(items.len());
     let mut parsed = Vec::with_capacity(items.len());
+    let shapes: Vec<_> = items.iter().map(|item| claimed_shape(&item.as_ref().ok()?.1)).collect();
     for one in items {
         parsed.push(one.map(|operation| {
             let is_conditional = is_conditional(&operation.1);
@@ -131,7 +135,8 @@ pub async fn run_all(
         Err(error) => Some(failed(error, default_durability)),
         Ok(is_conditional) => Some(to_result(done.next()?, is_conditional)),
     };
-    let results: Vec<_> = parsed.into_iter().filter_map(result).collect();
+    let mut results: Vec<_> = parsed.into_iter().filter_map(result).collect();
+    add_warnings(call, &mut results, shapes).await;
     call.record_denial(results.iter().filter_map(|result| result.error.as_ref()));
     Ok(results)
 }
@@ -143,10 +148,29 @@ pub async fn run_one(
     mode: Option<StorageMode>,
 ) -> OperationResult {
     let (id, is_conditional) = (item.0.clone(), is_conditional(&item.1));
+    let shape = claimed_shape(&item.1);
     let mut result = to_result(call.batch_of_one(item, mode).await, is_conditional);
+    result.warning = ClaimedShape::warning(shape.filter(|_| result.error.is_none()), call).await;
     call.record_denial(&result.error);
     result.home = result.error.is_none().then(|| call.likely_home(&id)).flatten();
     result
+}
+
+fn claimed_shape(operation: &BatchOperation) -> Option<ClaimedShape> {
+    if let BatchOperation::Change(change) = operation { ClaimedShape::of(change) } else { None }
+}
+
+/// Gives each write of a shape that has succeeded its warning.
+pub async fn add_warnings(
+    call: &Call,
+    results: &mut [OperationResult],
+    shapes: Vec<Option<ClaimedShape>>,
+) {
+    for (result, shape) in
+        results.iter_mut().zip(shapes).filter(|(result, _)| result.error.is_none())
+    {
+        result.warning = ClaimedShape::warning(shape, call).await;
+    }
 }
 
 fn to_result((result, durability): BatchResult, is_conditional: bool) -> OperationResult {
@@ -194,7 +218,7 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
         }
         BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
     };
-    OperationResult { status, version, object, number, error: None, durability, home: None }
+    OperationResult { version, object, number, ..bare(status, durability) }
 }
 
 pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
@@ -212,5 +236,6 @@ pub fn bare(status: StatusCode, durability: DurabilityGuarantee) -> OperationRes
         error: None,
         durability,
         home: None,
+        warning: None,
     }
 }

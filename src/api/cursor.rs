@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use crate::error::ApiError;
 use nomad_core::{
     model::{object::ObjectId, truncate::truncate},
-    spatial::{Rank, SpatialQuery},
+    spatial::{Rank, SpatialSearch},
     world::Position,
 };
 
@@ -19,10 +19,10 @@ pub struct Cursor {
 }
 
 /// Identifies a query, and the object that it is around.
-pub fn fingerprint(query: &SpatialQuery, around: Option<&ObjectId>) -> u64 {
+pub fn fingerprint(search: &SpatialSearch, around: Option<&ObjectId>) -> u64 {
     let digest = around.map(|id| Sha256::digest(id.as_str()));
     let of_id = digest.and_then(|digest| digest.first_chunk().copied());
-    query.fingerprint() ^ of_id.map_or(0, u64::from_be_bytes)
+    search.fingerprint() ^ of_id.map_or(0, u64::from_be_bytes)
 }
 
 /// Returns the error for the cursor of another query.

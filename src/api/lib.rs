@@ -17,6 +17,7 @@ mod cursor;
 pub mod demo;
 mod edit;
 pub mod error;
+mod filter;
 pub mod groups;
 pub mod grpc;
 mod listing;

@@ -9,11 +9,13 @@ use crate::{
     backend::Call,
     cursor::{self, Cursor},
     error::{ApiError, ErrorCode},
+    filter,
 };
 use nomad_core::{
+    filter::{Order, SortKey},
     group::RetrievalMode,
     model::object::ObjectId,
-    spatial::{GroupState, PlacedObject, SpatialQuery},
+    spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
     world::{Area, Circle, Position, Shape, World},
 };
 use nomad_proto::spatial::{Filter, area::Shape as WireShape};
@@ -35,6 +37,8 @@ pub enum Search {
         radius: Option<f64>,
     },
     Within(WireShape),
+    /// The shapes that meet an area.
+    Intersects(WireShape),
 }
 
 /// The parameters of a spatial query.
@@ -71,6 +75,8 @@ pub struct SpatialHit {
     pub home: Arc<str>,
     /// Set if values were requested and the object still exists.
     pub value: Option<Bytes>,
+    /// Set if an order was requested.
+    pub sort_key: Option<SortKey>,
 }
 
 /// The read mode, and whether a partial result is acceptable.
@@ -83,14 +89,27 @@ impl SpatialParams {
             let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
             return Err(ApiError::invalid("limit", detail));
         }
-        if self.filter.count && (self.limit.is_some() || self.filter.value) {
-            let detail = "a count returns no objects; omit limit and value, or count";
+        let Filter { count, value, order_by, min_z, max_z, .. } = &self.filter;
+        if *count && (self.limit.is_some() || *value || !order_by.is_empty()) {
+            let detail = "a count returns no objects; omit limit, value and orderBy, or count";
             return Err(ApiError::invalid("count", detail));
         }
-        if let Search::Near { radius: None, .. } | Search::Around { radius: None, .. } = self.search
-            && self.filter.count
-        {
-            return Err(ApiError::invalid("radius", "radius is missing; a count needs one"));
+        match self.search {
+            Search::Near { radius: None, .. } | Search::Around { radius: None, .. }
+                if *count || !order_by.is_empty() =>
+            {
+                let user = if *count { "a count" } else { "orderBy" };
+                return Err(ApiError::invalid(
+                    "radius",
+                    format!("radius is missing; {user} needs one"),
+                ));
+            }
+            Search::Intersects(_) if min_z.or(*max_z).is_some() => {
+                let detail =
+                    "shapes have no height; omit minZ and maxZ, and test a property with where";
+                return Err(ApiError::invalid("minZ", detail));
+            }
+            _ => {}
         }
         Ok(self.limit.unwrap_or(PAGE_DEFAULT.min(page_size)))
     }
@@ -112,46 +131,50 @@ pub async fn find(
         cursor,
         refuse_partial,
         count: is_count,
+        r#where,
+        order_by,
     } = filter;
-    let (heights, partial) = ((min_z, max_z), refuse_partial.map(|refuse| !refuse));
+    let (condition, order) =
+        (filter::condition(&r#where)?, filter::order(&order_by, ("cursor", !cursor.is_empty()))?);
+    let (heights, consistency) = ((min_z, max_z), (mode, refuse_partial.map(|refuse| !refuse)));
     let world = call.backend().service.view.load().world;
     let around = if let Search::Around { id, .. } = &search { Some(id.clone()) } else { None };
+    let target =
+        if matches!(search, Search::Intersects(_)) { Target::Shapes } else { Target::Positions };
     let resumed = Cursor::decode(&cursor, around.is_some())?;
     let pinned = resumed.as_ref().and_then(|resumed| resumed.origin);
     let (from, area) = resolve(call, world, (search, pinned), mode).await?;
     let origin = from.filter(|_| around.is_some());
     let warnings = area.iter().flat_map(|area| [outside_warning(area, world), area.warning()]);
     let warnings = warnings.flatten().collect();
-    let from = from.filter(|_| !is_count);
-    let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit }
-        .in_geometry(world.geometry)
-        .map_err(ServiceError::from)?;
-    let fingerprint = cursor::fingerprint(&query, around.as_ref());
+    let query = SpatialQuery {
+        from: from.filter(|_| !is_count),
+        area,
+        prefix,
+        heights,
+        after: None,
+        limit,
+    };
+    let mut search =
+        SpatialSearch::from(query.in_geometry(world.geometry).map_err(ServiceError::from)?);
+    (search.target, search.criteria) = (target, condition.into());
+    let fingerprint = cursor::fingerprint(&search, around.as_ref());
     if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint) {
         return Err(cursor::foreign(&cursor));
     }
-    query.after = resumed.map(|resumed| resumed.after);
-    let (count, mut found) = if is_count {
-        let (count, found) = Box::pin(count(call, &query, around, (mode, partial))).await?;
-        (Some(count), found)
+    search.query.after = resumed.map(|resumed| resumed.after);
+    let is_ordered = order.is_some();
+    let (count, (mut items, mut found)) = if is_count {
+        let (count, found) = Box::pin(count(call, &search, around, consistency)).await?;
+        (Some(count), (Vec::new(), found))
     } else {
-        (None, page(call, &query, around, (mode, partial)).await?)
+        (None, page(call, &search, (around, order), consistency).await?)
     };
-    let hit = |(home, object): (_, PlacedObject)| SpatialHit {
-        distance: query.distance(object.at),
-        object,
-        home,
-        value: None,
-    };
-    let mut items: Vec<_> = std::mem::take(&mut found.items).into_iter().map(hit).collect();
-    if with_values {
-        let ids = items.iter().map(|item| item.object.id.clone()).collect();
-        let values = call.read_values(ids, mode).await?;
-        if values.len() < items.len() {
-            items.truncate(values.len());
-            found.next = items.last().map(|last| query.rank(&last.object));
-        }
-        items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
+    if with_values && let Some(last) = Box::pin(add_values(call, &search, &mut items, mode)).await?
+    {
+        // An order has no next page.
+        found.is_complete &= !is_ordered;
+        found.next = (!is_ordered).then(|| search.query.rank(&last));
     }
     let next = found.next.take().map(|after| Cursor { fingerprint, origin, after }.encode());
     let SpatialResult { is_complete, mut groups, directory_age_ms, .. } = found;
@@ -161,6 +184,24 @@ pub async fn find(
         groups.retain(|(group, state)| *state != GroupState::Responded.as_str() || has_item(group));
     }
     Ok(SpatialHits { items, count, next, is_complete, groups, directory_age_ms, warnings })
+}
+
+/// Reads the values of the items, and drops those that have stopped matching since. If not all fit into a
+/// response, returns the last that does.
+async fn add_values(
+    call: &mut Call,
+    search: &SpatialSearch,
+    items: &mut Vec<SpatialHit>,
+    mode: Option<RetrievalMode>,
+) -> Result<Option<PlacedObject>, ApiError> {
+    let values =
+        call.read_values(items.iter().map(|item| item.object.id.clone()).collect(), mode).await?;
+    let is_cut = values.len() < items.len();
+    items.truncate(values.len());
+    let last = items.last().filter(|_| is_cut).map(|last| last.object.clone());
+    items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
+    items.retain(|item| item.value.as_ref().is_none_or(|value| search.criteria.accepts(value)));
+    Ok(last)
 }
 
 /// Returns the origin of the distances, and the area. `pinned` is the origin of the first page.
@@ -177,7 +218,14 @@ async fn resolve(
         (Search::Around { id, radius }, None) => {
             (Box::pin(position_of(call, &id, mode)).await?, radius)
         }
-        (Search::Within(shape), _) => {
+        // A point or a line can meet a shape, though it has no area.
+        (Search::Intersects(WireShape::Geojson(text)), _) => {
+            return Ok((
+                None,
+                Some(area::geojson(world.geometry, text, Area::from_any_geojson).await?),
+            ));
+        }
+        (Search::Within(shape) | Search::Intersects(shape), _) => {
             return match AreaSource::parse(world.geometry, shape).await? {
                 AreaSource::Fixed(area) => Ok((None, Some(area))),
                 AreaSource::Geofence(id) => {
@@ -210,41 +258,56 @@ async fn position_of(
     })
 }
 
-/// Returns a page without the object `around`.
+/// Returns the items of a page, without the object `around`, and the rest of the result.
 async fn page(
     call: &mut Call,
-    query: &SpatialQuery,
-    around: Option<ObjectId>,
+    search: &SpatialSearch,
+    (around, order): (Option<ObjectId>, Option<Order>),
     (mode, partial): Consistency,
-) -> Result<SpatialResult, ApiError> {
-    let limit = query.limit + usize::from(around.is_some());
-    let mut found =
-        call.find_spatial(SpatialQuery { limit, ..query.clone() }, mode, partial).await?;
+) -> Result<(Vec<SpatialHit>, SpatialResult), ApiError> {
+    let (query, is_ordered) = (&search.query, order.is_some());
+    let wider = search.with_query(SpatialQuery {
+        limit: query.limit + usize::from(around.is_some()),
+        ..query.clone()
+    });
+    let (keys, mut found) = match order {
+        Some(order) => Box::pin(call.rank_spatial(wider, order, mode, partial)).await?,
+        None => (Vec::new(), call.find_spatial(wider, mode, partial).await?),
+    };
+    let mut keys = keys.into_iter();
+    let hit = |(home, object): (_, PlacedObject)| SpatialHit {
+        distance: query.distance(object.at),
+        object,
+        home,
+        value: None,
+        sort_key: keys.next(),
+    };
+    let mut items: Vec<_> = std::mem::take(&mut found.items).into_iter().map(hit).collect();
     if let Some(around) = around {
-        found.items.retain(|(_, object)| object.id != around);
-        if found.items.len() > query.limit {
-            found.items.truncate(query.limit);
-            found.next = found.items.last().map(|(_, last)| query.rank(last));
+        items.retain(|item| item.object.id != around);
+        if items.len() > query.limit {
+            items.truncate(query.limit);
+            found.next = items.last().filter(|_| !is_ordered).map(|last| query.rank(&last.object));
         }
     }
-    Ok(found)
+    Ok((items, found))
 }
 
 /// Counts the objects, but for `around`.
 async fn count(
     call: &mut Call,
-    query: &SpatialQuery,
+    search: &SpatialSearch,
     around: Option<ObjectId>,
     (mode, partial): Consistency,
 ) -> Result<(u64, SpatialResult), ApiError> {
-    let mut own = None;
+    let (query, mut own) = (&search.query, None);
     if let Some(around) = around.filter(|id| id.as_str().starts_with(&query.prefix)) {
         // The index decides whether it matches, as for the others. It sorts first under its own id.
         let probe = SpatialQuery { prefix: around.as_str().to_owned(), limit: 1, ..query.clone() };
-        let found = call.find_spatial(probe, mode, partial).await?;
+        let found = call.find_spatial(search.with_query(probe), mode, partial).await?;
         own = found.items.into_iter().map(|(_, object)| object).find(|it| it.id == around);
     }
-    let (count, found) = call.count_spatial(query.clone(), mode, partial).await?;
+    let (count, found) = call.count_spatial(search.clone(), mode, partial).await?;
     let is_counted = |own: PlacedObject| found.next.as_ref().is_none_or(|next| own.id <= next.id);
     Ok((count.saturating_sub(own.is_some_and(is_counted).into()), found))
 }

@@ -42,7 +42,7 @@ use nomad_core::{
         AdminCommand,
         decide::{ControlDecision, decide, decide_setting},
     },
-    model::{node_id::NodeId, time::UnixMs},
+    model::{node_id::NodeId, time::UnixMs, wire::CommonVersion},
     network::{
         status::NetworkStatus,
         table::{EntryState, GroupInfo},
@@ -207,7 +207,12 @@ impl TestNode {
         };
         let store = Arc::new(MemoryStore::new(clock.clone()));
         let port: Arc<dyn ObjectStore> = store.clone();
-        let view = ViewCell::new(View::founded("group-TestNode".into(), &founder(&config)));
+        let mut view = View::founded("group-TestNode".into(), &founder(&config));
+        let upgrade = |table: Arc<GroupTable>| {
+            Arc::unwrap_or_clone(table).with_wire_version(CommonVersion::NEWEST).into()
+        };
+        view.table = view.table.map(upgrade);
+        let view = ViewCell::new(view);
         let known_groups = Arc::new(Mutex::new(Vec::new()));
         let adverts = Arc::clone(&known_groups);
         let known_adverts = Arc::new(move |_| adverts.lock().unwrap().clone());

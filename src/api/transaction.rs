@@ -8,6 +8,7 @@ use super::{
     batch::{self, OperationResult, WriteItem},
     error::{ApiError, FailedOperation},
 };
+use crate::area::ClaimedShape;
 use nomad_core::{
     group::StorageMode,
     model::{
@@ -87,6 +88,11 @@ pub async fn run(
         are_conditional.push(operation.condition_mut().is_some_and(|it| *it != Condition::Any));
         operations.push((id, operation));
     }
+    let shape = |(_, operation): &TransactionItem| match operation {
+        Operation::Change(change) => ClaimedShape::of(change),
+        _ => None,
+    };
+    let shapes = operations.iter().map(shape).collect();
     let committed = call.transaction(operations).await.map_err(|error| {
         let error = ApiError::from(error);
         let failed = error.operation.as_ref().and_then(|it| are_conditional.get(it.index));
@@ -94,7 +100,9 @@ pub async fn run(
     })?;
     let durability = call.durability();
     let outputs = committed.outputs.into_iter().zip(are_checks);
-    let results = outputs.map(|(output, is_check)| result(output, is_check, durability)).collect();
+    let mut results: Vec<_> =
+        outputs.map(|(output, is_check)| result(output, is_check, durability)).collect();
+    batch::add_warnings(call, &mut results, shapes).await;
     Ok(TransactionResults { results, is_replayed: committed.is_replayed })
 }
 

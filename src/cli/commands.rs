@@ -111,6 +111,9 @@ commands! {
         /// List the objects in an area
         #[command(after_help = nearby::args::WITHIN_HELP)]
         Within(nearby::args::WithinArgs) => print(nearby::within, spatial.connection),
+        /// List the stored shapes that contain a point or meet an area
+        #[command(after_help = nearby::args::INTERSECTS_HELP)]
+        Intersects(Box<nearby::args::IntersectsArgs>) => print(nearby::intersects, spatial.connection),
         /// Print the changes of objects as they happen: by id, by prefix or in an area
         #[command(after_help = watch::args::WATCH_HELP)]
         Watch(Box<watch::args::WatchArgs>) => call(watch::run),

@@ -22,6 +22,7 @@ mod dev;
 mod edits;
 mod error;
 mod files;
+mod filter;
 mod format;
 mod get;
 mod groups;

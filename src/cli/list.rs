@@ -8,6 +8,7 @@ use super::{
     args::{ConnectionArgs, Output},
     client::{ApiClient, CliRequest},
     error::CliError,
+    filter::{INCOMPLETE_ORDER, OrderArgs, WhereArgs},
     format::{bytes, columns, one_line, pluralize, print_status, time},
     objects::pretty,
     progress::Progress,
@@ -19,6 +20,8 @@ Examples:
   nomad list
   nomad list --prefix item: --limit 20
   nomad list --all --output json
+  nomad list --all --prefix van: --where \"state = 'free'\"
+  nomad list --all --prefix player: --order-by 'score DESC' --limit 10
 
 With --all, each object appears once, even if it moves between groups meanwhile. The command then fails
 if a group does not answer.";
@@ -35,6 +38,10 @@ pub(super) struct ListArgs {
     /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
+    #[command(flatten)]
+    pub condition: WhereArgs,
+    #[command(flatten)]
+    pub order: OrderArgs,
     /// Maximum number of objects to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
@@ -56,6 +63,8 @@ pub(super) struct ObjectsPage<T> {
     /// The number of groups that the listing leaves out.
     #[serde(default)]
     pub other_groups: u64,
+    /// Set with an order.
+    complete: Option<bool>,
 }
 
 /// The objects to list.
@@ -72,8 +81,8 @@ impl<'a> Scope<'a> {
         group.map_or(Self::Network, Self::Group)
     }
 
-    /// Builds the request for the page at `cursor`.
-    pub(super) fn request(self, prefix: &str, cursor: Option<String>) -> CliRequest {
+    /// Builds the request for the first page.
+    pub(super) fn request(self, prefix: &str) -> CliRequest {
         let scope = match self {
             Self::OwnGroup => ("scope", None),
             Self::Group(group) => ("group", Some(group.to_owned())),
@@ -81,7 +90,7 @@ impl<'a> Scope<'a> {
         };
         let prefix = (!prefix.is_empty()).then(|| prefix.to_owned());
         let request = CliRequest::get("/nomad/v1/objects", "list the objects");
-        request.query([("prefix", prefix), ("cursor", cursor), scope])
+        request.query([("prefix", prefix), scope])
     }
 }
 
@@ -99,17 +108,24 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
         None if args.all => Scope::Network,
         None => Scope::OwnGroup,
     };
+    // An order has a single page.
+    let page_size = args.order.text.is_some().then(|| limit.to_string());
+    let request = &scope.request(prefix).query([
+        args.condition.parameter(),
+        args.order.parameter(),
+        ("limit", page_size),
+    ]);
     match args.output {
         Output::Json => {
             let Found { items, has_more, other_groups } =
-                find::<Value>(client, scope, prefix, limit).await?;
+                find::<Value>(client, request, limit).await?;
             Ok(pretty(&match other_groups {
                 0 => json!({ "items": items, "more": has_more }),
                 _ => json!({ "items": items, "more": has_more, "otherGroups": other_groups }),
             }))
         }
         Output::Text => {
-            let found = find(client, scope, prefix, limit).await?;
+            let found = find(client, request, limit).await?;
             if found.has_more {
                 print_status(&format!(
                     "there are more than these {limit} objects; --limit N shows more"
@@ -124,16 +140,19 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
     }
 }
 
-/// Returns the first `limit` objects whose ids begin with `prefix`.
+/// Returns the first `limit` objects of a listing.
 pub(super) async fn find<T: DeserializeOwned>(
     client: &ApiClient,
-    scope: Scope<'_>,
-    prefix: &str,
+    request: &CliRequest,
     limit: usize,
 ) -> Result<Found<T>, CliError> {
     let (mut items, mut cursor, mut progress) = (Vec::new(), None, Progress::new("listed", None));
     loop {
-        let page: ObjectsPage<T> = client.send(scope.request(prefix, cursor)).await?.json()?;
+        let page: ObjectsPage<T> =
+            client.send(request.clone().query([("cursor", cursor)])).await?.json()?;
+        if page.complete == Some(false) {
+            print_status(INCOMPLETE_ORDER);
+        }
         progress.add(page.items.len());
         items.extend(page.items);
         cursor = page.next;
@@ -159,6 +178,19 @@ fn table(objects: &[ObjectItem]) -> String {
         [object.id.clone(), bytes(object.size), changed, expires, kind, object.version.clone()]
             .map(|cell| one_line(&cell))
     }));
+    if objects.iter().any(|object| object.sort_key.is_some()) {
+        let keys = objects
+            .iter()
+            .flat_map(|object| &object.sort_key)
+            .map(|key| one_line(&key.to_string()));
+        let keys = ["key".to_owned()].into_iter().chain(keys);
+        let with_key = |([id, b, c, d, e, f], key): ([String; 6], _)| [id, key, b, c, d, e, f];
+        return columns(
+            &Vec::from_iter(rows.into_iter().zip(keys).map(with_key)),
+            HEADINGS.len() + 1,
+        )
+        .concat();
+    }
     columns(&rows, HEADINGS.len()).concat()
 }
 

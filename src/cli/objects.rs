@@ -17,6 +17,7 @@ use super::{
     args::Output,
     client::{CliRequest, CliResponse, encode},
     error::CliError,
+    format::print_status,
 };
 
 /// The largest value that a node can be configured to accept.
@@ -118,6 +119,10 @@ pub(super) fn format_result(
     what: &str,
     output: Output,
 ) -> Vec<u8> {
+    response
+        .header("nomad-warning")
+        .into_iter()
+        .for_each(|it| print_status(&format!("warning: {it}")));
     let version = response.version();
     let durability = response.header("nomad-durability");
     match output {

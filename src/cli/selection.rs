@@ -66,7 +66,7 @@ impl Selection {
         };
         let scope = Scope::network_or(args.group.as_deref());
         let Found { items: found, has_more, .. } =
-            list::find::<ListedId>(client, scope, &prefix, SELECTED_MAX).await?;
+            list::find::<ListedId>(client, &scope.request(&prefix), SELECTED_MAX).await?;
         match found.len() {
             0 => Err(CliError::NoneSelected { prefix }),
             _ if has_more => Err(CliError::TooManySelected { prefix, max: SELECTED_MAX }),

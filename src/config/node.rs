@@ -97,6 +97,9 @@ sections! {
         /// Size of the store's read cache, 1 MiB to 64 GiB.
         #[serde(with = "unit::size")]
         pub cache_bytes: u64 = 32 * unit::MIB,
+        /// Size of the cache of the values and shapes that queries have tested, 1 MiB to 64 GiB.
+        #[serde(with = "unit::size")]
+        pub search_cache_bytes: u64 = 256 * unit::MIB,
         /// Below this much free disk space, the only writes accepted are deletions; 0 to 1 TiB.
         #[serde(with = "unit::size")]
         pub min_free_bytes: u64 = 64 * unit::MIB,

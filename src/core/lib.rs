@@ -8,6 +8,8 @@ pub mod access;
 pub mod balance;
 pub mod boot;
 pub mod feed;
+#[deny(missing_docs, reason = "part of the library API")]
+pub mod filter;
 #[cfg(test)]
 mod fixtures;
 pub mod group;

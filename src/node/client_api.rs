@@ -193,15 +193,7 @@ impl Node {
         query: SpatialQuery,
         options: ReadOptions,
     ) -> Result<SpatialResult, ServiceError> {
-        let kind = if query.from.is_some() { "nearby" } else { "within" };
-        let mut call = self.begin(kind, options.timeout);
-        let world = self.backend.service.view.load().world;
-        let from = query.from.map(|from| world.position(from.x, from.y)).transpose();
-        let found = match from {
-            Ok(_) => call.find_spatial(query, options.mode, None).await,
-            Err(error) => Err(error.into()),
-        };
-        end(call, found)
+        self.search(query.into(), options).await
     }
 
     /// Reads the area of a geofence, an object whose value is a GeoJSON shape.

@@ -23,6 +23,8 @@ mod network_file;
 pub mod ports;
 mod resources;
 mod revocations_file;
+#[deny(missing_docs, reason = "part of the library API")]
+mod search;
 mod security;
 mod sockets;
 mod state_file;

@@ -251,6 +251,7 @@ fn store_options(
         sequence: Arc::clone(&sequences.store),
         durability: config.node.storage.durability,
         cache_bytes: config.node.storage.cache_bytes,
+        search_cache_bytes: config.node.storage.search_cache_bytes,
         min_free_bytes: config.node.storage.min_free_bytes,
         health_check: config.schedule.health_check,
         max_object_bytes: config.node.storage.max_object_bytes,

@@ -23,8 +23,8 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{Ballot, GroupVersionVector, Register, RegisterWrites, ShardState, Value, shard_of},
-    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
-    world::{Extent, Position, World},
+    spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
+    world::{Extent, Geometry, Position, World},
 };
 pub use nomad_core::{
     read::listing::{ListingPage, ListingQuery},
@@ -492,6 +492,22 @@ pub trait ObjectStore: Send + Sync + 'static {
         now: UnixMs,
         positions: Positions,
     ) -> SpatialResponse;
+
+    /// Like [`spatial_query`](Self::spatial_query), for a search that looks at values. Also returns the
+    /// candidates that could not be read.
+    fn search(
+        &self,
+        search: &SpatialSearch,
+        now: UnixMs,
+        positions: Positions,
+        effort: Effort,
+    ) -> (SpatialResponse, Vec<ObjectId>);
+
+    /// Starts to index the shapes, unless that has been done for this geometry. Only the group knows it.
+    fn index_shapes(&self, geometry: Geometry);
+
+    /// Returns the extent of the locally stored shapes; `None` until they are indexed.
+    fn shape_extent(&self, world: World) -> Option<Extent>;
 
     /// Returns the live positions of the locally stored objects.
     fn live_index(&self) -> &dyn LiveIndex;

@@ -20,7 +20,7 @@ use nomad_core::{
     },
     read::listing::ListingPage,
     register::error::ReplicationError,
-    spatial::{PlacedObject, SPATIAL_PAGE_MAX, SpatialQuery},
+    spatial::{SPATIAL_PAGE_MAX, SpatialQuery, SpatialSearch, Target},
     world::{Area, Circle, Position, Shape},
 };
 
@@ -146,37 +146,47 @@ impl ServiceCall {
     pub(super) async fn find_readable(
         &self,
         access: &Access,
-        query: SpatialQuery,
+        search: &SpatialSearch,
         options: (Option<RetrievalMode>, Option<bool>),
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
+        let query = &search.query;
         access.check_prefix(Verb::Read, &query.prefix)?;
         let mut ranges = access.ids(Verb::Read).with_prefix(&query.prefix);
-        let bound = self.bound_area(access).await?;
-        if access.bound().is_some() && bound.is_none() {
+        // A bound hides positions. A shape is a value.
+        let is_bounded = access.bound().is_some() && search.target == Target::Positions;
+        let bound = if is_bounded { self.bound_area(access).await? } else { None };
+        if is_bounded && bound.is_none() {
             ranges.clear();
         }
         let parts = stream::iter(ranges)
-            .map(|range| self.find_in_range(range, &query, bound.as_ref(), options));
+            .map(|range| self.find_in_range(range, search, bound.as_ref(), options));
         let parts: Vec<_> = parts.buffer_unordered(QUERIES_MAX).try_collect().await?;
         let is_quorum = !parts.is_empty() && parts.iter().all(|it| it.1 == DurabilityScope::Quorum);
         let scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
-        Ok((merge(&query, parts.into_iter().map(|(part, _)| part)), scope))
+        let mut whole = merge(query, parts.into_iter().map(|(part, _)| part));
+        for (home, hit) in whole.items.iter_mut().filter(|_| !is_bounded) {
+            if !access.may_locate(&hit.id) {
+                *home = Arc::default();
+            }
+        }
+        Ok((whole, scope))
     }
 
     async fn find_in_range(
         &self,
         range: IdRange,
-        query: &SpatialQuery,
+        search: &SpatialSearch,
         bound: Option<&Area>,
         (mode, partial): (Option<RetrievalMode>, Option<bool>),
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
-        let now = self.service.system.clock.wall();
+        let (query, now) = (search.query_of_hits(), self.service.system.clock.wall());
+        let query = &query;
         if !range.is_prefix {
             let Ok(id) = ObjectId::parse(&range.text) else {
                 return Ok((merge(query, []), DurabilityScope::Local));
             };
             let (object, home, scope) = self.read_current(&id, mode).await?;
-            let hit = object.as_ref().and_then(PlacedObject::of).filter(|hit| {
+            let hit = object.and_then(|object| search.hit(&object)).filter(|hit| {
                 query.wants(hit, now)
                     && bound.is_none_or(|bound| bound.contains(hit.at))
                     && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)
@@ -185,19 +195,21 @@ impl ServiceCall {
             return Ok((SpatialResult { items, ..merge(query, []) }, scope));
         }
         // A query has one area. With a bound, the caller's own is applied to the results.
-        let area = bound.or(query.area.as_ref()).cloned();
-        let limit = if area == query.area { query.limit } else { SPATIAL_PAGE_MAX };
-        let mut inner = SpatialQuery { prefix: range.text, area, limit, ..query.clone() };
+        let area = bound.or(search.query.area.as_ref()).cloned();
+        let limit = if area == search.query.area { query.limit } else { SPATIAL_PAGE_MAX };
+        let mut inner =
+            search.with_query(SpatialQuery { prefix: range.text, area, limit, ..query.clone() });
         let mut whole = merge(query, []);
         loop {
-            let (mut page, scope) = self.find_anywhere(inner.clone(), mode, partial).await?;
+            let (mut page, scope) = self.find_anywhere(&inner, mode, partial).await?;
+            let is_budget_spent = !search.is_plain() && page.items.len() < limit;
             page.items.retain(|(_, hit)| query.wants(hit, now));
             whole.next = None;
             whole = merge(query, [whole, page]);
-            if whole.items.len() >= query.limit || whole.next.is_none() {
+            if whole.items.len() >= query.limit || whole.next.is_none() || is_budget_spent {
                 return Ok((whole, scope));
             }
-            inner.after.clone_from(&whole.next);
+            inner.query.after.clone_from(&whole.next);
         }
     }
 

@@ -7,6 +7,7 @@ use nomad_actors::rpc::group_client::{GroupService, LINK};
 use nomad_core::{
     home::GroupName,
     model::object::Tier,
+    model::time::MonotonicUs,
     network::{status::NetworkError, table::NetworkTable},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     register::error::ReplicationError,
@@ -26,6 +27,24 @@ impl ServiceCall {
         let limit = self.service.reads.deadline_after_us(timeout.as_micros() as u64);
         let deadline = Some(self.cx.deadline.map_or(limit, |deadline| deadline.min(limit)));
         RequestContext { deadline, ..self.cx }
+    }
+
+    /// Checks that all nodes of the network understand the messages of this release (network rule 14).
+    pub(crate) fn ensure_upgraded(&self) -> Result<(), NetworkError> {
+        let is_upgraded = self
+            .service
+            .view
+            .load()
+            .group()
+            .is_none_or(|own| own.wire_version().is_newest())
+            && self.service.map.network().table.as_ref().is_none_or(|table| table.is_upgraded());
+        is_upgraded.then_some(()).ok_or(NetworkError::NotUpgraded)
+    }
+
+    /// Returns the time at which a scan must end: half of the request's time is left for its last page.
+    pub(crate) fn scan_end(&self) -> MonotonicUs {
+        let now = self.service.system.clock.monotonic();
+        now.plus_us(self.cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now)) / 2)
     }
 
     /// Returns a table that was current after the call began and lists the node's group, `own`
@@ -113,6 +132,9 @@ impl ReadPath {
             }
             GroupReadRequest::Adoption { lost, after } => {
                 GroupReadResponse::Adoption(self.adoption_report(from, cx, &lost, after).await?)
+            }
+            GroupReadRequest::Evaluate(evaluation) => {
+                GroupReadResponse::Verdicts(self.evaluate(from, cx, &evaluation).await?)
             }
             GroupReadRequest::Object(id) => {
                 GroupReadResponse::Object(self.read_for_other_group(cx, &id).await)

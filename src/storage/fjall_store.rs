@@ -28,6 +28,8 @@ use super::{
     locks::{LockIndex, LockKind},
     reader::{self, StoreMetadata},
     recovery,
+    search::{SearchCache, Searcher},
+    shapes::Shapes,
     spatial_index::SpatialIndex,
     table::RecordSnapshot,
     table_check::TableDamage,
@@ -43,8 +45,8 @@ use nomad_core::{
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     register::{GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
-    world::{Extent, World},
+    spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
+    world::{Extent, Geometry, World},
 };
 use nomad_ports::{
     LocationStore, ObjectStore, WorkMeter,
@@ -98,6 +100,8 @@ pub(super) struct StoreShared {
     corruption: CorruptionTracker,
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
+    pub shapes: Shapes,
+    search_cache: SearchCache,
     pub locks: LockIndex,
     pub work: WorkMeter,
     /// See [`ObjectStore::last_departure`].
@@ -123,6 +127,7 @@ impl FjallStore {
         let clock = HybridClock::new(options.node_tag, found.clock);
         let shared = Arc::new(StoreShared {
             cache: RegisterCache::new(options.register_cache_bytes()),
+            search_cache: SearchCache::new(options.search_cache_bytes),
             options,
             damage: Arc::clone(&engine.damage),
             engine: RwLock::new(Some(engine)),
@@ -138,6 +143,7 @@ impl FjallStore {
             counts: Mutex::default(),
             corruption: CorruptionTracker::default(),
             spatial_index: SpatialIndex::default(),
+            shapes: Shapes::default(),
             locks: found.locks,
             work: WorkMeter::default(),
             departed_at_ms: AtomicU64::new(0),
@@ -350,6 +356,38 @@ impl ObjectStore for FjallStore {
         positions: Positions,
     ) -> SpatialResponse {
         self.shared.spatial_index.page(query, self.shared.latest_ms(now), positions)
+    }
+
+    fn search(
+        &self,
+        search: &SpatialSearch,
+        now: UnixMs,
+        positions: Positions,
+        effort: Effort,
+    ) -> (SpatialResponse, Vec<ObjectId>) {
+        let StoreShared { spatial_index, shapes, search_cache: cache, .. } = &*self.shared;
+        let searcher = Searcher { store: self, positions: spatial_index, shapes, cache };
+        searcher.run(search, (self.shared.latest_ms(now), positions), effort)
+    }
+
+    fn index_shapes(&self, geometry: Geometry) {
+        let Some(load) = self.shared.shapes.begin_load(geometry) else { return };
+        let shared = Arc::clone(&self.shared);
+        let run = move || {
+            let read_page =
+                |after| shared.with_engine(|it| listing::shapes(&RecordSnapshot::of(it), after));
+            match shared.shapes.load((load, geometry), read_page) {
+                Ok(()) | Err(StoreError::Reopening) => {}
+                Err(error) => error!(%error, "cannot index the shapes; trying again"),
+            }
+        };
+        if thread::Builder::new().name("nomad-shapes".into()).spawn(run).is_err() {
+            self.shared.shapes.clear();
+        }
+    }
+
+    fn shape_extent(&self, world: World) -> Option<Extent> {
+        self.shared.shapes.extent(world)
     }
 
     fn live_index(&self) -> &dyn LiveIndex {

@@ -1,4 +1,4 @@
-//! The last stage of a write: updates the indexes in memory, and then responds. A batch with several moves does that on a
+//! The last stage of a write: updates the indexes in memory, and then responds. A batch with shapes or several moves does that on a
 //! thread of its own, while the writer commits the next one.
 //!
 //! Invariant: batches finish in the order of their commits.
@@ -55,7 +55,8 @@ impl Indexer {
 
     /// Finishes a committed batch, now or on the thread.
     pub fn finish(&self, staged: StagedBatch, commit_us: u64) {
-        let is_small = staged.position_changes.len() <= INLINE_MOVES_MAX;
+        let is_small = staged.position_changes.len() <= INLINE_MOVES_MAX
+            && staged.shape_changes.iter().all(|(_, shape)| shape.is_none());
         let task = Task::Finish(staged, commit_us);
         if is_small && self.is_idle() { run(&self.shared, task) } else { self.send(task) }
     }
@@ -112,6 +113,7 @@ fn update_indexes(shared: &StoreShared, staged: &mut StagedBatch) {
     shared.departed_at_ms.fetch_max(staged.departed_at.0, Relaxed);
     // Before responding, so that a client's next query sees its move.
     shared.spatial_index.apply(mem::take(&mut staged.position_changes));
+    shared.shapes.apply(mem::take(&mut staged.shape_changes));
     // After the spatial index, so that a query finds an object's lock or its new position.
     shared.locks.apply(mem::take(&mut staged.lock_changes));
     shared.work.record(&staged.updated);

@@ -38,7 +38,9 @@ mod node_store;
 mod reader;
 mod records;
 mod recovery;
+mod search;
 mod sequence;
+mod shapes;
 mod spatial_index;
 mod table;
 mod table_check;
@@ -90,6 +92,8 @@ pub struct StoreOptions {
     pub durability: Durability,
     /// Size of the register and block caches together, in bytes.
     pub cache_bytes: u64,
+    /// Size of the cache of the values and shapes that searches have tested, in bytes.
+    pub search_cache_bytes: u64,
     /// Writes are refused while the disk has less free space than this. Deletes are allowed down to
     /// the space that the store itself needs.
     pub min_free_bytes: u64,
@@ -122,6 +126,7 @@ impl StoreOptions {
             dir: dir.into(),
             durability: Durability::Always,
             cache_bytes: 32 << 20,
+            search_cache_bytes: 256 << 20,
             min_free_bytes: 64 << 20,
             health_check: Duration::from_secs(20),
             max_object_bytes: 4 << 20,

@@ -9,16 +9,22 @@ use super::{
     format::{decode_unchecked, tier_tag},
     reader::{has_inline, key_after, parse_id},
     records::{inline_object, register_keys},
+    shapes::ShapePage,
     table::RecordTable,
 };
 use nomad_core::{
     model::{object::Tier, time::UnixMs},
     register::SHARDS,
+    world::is_geojson_type,
 };
 use nomad_ports::object_store::{ListingPage, ListingQuery, StoreError};
 
 /// Maximum number of ids scanned per page, including those of expired and deleted objects.
 const SCAN_MAX: usize = 100_000;
+
+/// A page of shapes ends after this many ids, or this many bytes.
+const SHAPE_SCAN_MAX: usize = 8_192;
+const SHAPE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns a page of the unexpired objects. No batch may commit meanwhile.
 pub fn list(
@@ -52,6 +58,26 @@ pub fn list(
         (last, scanned) = (Some(id), scanned + 1);
     }
     Ok(page)
+}
+
+/// Returns the next objects of the group that claim to be GeoJSON. A corrupt one is left out, and is indexed when
+/// repair rewrites it. No batch may commit meanwhile.
+pub fn shapes(table: &impl RecordTable, after: Option<String>) -> Result<ShapePage, StoreError> {
+    let query = ListingQuery { prefix: String::new(), after, limit: SHAPE_SCAN_MAX };
+    let (mut entries, mut found, mut scanned, mut bytes) =
+        (merged(table, Tier::Group, &query)?, Vec::new(), 0, 0);
+    while let Some((id, record)) = entries()? {
+        let Ok(id) = parse_id(&id, 0) else { continue };
+        (scanned, bytes) = (scanned + 1, bytes + record.as_ref().map_or(0, Bytes::len));
+        let object = record.and_then(|record| decode_unchecked(&id, record).ok());
+        found.extend(
+            object.filter(|it| is_geojson_type(it.content_type.as_deref()) && it.is_intact()),
+        );
+        if scanned == query.limit || bytes >= SHAPE_BYTES_MAX {
+            return Ok((found, Some(id.to_string())));
+        }
+    }
+    Ok((found, None))
 }
 
 /// An id, and its object's record; `None` for a register without an inline object.

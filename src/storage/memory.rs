@@ -19,6 +19,8 @@ use super::{
     reader::{self, StoreMetadata},
     records::{inline_object, register_key},
     recovery,
+    search::{SearchCache, Searcher},
+    shapes::Shapes,
     spatial_index::SpatialIndex,
     table::Map,
 };
@@ -32,8 +34,8 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
-    world::{Extent, World},
+    spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
+    world::{Extent, Geometry, World},
 };
 use nomad_ports::{
     Clock, LocationStore, ObjectStore, WorkMeter,
@@ -50,6 +52,8 @@ pub struct MemoryStore {
     state: Mutex<State>,
     /// Shared with `state`, which updates it.
     spatial_index: Arc<SpatialIndex>,
+    shapes: Arc<Shapes>,
+    search_cache: SearchCache,
     work: WorkMeter,
     corrupt: CorruptionTracker,
     /// Set if jobs are committed later, as blocking work.
@@ -67,6 +71,7 @@ struct State {
     versions: HybridClock,
     metadata: StoreMetadata,
     spatial_index: Arc<SpatialIndex>,
+    shapes: Arc<Shapes>,
     locks: LockIndex,
     departed_at: UnixMs,
     sweep_from: Vec<u8>,
@@ -92,7 +97,9 @@ impl MemoryStore {
     }
 
     fn load(options: StoreOptions, disk: &MemoryDisk) -> Result<Self, StoreError> {
-        let StoreOptions { clock, sequence, node_tag, held_bytes_max, .. } = options;
+        let StoreOptions { clock, sequence, node_tag, held_bytes_max, search_cache_bytes, .. } =
+            options;
+        let (shapes, search_cache) = (Arc::default(), SearchCache::new(search_cache_bytes));
         let records = disk.load(&sequence)?;
         let found = recovery::load_state(&records)?;
         let spatial_index = Arc::<SpatialIndex>::default();
@@ -107,6 +114,7 @@ impl MemoryStore {
             versions: HybridClock::new(node_tag, found.clock),
             metadata: found.metadata,
             spatial_index: Arc::clone(&spatial_index),
+            shapes: Arc::clone(&shapes),
             locks: found.locks,
             departed_at: UnixMs(0),
             sweep_from: Vec::new(),
@@ -115,7 +123,7 @@ impl MemoryStore {
             latest: found.latest,
         });
         let (work, corrupt) = (WorkMeter::default(), CorruptionTracker::default());
-        Ok(Self { clock, state, spatial_index, work, corrupt, this: None })
+        Ok(Self { clock, state, spatial_index, shapes, search_cache, work, corrupt, this: None })
     }
 
     /// Returns what a power cut would leave.
@@ -210,6 +218,7 @@ impl State {
         self.metadata = staged.metadata;
         self.departed_at = self.departed_at.max(staged.departed_at);
         self.spatial_index.apply(mem::take(&mut staged.position_changes));
+        self.shapes.apply(mem::take(&mut staged.shape_changes));
         self.locks.apply(mem::take(&mut staged.lock_changes));
         self.counts.writes += staged.writes;
         self.counts.register_writes += staged.register_writes;
@@ -363,6 +372,35 @@ impl ObjectStore for MemoryStore {
 
     fn free_bytes(&self) -> Option<u64> {
         None
+    }
+
+    fn search(
+        &self,
+        search: &SpatialSearch,
+        now: UnixMs,
+        positions: Positions,
+        effort: Effort,
+    ) -> (SpatialResponse, Vec<ObjectId>) {
+        let now = self.state().latest(now);
+        let Self { spatial_index, shapes, search_cache: cache, .. } = self;
+        Searcher { store: self, positions: spatial_index, shapes, cache }.run(
+            search,
+            (now, positions),
+            effort,
+        )
+    }
+
+    fn index_shapes(&self, geometry: Geometry) {
+        if let Some(load) = self.shapes.begin_load(geometry) {
+            // A map can always be read.
+            let _ = self
+                .shapes
+                .load((load, geometry), |after| listing::shapes(&self.state().records, after));
+        }
+    }
+
+    fn shape_extent(&self, world: World) -> Option<Extent> {
+        self.shapes.extent(world)
     }
 
     fn live_index(&self) -> &dyn LiveIndex {

@@ -472,6 +472,7 @@ impl Writer {
                 shared.counts.lock().recoveries += 1;
                 // The batch in flight at the failure may have reached the disk.
                 shared.spatial_index.clear();
+                shared.shapes.clear();
                 self.load_spatial_index();
                 self.attempts = 0;
                 shared.set_health(StoreHealth::Up);

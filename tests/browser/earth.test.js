@@ -87,3 +87,19 @@ test("the API page begins with objects and queries", async (t) => {
   const paths = await page.locator(".opblock-summary-path").evaluateAll((all) => all.map((path) => path.dataset.path));
   assert.deepEqual([...new Set(paths)].slice(0, 3), ["/nomad/v1/objects/{id}", "/nomad/v1/objects", "/nomad/v1/nearby"]);
 });
+
+test("the map draws shapes, and filters them and the objects by their values", async (t) => {
+  const store = (id, value, headers) => call("PUT", `${dev.origin}/nomad/v1/objects/${id}`, JSON.stringify(value), { "Nomad-Mode": "safe", ...headers });
+  const shape = (id, type, coordinates, properties) => store(id, { type: "Feature", geometry: { type, coordinates }, properties }, { "Content-Type": "application/geo+json" });
+  await shape("toll:ring", "Polygon", [[[10.65, 59.92], [10.8, 59.92], [10.7, 59.98], [10.65, 59.92]]], { fee: 3 });
+  await shape("toll:road", "LineString", [[10.7, 59.91], [10.85, 59.97]], { fee: 9, radius: 300 });
+  await store("toll:booth", { fee: 8 }, { "Nomad-Position": "10.75,59.93" });
+  const page = await openTab(t, browser, `${dev.origin}/nomad/world`, { isExpected: (problem) => problem.includes("status of 400") });
+  await Promise.all([drawn(page, "toll:ring"), drawn(page, "toll:road"), shows(page, "#summary", "2 shapes")]);
+  await page.fill("#where", "fee > 5");
+  await page.press("#where", "Enter");
+  await Promise.all([drawn(page, "toll:booth"), notDrawn(page, "toll:ring"), shows(page, "#summary", "1 object in view, 1 shape,")]);
+  await page.fill("#where", "fee == 5");
+  await page.press("#where", "Enter");
+  await shows(page, "#trouble", "column 5");
+});

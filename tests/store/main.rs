@@ -16,4 +16,5 @@ mod outbox;
 mod registers;
 mod registers_corruption;
 mod released_shards;
+mod shapes;
 mod stores;

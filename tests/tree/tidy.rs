@@ -45,8 +45,9 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 24] = [
+const CORE_LAYERS: [&str; 25] = [
     "model",
+    "filter",
     "state_machine",
     "boot",
     "world",

@@ -45,6 +45,9 @@ struct Request {
     requests: Vec<Request>,
     upsert: bool,
     prefix: String,
+    r#where: Option<String>,
+    order_by: Option<String>,
+    parameters: Vec<Value>,
     page_size: Option<usize>,
     radius: Option<f64>,
     limit: Option<usize>,
@@ -183,6 +186,8 @@ impl Request {
     fn query<K>(&self, query: Query<K>) -> Query<K> {
         query
             .prefix(&self.prefix)
+            .optional(self.r#where.clone(), Query::matching)
+            .optional(self.order_by.clone(), Query::order_by)
             .optional(self.limit, Query::limit)
             .optional(self.page_size, Query::page_size)
     }
@@ -191,6 +196,7 @@ impl Request {
         watch
             .prefix(&self.prefix)
             .values(self.values)
+            .optional(self.r#where.clone(), WatchBuilder::matching)
             .rings(self.rings.clone())
             .optional(self.min_z, WatchBuilder::min_z)
             .optional(self.max_z, WatchBuilder::max_z)
@@ -235,6 +241,17 @@ impl Request {
                 let query = self.query(client.within(self.area())).values(self.values);
                 let query = query.optional(self.max_z, |it, z| it.max_z(z));
                 query.await?.into_iter().map(entry).collect()
+            }
+            "intersects" => {
+                let query = self.query(client.intersects(self.area())).values(self.values);
+                query.await?.into_iter().map(entry).collect()
+            }
+            "bind" => {
+                nomad_client::bind(required(self.r#where.as_deref(), "a filter"), &self.parameters)?
+                    .into()
+            }
+            "count" if self.r#where.is_some() => {
+                self.query(client.within(self.area())).count().await?.into()
             }
             "count" => client.count(self.area(), &self.prefix).await?.into(),
             other => panic!("{other:?} is not a call"),
@@ -350,6 +367,7 @@ fn entry(entry: Entry) -> Value {
         "position": entry.position.map(position),
         "detail": entry.detail.as_deref().map(String::from_utf8_lossy),
         "distance": entry.distance,
+    "sortKey": entry.sort_key,
     })
 }
 

@@ -150,7 +150,9 @@ impl Client {
                 let response = attempt.node.transport.send(&request, limit).await;
                 if is_batch { response.and_then(|it| response_of(it.json()?)) } else { response }
             };
-            router.learn(&request, response.as_ref().ok().and_then(|it| it.header("nomad-home")));
+            let header = |name| response.as_ref().ok().and_then(|it| it.header(name));
+            router.learn(&request, header("nomad-home"));
+            header("nomad-warning").inspect(|warning| tracing::warn!("{warning}"));
             let failure = match response.and_then(|it| decode(it, attempts.is_uncertain())) {
                 Ok(result) => {
                     return Ok((result, attempts.key.filter(|_| resend != Resend::Never)));

@@ -48,7 +48,7 @@ pub struct Event {
     pub value: Option<Bytes>,
     /// From the centre, if the area has one.
     pub distance: Option<f64>,
-    /// Of an `Exit`: `moved`, `area`, `deleted` or `expired`. Of a `Move`: `rewound`, or none.
+    /// Of an `Exit`: `moved`, `area`, `filter`, `deleted` or `expired`. Of a `Move`: `rewound`, or none.
     pub cause: Option<String>,
     /// Of `Degraded`: the groups or members that do not respond.
     pub missing: Vec<String>,

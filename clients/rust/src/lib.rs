@@ -42,6 +42,7 @@ mod client;
 mod clock;
 mod error;
 mod event;
+mod filter;
 mod hub;
 mod nodes;
 mod object;
@@ -70,10 +71,11 @@ pub use self::{
     client::Client,
     error::{Error, ErrorDetail},
     event::{Event, EventKind},
+    filter::bind,
     object::{Entry, Object, Position, Value},
     objects::Move,
     positions::{Positions, RefusedMove},
-    query::{List, Nearby, Query, Within},
+    query::{Intersects, List, Nearby, Query, Within},
     view::View,
     watch::{Selector, Watch, WatchBuilder},
 };

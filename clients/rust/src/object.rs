@@ -208,7 +208,7 @@ impl From<wire::GameObject> for Object {
 pub struct Entry {
     pub id: String,
     pub version: String,
-    /// A hit always has one.
+    /// A hit always has one. That of a shape is the centre of its bounding box.
     pub position: Option<Position>,
     /// Present if values were asked for; in a view, only up to 16 KiB.
     pub value: Option<Bytes>,
@@ -216,6 +216,8 @@ pub struct Entry {
     pub distance: Option<f64>,
     /// In a view: the payload of the position.
     pub detail: Option<Bytes>,
+    /// With `order_by`: the number or text by which the hit is sorted.
+    pub sort_key: Option<serde_json::Value>,
 }
 
 impl Entry {

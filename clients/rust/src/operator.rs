@@ -502,6 +502,9 @@ pub struct ObjectItem {
     pub last_modified: u64,
     /// Size of the value in bytes.
     pub size: u64,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sort_key: Option<serde_json::Value>,
     /// Expiry time, in Unix seconds; 0 = never.
     pub ttl: u64,
     /// The version of the last change.

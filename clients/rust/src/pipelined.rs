@@ -66,6 +66,7 @@ pub(crate) fn response_of(mut result: OperationResult) -> Result<Response, Failu
     set("retry-after", (status == StatusCode::TOO_MANY_REQUESTS).then_some("1"));
     set("etag", result.version.as_deref());
     set("nomad-home", result.home.as_deref());
+    set("nomad-warning", result.warnings.first().map(String::as_str));
     set("nomad-durability", Some(&result.durability));
     let body = match result.object.take() {
         Some(object) => {

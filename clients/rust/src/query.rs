@@ -28,6 +28,8 @@ pub struct Query<K> {
     kind: K,
     request: Result<Request, Error>,
     prefix: Option<String>,
+    filter: Option<String>,
+    order: Option<String>,
     limit: usize,
     page_size: usize,
     values: bool,
@@ -47,6 +49,10 @@ pub struct Nearby {
 /// The kind of [`Client::within`].
 #[derive(Debug, Clone)]
 pub struct Within;
+
+/// The kind of [`Client::intersects`].
+#[derive(Debug, Clone)]
+pub struct Intersects;
 
 impl Client {
     /// Lists the whole network's objects whose ids begin with `prefix`, by id, without values.
@@ -78,35 +84,32 @@ impl Client {
 
     /// Finds the objects in an area, by id.
     pub fn within(&self, area: Area) -> Query<Within> {
-        Query::new(self, Within, within_request(area))
+        Query::new(self, Within, area_request("within", area))
     }
 
-    /// Counts the objects in an area whose ids begin with `prefix`.
+    /// Finds the shapes that meet an area, by id. For those that contain a point, give a circle with the radius 0.
+    ///
+    /// A shape is an object with the content type `application/geo+json` and a valid geometry.
+    pub fn intersects(&self, area: Area) -> Query<Intersects> {
+        Query::new(self, Intersects, area_request("intersects", area))
+    }
+
+    /// Counts the objects in an area whose ids begin with `prefix`. With a filter, use [`Query::count`].
     pub fn count(&self, area: Area, prefix: impl Into<String>) -> Call<'static, u64> {
-        let prefix = Some(prefix.into()).filter(|prefix| !prefix.is_empty());
-        Call::new(self, |target| async move {
-            let request = target.mode(false).add_to(within_request(area)?);
-            let request = request.query([("count", Some("true".to_owned())), ("prefix", prefix)]);
-            let decode = |response: Response| {
-                let HitPage { count, next, .. } = complete_page(&response)?;
-                Ok((count.ok_or_else(|| Failure::unexpected("it has no count"))?, next))
-            };
-            let (deadline, mut total, mut cursor) = (target.deadline(), 0, None);
-            loop {
-                let request = request.clone().query([("cursor", cursor)]);
-                let (count, next) = target.client.read(request, deadline, decode).await?;
-                (total, cursor) = (total + count, next);
-                if cursor.is_none() {
-                    return Ok(total);
-                }
-            }
-        })
+        let query = self.within(area).prefix(prefix);
+        Call::new(self, move |target| Query { target, ..query }.total())
     }
 }
 
-fn within_request(area: Area) -> Result<Request, Error> {
-    let request = Request::new(Method::POST, "/nomad/v1/within?partial=refuse");
+fn area_request(path: &str, area: Area) -> Result<Request, Error> {
+    let request = Request::new(Method::POST, format!("/nomad/v1/{path}?partial=refuse"));
     Ok(request.about(area.point().map(Subject::Point)).json(&area.for_query()?))
+}
+
+/// The error for an order that has not covered all objects. Repeating it would not help.
+fn incomplete_order() -> Failure {
+    let detail = "the node ran out of time before it had examined all objects for order_by; narrow the prefix or the area";
+    Refusal::of_code("INVALID_ARGUMENT".to_owned(), detail.to_owned()).into()
 }
 
 /// Decodes a page, which must not lack a group.
@@ -118,6 +121,9 @@ fn complete_page(response: &Response) -> Result<HitPage, Failure> {
     if page.complete || (is_continued && page.groups.iter().all(|it| it.state == "answered")) {
         return Ok(page);
     }
+    if page.items.iter().any(|it| it.sort_key.is_some()) {
+        return Err(incomplete_order());
+    }
     let detail = "not all groups have responded to the query".to_owned();
     Err(Refusal::of_code("UNAVAILABLE".to_owned(), detail).into())
 }
@@ -125,12 +131,34 @@ fn complete_page(response: &Response) -> Result<HitPage, Failure> {
 impl<K> Query<K> {
     fn new(client: &Client, kind: K, request: Result<Request, Error>) -> Self {
         let (limit, page_size, target) = (usize::MAX, PAGE_SIZE_DEFAULT, Target::new(client));
-        Self { kind, request, prefix: None, limit, page_size, values: false, target }
+        Self {
+            kind,
+            request,
+            prefix: None,
+            filter: None,
+            order: None,
+            limit,
+            page_size,
+            values: false,
+            target,
+        }
     }
 
     /// Only the objects whose ids begin with this.
     pub fn prefix(self, prefix: impl Into<String>) -> Self {
         Self { prefix: Some(prefix.into()).filter(|prefix| !prefix.is_empty()), ..self }
+    }
+
+    /// Only the objects whose JSON value meets a condition, such as `state = 'free' AND load.kg > 100`. See
+    /// [`bind`](crate::bind).
+    pub fn matching(self, filter: impl Into<String>) -> Self {
+        Self { filter: Some(filter.into()), ..self }
+    }
+
+    /// Only the first objects by a member of their JSON value: `score`, or `score DESC`. Their number is the
+    /// [`limit`](Self::limit), or else the page size. The nodes examine all objects of the prefix or area.
+    pub fn order_by(self, member: impl Into<String>) -> Self {
+        Self { order: Some(member.into()), ..self }
     }
 
     /// Ends the query after this many results.
@@ -153,9 +181,15 @@ impl<K> Query<K> {
         self,
         decode: impl Fn(Response) -> Result<Page<T>, Failure> + Copy + Send + Sync + 'static,
     ) -> BoxStream<'static, Result<T, Error>> {
-        let Self { request, prefix, limit, page_size, target, .. } = self;
-        let size = page_size.min(limit).to_string();
-        let request = request.map(|it| it.query([("prefix", prefix), ("limit", Some(size))]));
+        let Self { request, prefix, filter, order, limit, page_size, target, .. } = self;
+        let size = if order.is_some() && limit < usize::MAX { limit } else { page_size.min(limit) };
+        let parameters = [
+            ("prefix", prefix),
+            ("where", filter),
+            ("orderBy", order),
+            ("limit", Some(size.to_string())),
+        ];
+        let request = request.map(|it| it.query(parameters));
         // The state is `None` after the last page.
         let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| {
             let (request, target) = (request.clone(), target.clone());
@@ -167,6 +201,29 @@ impl<K> Query<K> {
             }
         });
         pages.try_flatten().take(limit).boxed()
+    }
+
+    async fn total(self) -> Result<u64, Error> {
+        let Self { request, prefix, filter, target, .. } = self;
+        let request = target.mode(false).add_to(request?);
+        let request = request.query([
+            ("count", Some("true".to_owned())),
+            ("prefix", prefix),
+            ("where", filter),
+        ]);
+        let decode = |response: Response| {
+            let HitPage { count, next, .. } = complete_page(&response)?;
+            Ok((count.ok_or_else(|| Failure::unexpected("it has no count"))?, next))
+        };
+        let (deadline, mut total, mut cursor) = (target.deadline(), 0, None);
+        loop {
+            let request = request.clone().query([("cursor", cursor)]);
+            let (count, next) = target.client.read(request, deadline, decode).await?;
+            (total, cursor) = (total + count, next);
+            if cursor.is_none() {
+                return Ok(total);
+            }
+        }
     }
 
     fn height(mut self, name: &str, z: f64) -> Self {
@@ -188,6 +245,7 @@ impl<K> Query<K> {
                 value: values.then(|| hit.value.unwrap_or_default().0),
                 distance: hit.distance,
                 detail: None,
+                sort_key: hit.sort_key,
             });
             Ok((hits.collect(), next))
         })
@@ -197,7 +255,10 @@ impl<K> Query<K> {
 impl Query<List> {
     /// Yields the objects, and requests a page whenever the last one is used up.
     pub fn stream(self) -> BoxStream<'static, Result<ObjectItem, Error>> {
-        self.pages(|response| response.json().map(|page: ObjectPage| (page.items, page.next)))
+        self.pages(|response| match response.json()? {
+            ObjectPage { complete: Some(false), .. } => Err(incomplete_order()),
+            ObjectPage { items, next, .. } => Ok((items, next)),
+        })
     }
 }
 
@@ -239,6 +300,23 @@ impl Query<Within> {
     pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
         self.hits(None)
     }
+
+    /// Returns the number of hits, whatever the limit.
+    pub async fn count(self) -> Result<u64, Error> {
+        self.total().await
+    }
+}
+
+impl Query<Intersects> {
+    /// Yields the hits, and requests a page whenever the last one is used up.
+    pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
+        self.hits(None)
+    }
+
+    /// Returns the number of hits, whatever the limit.
+    pub async fn count(self) -> Result<u64, Error> {
+        self.total().await
+    }
 }
 
 macro_rules! spatial_options {
@@ -258,7 +336,7 @@ macro_rules! spatial_options {
     )+};
 }
 
-spatial_options!(Nearby, Within);
+spatial_options!(Nearby, Within, Intersects);
 
 macro_rules! collect_when_awaited {
     ($($kind:ty => $item:ty),+) => {$(
@@ -273,4 +351,4 @@ macro_rules! collect_when_awaited {
     )+};
 }
 
-collect_when_awaited!(List => ObjectItem, Nearby => Entry, Within => Entry);
+collect_when_awaited!(List => ObjectItem, Nearby => Entry, Within => Entry, Intersects => Entry);

@@ -115,8 +115,10 @@ impl State {
             EventKind::Put | EventKind::Enter | EventKind::Inside => {
                 self.unconfirmed.remove(&id);
                 let version = version.unwrap_or_default();
-                self.entries
-                    .insert(id.clone(), Entry { id, version, position, value, distance, detail });
+                self.entries.insert(
+                    id.clone(),
+                    Entry { id, version, position, value, distance, detail, sort_key: None },
+                );
             }
             EventKind::Move => {
                 if let Some(entry) = self.entries.get_mut(&id) {

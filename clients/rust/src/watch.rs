@@ -87,6 +87,13 @@ impl<S> WatchBuilder<S> {
         self
     }
 
+    /// Only the objects whose JSON value meets a condition. They enter and exit as they start and stop to,
+    /// also without an area. See [`bind`](crate::bind).
+    pub fn matching(mut self, filter: impl Into<String>) -> Self {
+        self.filter.insert("where".to_owned(), filter.into().into());
+        self
+    }
+
     /// Whether to include values of up to 16 KiB.
     pub fn values(mut self, values: bool) -> Self {
         self.filter.insert("value".to_owned(), values.into());

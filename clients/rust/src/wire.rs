@@ -21,7 +21,7 @@ pub struct AskedArea {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub geofence: Option<String>,
     /// A GeoJSON Polygon, MultiPolygon, GeometryCollection, Feature or FeatureCollection, of at
-    /// most 100,000 vertices.
+    /// most 100,000 vertices. A Feature with the property `radius` may have points and lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub geojson: Option<serde_json::Value>,
     /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A
@@ -301,6 +301,9 @@ pub struct ObjectItem {
     pub last_modified: u64,
     /// Size of the value in bytes.
     pub size: u64,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sort_key: Option<serde_json::Value>,
     /// Expiry time, in Unix seconds; 0 = never.
     pub ttl: u64,
     /// The version of the last change.
@@ -311,7 +314,10 @@ pub struct ObjectItem {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectPage {
-    /// The objects, sorted by id.
+    /// With `orderBy`: whether all objects were examined before the time ran out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete: Option<bool>,
+    /// The objects, sorted by id or by `orderBy`.
     pub items: Vec<ObjectItem>,
     /// The `cursor` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -332,10 +338,13 @@ pub struct Hit {
     pub home: String,
     /// The object's id.
     pub id: String,
-    /// Its position.
+    /// Its position. For `intersects`, the centre of the shape's bounding box.
     pub position: Point,
     /// The version of its last move.
     pub position_version: String,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sort_key: Option<serde_json::Value>,
     /// Its value in standard base64, if values were requested and the object still exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Base64>,
@@ -358,7 +367,7 @@ pub struct HitPage {
     pub directory_age_ms: u64,
     /// The groups that were queried because they may have objects in the area.
     pub groups: Vec<AskedGroup>,
-    /// The objects: nearest first for `nearby`, by id for `within`.
+    /// The objects: nearest first for `nearby`, else by id, unless `orderBy` is given.
     pub items: Vec<Hit>,
     /// The `cursor` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -423,7 +432,8 @@ pub struct OperationResult {
     /// The version of the object that was read or written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The members of the operation that were ignored.
+    /// The members of the operation that were ignored, and why a value of the type
+    /// `application/geo+json` is no shape.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -594,8 +604,8 @@ pub struct TransactionTouch {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WatchEvent {
-    /// For `exit`: `moved`, `area`, `deleted` or `expired`. For `move`: `rewound`, if live moves
-    /// were lost in a crash.
+    /// For `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. For `move`: `rewound`, if
+    /// live moves were lost in a crash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// For `error`: the error code.

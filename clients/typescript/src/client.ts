@@ -1,8 +1,8 @@
 // The calls of the client. clients/README.md defines them for all languages.
 
 import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
-import { type Area, type Position, queryArea, toPoint } from "./geometry.js";
-import { type Hit, type StoredObject, hitOf, objectOfResponse, versionOf } from "./objects.js";
+import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
+import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type Condition, type IncrementOptions, type Operation, type OperationResult, type PutOptions,
   batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isWrite, transactionOperation,
@@ -38,6 +38,10 @@ export interface MoveOptions extends CallOptions {
 
 export interface ListOptions extends CallOptions {
   prefix?: string;
+  /** A condition on the objects' JSON values, such as `state = 'free' AND load.kg > 100`. See `bind`. */
+  where?: string;
+  /** Only the first `limit`, or else `pageSize`, objects by a member of their values: `score`, or `score DESC`. */
+  orderBy?: string;
   /** Items per request; default 100. */
   pageSize?: number;
 }
@@ -49,10 +53,14 @@ export interface ListedObject {
   contentType?: string;
   /** In Unix seconds. */
   expiresAt?: number;
+  /** With `orderBy`: the value by which the object is sorted. */
+  sortKey?: number | string;
 }
 
 export interface CountOptions extends ModeOptions {
   prefix?: string;
+  /** A condition on the objects' JSON values, such as `state = 'free' AND load.kg > 100`. See `bind`. */
+  where?: string;
   /** Only objects in this range of heights. */
   minZ?: number;
   maxZ?: number;
@@ -194,10 +202,10 @@ export class BaseClient {
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options: ListOptions = {}): AsyncGenerator<ListedObject, void> {
     checkOptions("list", options);
-    const query = { scope: "network", prefix: options.prefix, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
+    const query = { scope: "network", prefix: options.prefix, where: options.where, orderBy: options.orderBy, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
-      for (const { id, version, size, contentType, ttl } of items) {
-        yield { id, version, sizeBytes: size, contentType: contentType ?? undefined, expiresAt: ttl || undefined };
+      for (const { id, version, size, contentType, ttl, sortKey } of items) {
+        yield { id, version, sizeBytes: size, contentType: contentType ?? undefined, expiresAt: ttl || undefined, ...decodeSortKey(sortKey) };
       }
     }
   }
@@ -213,15 +221,24 @@ export class BaseClient {
   /** Iterates over the objects in an area, by id. */
   async *within(area: Area, options: QueryOptions = {}): AsyncGenerator<Hit, void> {
     checkOptions("within", options);
-    yield* this.#hits(this.#withinRequest(area, options), {}, options);
+    yield* this.#hits(this.#areaRequest("within", area, options), {}, options);
+  }
+
+  /**
+   * Iterates over the shapes that contain a point or meet an area, by id. A shape is an object with the content type
+   * `application/geo+json` and a valid geometry.
+   */
+  async *intersects(place: Area | Position, options: QueryOptions = {}): AsyncGenerator<Hit, void> {
+    checkOptions("intersects", options);
+    yield* this.#hits(this.#areaRequest("intersects", asArea(place), options), {}, options);
   }
 
   /** Counts the objects in an area. */
   async count(area: Area, options: CountOptions = {}): Promise<number> {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
     let sum = 0;
-    for await (const { count } of this.#pages<Schemas["PlacePage"]>(this.#withinRequest(area, options), query, options)) sum += count ?? 0;
+    for await (const { count } of this.#pages<Schemas["PlacePage"]>(this.#areaRequest("within", area, options), query, options)) sum += count ?? 0;
     return sum;
   }
 
@@ -297,27 +314,29 @@ export class BaseClient {
     }, this.#transport.deadline(options));
   }
 
-  #withinRequest(area: Area, options: ModeOptions): Request {
+  #areaRequest(path: string, area: Area, options: ModeOptions): Request {
     const asked = queryArea(area), [x, y] = asked.bbox ?? asked.polygon?.[0] ?? [asked.circle?.x, asked.circle?.y];
     const subject = typeof x === "number" && typeof y === "number" ? { x, y } : undefined;
-    return { ...jsonRequest("POST", "/nomad/v1/within", asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
+    return { ...jsonRequest("POST", `/nomad/v1/${path}`, asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
   }
 
-  async *#pages<Page extends { next?: string | null; warnings?: string[] }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
+  async *#pages<Page extends { next?: string | null; warnings?: string[]; complete?: boolean | null }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
     let cursor: string | undefined;
     do {
       const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson<Page>);
       if (cursor === undefined) page.warnings?.forEach(warn);
+      if (query.orderBy && !page.complete) throw new Invalid("the node ran out of time before it had examined all objects for orderBy; narrow the prefix or the area");
       yield page;
       cursor = page.next ?? undefined;
     } while (cursor !== undefined);
   }
 
   async *#hits(request: Request, origin: Query, options: QueryOptions): AsyncGenerator<Hit, void> {
-    const { prefix, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
+    const { prefix, where, orderBy, minZ, maxZ, values = false, pageSize = PAGE_SIZE } = options;
     let left = options.limit === undefined ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
-    const query = { ...origin, prefix, minZ, maxZ, value: values || undefined, limit: Math.min(checkInteger("pageSize", pageSize, 1), left), partial: "refuse" };
+    const limit = orderBy && left < Infinity ? left : Math.min(checkInteger("pageSize", pageSize, 1), left);
+    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, value: values || undefined, limit, partial: "refuse" };
     for await (const { items } of this.#pages<Schemas["PlacePage"]>(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);

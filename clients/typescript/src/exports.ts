@@ -4,6 +4,7 @@ export type { CountOptions, Identity, ListedObject, ListOptions, MoveOptions, Ne
 export {
   EditRefused, Invalid, NomadError, NotDone, NotFound, OutcomeUnknown, PermissionDenied, PreconditionFailed, Unauthenticated, Unavailable,
 } from "./errors.js";
+export { type FilterValue, bind } from "./filter.js";
 export { type Area, type Around, Point, type Position } from "./geometry.js";
 export type { Entry, Hit, StoredObject } from "./objects.js";
 export type { Condition, IncrementOptions, Operation, OperationResult, PutOptions } from "./operations.js";

@@ -69,6 +69,12 @@ function checkArea(area: unknown): void {
   throw new Invalid("the area must be an object such as {box: [minX, minY, maxX, maxY]}, {circle, radius} or {polygon: [...]}");
 }
 
+/** Returns an area unchanged, and a position as a circle without a radius. */
+export function asArea(place: Area | Position): Area {
+  const isPosition = Array.isArray(place) || ["x", "lon"].some((key) => key in Object(place));
+  return isPosition ? { circle: place as Position, radius: 0 } : place as Area;
+}
+
 /** Returns an area as the body of `within`. */
 export function queryArea(area: Area): Schemas["AskedArea"] {
   checkArea(area);

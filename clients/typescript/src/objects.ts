@@ -30,7 +30,10 @@ export interface Entry extends Decoders {
 /** An object that a query has found. */
 export interface Hit extends Entry {
   readonly version: string;
+  /** For a shape, the centre of its bounding box. */
   readonly position: Point;
+  /** With `orderBy`: the value by which the hit is sorted. */
+  readonly sortKey?: number | string;
 }
 
 export interface StoredObject extends Decoders {
@@ -86,7 +89,9 @@ export function objectOfJson({ id, value, version, contentType, ttl, position, p
   return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail) });
 }
 
-export function hitOf({ id, version, position, distance, value }: Schemas["PlaceItem"], hasValues: boolean): Hit {
+export function hitOf({ id, version, position, distance, value, sortKey }: Schemas["PlaceItem"], hasValues: boolean): Hit {
   const bytes = hasValues ? fromBase64(value ?? "") : undefined;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes, ...decodeSortKey(sortKey) });
 }
+
+export const decodeSortKey = (sortKey: unknown): Pick<Hit, "sortKey"> => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};

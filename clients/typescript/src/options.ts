@@ -5,13 +5,13 @@ import { Invalid } from "./errors.js";
 /** The options that are not checked where they are used, by their types. */
 const TYPES: Record<string, string | undefined> = {
   mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
-  prefix: "string", pointer: "string", resume: "string", onChange: "function",
+  prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number",
 };
 
 const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
-const FILTER = ["prefix", "minZ", "maxZ"];
-const QUERY = [...FILTER, "limit", "values", "pageSize"];
+const FILTER = ["prefix", "where", "minZ", "maxZ"];
+const QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 const VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
 
 /** The options of each call, besides `mode` and `timeoutMs`. */
@@ -24,9 +24,10 @@ const OPTIONS = {
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
   move: ["ttl", "upsert", "detail"],
-  list: ["prefix", "pageSize"],
+  list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
+  intersects: QUERY,
   count: FILTER,
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
@@ -37,7 +38,7 @@ const OPTIONS = {
 /** The types of these calls' options extend each other, so one object may serve several. */
 function inheritedOptions(call: string): string[] {
   if (call === "view") return OPTIONS.watch;
-  return ["list", "within", "count"].includes(call) ? OPTIONS.nearby : [];
+  return ["list", "within", "intersects", "count"].includes(call) ? OPTIONS.nearby : [];
 }
 
 /** The members of an operation that are arguments of the single call. */

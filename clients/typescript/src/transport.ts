@@ -2,7 +2,7 @@
 
 import { Credential } from "./credential.js";
 import {
-  Invalid, NotDone, type Problem, Unauthenticated, Unavailable, isUncertainStatus, outcomeUnknown, problemError, reasonOf,
+  Invalid, NotDone, type Problem, Unauthenticated, Unavailable, isUncertainStatus, outcomeUnknown, problemError, reasonOf, warn,
 } from "./errors.js";
 import type { Hub } from "./hub.js";
 import { Nodes } from "./nodes.js";
@@ -143,6 +143,8 @@ export class Transport {
     const subject = call.subject ?? (call.isApplied ? undefined : call.id);
     const decode: Call<T>["decode"] = (response, wasUncertain) => {
       this.#router.learn(subject, response.header("nomad-home"));
+      const warning = response.header("nomad-warning");
+      if (warning) warn(warning);
       return call.decode(response, wasUncertain);
     };
     for (let attempts = 1; ; attempts++) {

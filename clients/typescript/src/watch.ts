@@ -21,6 +21,8 @@ export interface WatchOptions extends CallOptions {
   ids?: readonly string[];
   area?: Area | Around;
   prefix?: string;
+  /** A condition on the objects' JSON values. They enter and exit as they start and stop to meet it. See `bind`. */
+  where?: string;
   /** Only the objects of an area that are in this range of heights. */
   minZ?: number;
   maxZ?: number;
@@ -52,7 +54,7 @@ export interface WatchEvent extends Decoders {
   readonly detail?: Uint8Array;
   readonly value?: Uint8Array;
   readonly distance?: number;
-  /** Of an `exit`: `moved`, `area`, `deleted` or `expired`. Of a `move`: `rewound`. */
+  /** Of an `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. Of a `move`: `rewound`. */
   readonly cause?: string;
   /** Of `degraded`: the groups and members that do not respond. */
   readonly missing?: readonly string[];
@@ -97,10 +99,10 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
   #isAccepted = false;
 
   constructor(transport: Transport, options: WatchOptions) {
-    const { ids, area, prefix, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
+    const { ids, area, prefix, where, minZ, maxZ, values = false, snapshot, kinds, maxHz, rings, margin, dwellMs, resume } = options;
     transport.checkOpen();
     if (![ids, kinds, rings].every((list) => Array.isArray(list ?? []))) throw new Invalid("ids, kinds and rings must be arrays");
-    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, minZ, maxZ, value: values } };
+    const start = { ids: ids?.map(checkId), area: area && watchArea(area), filter: { prefix, where, minZ, maxZ, value: values } };
     this.#start = copyOf({ ...start, snapshot, kinds, maxHz, rings, margin, dwellMs, versions: true });
     [this.#hasValues, this.#bookmark, this.#hasStarted] = [values, resume || undefined, Boolean(resume)];
     this.#scope = transport.scope.child();

@@ -19,7 +19,7 @@ export interface components {
             geofence?: string | null;
             /**
              * @description A GeoJSON Polygon, MultiPolygon, GeometryCollection, Feature or FeatureCollection, of at most
-             *     100,000 vertices.
+             *     100,000 vertices. A Feature with the property `radius` may have points and lines.
              */
             geojson?: {
                 [key: string]: unknown;
@@ -531,6 +531,8 @@ export interface components {
              * @description Size of the value in bytes.
              */
             size: number;
+            /** @description With `orderBy`: the number or text by which the object is sorted. */
+            sortKey?: unknown;
             /**
              * Format: int64
              * @description Expiry time, in Unix seconds; 0 = never.
@@ -541,7 +543,9 @@ export interface components {
         };
         /** @description A page of object metadata. */
         ObjectPage: {
-            /** @description The objects, sorted by id. */
+            /** @description With `orderBy`: whether all objects were examined before the time ran out. */
+            complete?: boolean | null;
+            /** @description The objects, sorted by id or by `orderBy`. */
             items: components["schemas"]["ObjectItem"][];
             /** @description The `cursor` of the next page; null on the last page. */
             next?: string | null;
@@ -569,10 +573,12 @@ export interface components {
             home: string;
             /** @description The object's id. */
             id: string;
-            /** @description Its position. */
+            /** @description Its position. For `intersects`, the centre of the shape's bounding box. */
             position: components["schemas"]["Point"];
             /** @description The version of its last move. */
             positionVersion: string;
+            /** @description With `orderBy`: the number or text by which the object is sorted. */
+            sortKey?: unknown;
             /**
              * Format: byte
              * @description Its value in standard base64, if values were requested and the object still exists.
@@ -599,7 +605,7 @@ export interface components {
             directoryAgeMs: number;
             /** @description The groups that were queried because they may have objects in the area. */
             groups: components["schemas"]["AskedGroup"][];
-            /** @description The objects: nearest first for `nearby`, by id for `within`. */
+            /** @description The objects: nearest first for `nearby`, else by id, unless `orderBy` is given. */
             items: components["schemas"]["PlaceItem"][];
             /** @description The `cursor` of the next page; null on the last page. */
             next?: string | null;
@@ -724,7 +730,7 @@ export interface components {
             status: number;
             /** @description The version of the object that was read or written. */
             version?: string | null;
-            /** @description The members of the operation that were ignored. */
+            /** @description The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape. */
             warnings?: string[];
         };
         TransactionDelete: components["schemas"]["OldObject"] & components["schemas"]["Existence"];
@@ -759,7 +765,7 @@ export interface components {
         /** @description An event of a watch. */
         WatchEvent: {
             /**
-             * @description For `exit`: `moved`, `area`, `deleted` or `expired`. For `move`: `rewound`, if live moves
+             * @description For `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. For `move`: `rewound`, if live moves
              *     were lost in a crash.
              */
             cause?: string;

@@ -3,7 +3,7 @@
 import { readFile } from "node:fs/promises";
 import { createInterface } from "node:readline";
 
-import { Client, NomadError } from "nomad-store";
+import { Client, NomadError, bind } from "nomad-store";
 
 let client, watch, firstEvent, view, positions, changes;
 
@@ -45,6 +45,8 @@ const calls = {
   list: (request) => collect(client.list(request), ({ id }) => id),
   nearby: ({ position, id, ...options }) => collect(client.nearby(position ?? id, options)),
   within: ({ area, ...options }) => collect(client.within(areaOf(area), options)),
+  intersects: ({ area, ...options }) => collect(client.intersects(areaOf(area), options)),
+  bind: ({ where, parameters }) => bind(where, ...parameters),
   count: ({ area, ...options }) => client.count(areaOf(area), options),
   async watch(request) {
     watch?.close();

@@ -25,9 +25,11 @@ use nomad_core::{
         object::{ObjectId, Tier},
         time::UnixMs,
     },
-    read::listing::{ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites},
-    spatial::{Density, Positions, SpatialQuery},
-    world::World,
+    read::listing::{
+        Evaluation, ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites,
+    },
+    spatial::{Density, Effort, Positions, SpatialSearch},
+    world::{Extent, World},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{
@@ -65,12 +67,16 @@ pub enum ReplicaReaderMsg {
     },
     /// Ask: a spatial query over the local replicas.
     Spatial {
-        query: SpatialQuery,
+        search: Box<SpatialSearch>,
         positions: Positions,
         reply: Reply<Result<MemberSpatialPage, StoreError>>,
     },
     /// Ask: counts the local replicas by area.
     Density { world: World, reply: Reply<Result<Density, StoreError>> },
+    /// Ask: where the local replicas have shapes; `None` until those are indexed.
+    ShapeExtent { world: World, reply: Reply<Result<Option<Extent>, StoreError>> },
+    /// Ask: tests values of the local replicas.
+    Evaluate { evaluation: Box<Evaluation>, reply: Reply<Result<Vec<Option<bool>>, StoreError>> },
 }
 
 impl Traceable for ReplicaReaderMsg {
@@ -84,7 +90,9 @@ impl Traceable for ReplicaReaderMsg {
             Self::List { .. }
             | Self::Lookup { .. }
             | Self::Spatial { .. }
-            | Self::Density { .. } => None,
+            | Self::Density { .. }
+            | Self::ShapeExtent { .. }
+            | Self::Evaluate { .. } => None,
         }
     }
 
@@ -95,15 +103,17 @@ impl Traceable for ReplicaReaderMsg {
                 format!("{tier:?} tier, prefix {prefix:?}, after {after:?}, at most {limit}")
             }
             Self::Lookup { ids, .. } => format!("{} objects", ids.len()),
-            Self::Density { .. } => self.kind().to_owned(),
-            Self::Spatial { query, .. } => {
+            Self::Evaluate { evaluation, .. } => format!("{} objects", evaluation.objects.len()),
+            Self::Density { .. } | Self::ShapeExtent { .. } => self.kind().to_owned(),
+            Self::Spatial { search, .. } => {
+                let query = &search.query;
                 format!("from {:?}, in {:?}, at most {}", query.from, query.area, query.limit)
             }
         }
     }
 }
 
-actor_message!(ReplicaReaderMsg, asks: Get | List | Lookup | Spatial | Density);
+actor_message!(ReplicaReaderMsg, asks: Get | List | Lookup | Spatial | Density | ShapeExtent | Evaluate);
 
 fn fetch(
     store: &dyn ObjectStore,
@@ -215,9 +225,15 @@ impl Worker for ReplicaReader {
             ReplicaReaderMsg::Lookup { ids, reply } => {
                 Ok(self.read(reply, move |store| local_read::lookup(store, &ids, now)))
             }
-            ReplicaReaderMsg::Spatial { query, positions, reply } => {
-                Ok(self
-                    .read(reply, move |store| Ok(local_read::query(store, &query, now, positions))))
+            ReplicaReaderMsg::Spatial { search, positions, reply } => {
+                let how = (positions, Effort::Full);
+                Ok(self.read(reply, move |store| Ok(local_read::query(store, &search, now, how))))
+            }
+            ReplicaReaderMsg::ShapeExtent { world, reply } => {
+                Ok(self.read(reply, move |store| Ok(store.shape_extent(world))))
+            }
+            ReplicaReaderMsg::Evaluate { evaluation, reply } => {
+                Ok(self.read(reply, move |store| Ok(local_read::evaluate(store, &evaluation, now))))
             }
             ReplicaReaderMsg::Density { world, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.density(world))))

@@ -12,6 +12,7 @@ use crate::{
     shared::{group_view::GroupView, local_read},
 };
 use nomad_core::{
+    filter::FILTER_BYTES_MAX,
     model::{
         node_id::NodeId,
         object::{ObjectId, Tier},
@@ -20,7 +21,7 @@ use nomad_core::{
     read::listing::{
         CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
     },
-    spatial::{Positions, SPATIAL_PAGE_MAX, SpatialQuery},
+    spatial::{Effort, Positions, SPATIAL_PAGE_MAX, SpatialSearch, Target},
     world::AREA_BYTES_MAX,
 };
 use nomad_ports::{ObjectStore, PeerHandler};
@@ -28,9 +29,10 @@ use nomad_runtime::{ActorSystem, Address, Outcome, RequestContext, StepGuard, Tr
 
 /// Deadline of a request; its sender waits no longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum request size: the largest area with a prefix and a cursor. A list of ids is smaller.
-const BODY_BYTES_MAX: usize = AREA_BYTES_MAX + 4 * ObjectId::BYTES_MAX;
-const _: () = assert!(BODY_BYTES_MAX >= LISTED_MAX * (ObjectId::BYTES_MAX + 8));
+/// Maximum request size: the largest area with a prefix, a cursor, a filter and an order. A list of ids is smaller.
+const BODY_BYTES_MAX: usize = AREA_BYTES_MAX + 4 * ObjectId::BYTES_MAX + 3 * FILTER_BYTES_MAX;
+const _: () =
+    assert!(BODY_BYTES_MAX >= LISTED_MAX * (ObjectId::BYTES_MAX + 32) + 3 * FILTER_BYTES_MAX);
 
 /// The first byte of a [`CurrentQuery`].
 pub const CURRENT_QUERY_ENCODING: u8 = 9;
@@ -73,7 +75,8 @@ impl ListingRpcHandler {
         }
     }
 
-    /// Decodes a request, and checks that both nodes are members of the group that it names.
+    /// Decodes a request, and checks that both nodes are members of the group that it names. Every spatial query
+    /// becomes a search.
     fn decode_request(&self, from: NodeId, body: &[u8]) -> Result<ListingRequest, String> {
         if body.len() > BODY_BYTES_MAX {
             let len = body.len();
@@ -81,7 +84,12 @@ impl ListingRpcHandler {
         }
         let request = if body.first() == Some(&CURRENT_QUERY_ENCODING) {
             let CurrentQuery { group, query } = codec::decode(CURRENT_QUERY_ENCODING, body)?;
-            ListingRequest::Spatial { group, query, positions: Positions::Live }
+            ListingRequest::Search {
+                group,
+                search: query.into(),
+                positions: Positions::Live,
+                needs_current: true,
+            }
         } else {
             codec::decode(codec::ENCODING, body)?
         };
@@ -91,28 +99,45 @@ impl ListingRpcHandler {
         if table.is_none_or(|table| !table.entries.contains_key(&from)) {
             return Err(format!("the two nodes are not both members of {group:?}"));
         }
-        match &request {
+        match request {
             ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => {
                 Err(format!("the lookup names {} objects; the limit is {LISTED_MAX}", ids.len()))
             }
-            _ => Ok(request),
+            ListingRequest::Spatial { group, query, positions } => Ok(ListingRequest::Search {
+                group,
+                search: query.into(),
+                positions,
+                needs_current: false,
+            }),
+            request => Ok(request),
         }
     }
 
     /// Runs a query if that is likely to take less time than handing it to a blocking thread.
-    fn query_inline(&self, trace: TraceContext, query: &SpatialQuery) -> Option<MemberSpatialPage> {
+    fn query_inline(
+        &self,
+        trace: TraceContext,
+        search: &SpatialSearch,
+    ) -> Option<MemberSpatialPage> {
         let Self { system, actor, store, from, inline_pause, .. } = self;
         let start = system.clock.monotonic();
-        if !query.is_short() || !inline_pause.is_over(start) {
+        if !(search.is_short() && (search.query.is_short() || search.target == Target::Shapes))
+            || !inline_pause.is_over(start)
+        {
             return None;
         }
         let (cx, times) = (RequestContext { trace, deadline: None }, (start, None));
         let mut step =
             StepGuard::begin(system, actor.stats(), cx, Arc::clone(from), times, &ShortQuery);
-        let found = local_read::query(&**store, query, system.clock.wall(), Positions::Live);
+        let found = local_read::query(
+            &**store,
+            search,
+            system.clock.wall(),
+            (Positions::Live, Effort::Brief),
+        );
         step.end(Outcome::Done("queried"));
         inline_pause.on_query(start, system.clock.monotonic());
-        Some(found)
+        found.page.is_some().then_some(found)
     }
 }
 
@@ -124,16 +149,21 @@ impl PeerHandler for ListingRpcHandler {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let request = self.decode_request(from, &body);
-        if let Ok(ListingRequest::Spatial { query, positions: Positions::Live, .. }) = &request {
-            let is_refused =
-                body.first() == Some(&CURRENT_QUERY_ENCODING) && !self.repair.read().is_current;
+        if let Ok(ListingRequest::Search {
+            search,
+            positions: Positions::Live,
+            needs_current,
+            ..
+        }) = &request
+        {
+            let is_refused = *needs_current && !self.repair.read().is_current;
             let found = match is_refused {
                 true => Some(MemberSpatialPage {
                     page: None,
                     locked: Vec::new(),
                     departure_age_ms: u64::MAX,
                 }),
-                false => self.query_inline(trace, query),
+                false => self.query_inline(trace, search),
             };
             if let Some(found) = found {
                 return Box::pin(ready(codec::encode(
@@ -166,9 +196,25 @@ impl PeerHandler for ListingRpcHandler {
                     let known = actor.ask(&name, cx, make).await;
                     known.map(|known| known.map(ListingResponse::Entries))
                 }
-                ListingRequest::Spatial { query, positions, .. } => {
-                    let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
-                    let make = |reply| ReplicaReaderMsg::Spatial { query, positions, reply };
+                ListingRequest::Spatial { .. } => unreachable!("it is decoded as a search"),
+                ListingRequest::ShapeExtent { .. } => {
+                    let make = |reply| ReplicaReaderMsg::ShapeExtent { world, reply };
+                    let found = actor.ask(&name, cx, make).await;
+                    found.map(|found| found.map(ListingResponse::ShapeExtent))
+                }
+                ListingRequest::Evaluate { evaluation, .. } => {
+                    let make =
+                        |reply| ReplicaReaderMsg::Evaluate { evaluation: evaluation.into(), reply };
+                    let verdicts = actor.ask(&name, cx, make).await;
+                    verdicts.map(|verdicts| verdicts.map(ListingResponse::Verdicts))
+                }
+                ListingRequest::Search { mut search, positions, .. } => {
+                    search.query.limit = search.query.limit.min(SPATIAL_PAGE_MAX);
+                    let make = |reply| ReplicaReaderMsg::Spatial {
+                        search: search.into(),
+                        positions,
+                        reply,
+                    };
                     let found = actor.ask(&name, cx, make).await;
                     found.map(|found| found.map(ListingResponse::Spatial))
                 }

@@ -12,10 +12,11 @@ use nomad_core::{
         time::UnixMs,
     },
     read::listing::{
-        LISTED_MAX, ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites,
+        Evaluation, LISTED_MAX, ListingEntry, ListingPage, ListingQuery, MemberSpatialPage,
+        QueuedWrites,
     },
     register::{Tombstone, Value},
-    spatial::{PlacedObject, Positions, SpatialQuery},
+    spatial::{Effort, Positions, SpatialSearch},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
@@ -185,16 +186,15 @@ pub fn list(
 /// whose locks may change the result. There is no page if they are too many to read.
 pub fn query(
     store: &dyn ObjectStore,
-    query: &SpatialQuery,
+    search: &SpatialSearch,
     now: UnixMs,
-    positions: Positions,
+    (positions, effort): (Positions, Effort),
 ) -> MemberSpatialPage {
+    let query = &search.query;
     let limit = if positions == Positions::Persisted { LOCKED_MAX } else { 0 };
     let locks = locks(store, &ListingQuery { prefix: query.prefix.clone(), after: None, limit });
     let is_complete = locks.len() < LOCKED_MAX;
-    let is_match = |value: &Value| {
-        value.object().and_then(PlacedObject::of).is_some_and(|it| query.wants(&it, now))
-    };
+    let is_match = |value: &Value| value.object().is_some_and(|object| search.wants(object, now));
     let matters = |(id, lock): &(ObjectId, Version)| {
         let Ok(Some(register)) = store.register(id) else { return true };
         let phase = register.history.ownership().map(|ownership| &ownership.phase);
@@ -207,13 +207,31 @@ pub fn query(
                 && (is_match(&register.value) || is_match(&intent.applied_to(&register.value)))
         })
     };
-    let locked: Vec<_> = locks.into_iter().filter(matters).map(|(id, _)| id).collect();
-    let (page, locked) = match is_complete && locked.len() <= LISTED_MAX {
-        true => (store.spatial_query(query, now, positions), locked),
-        false => (None, Vec::new()),
+    let mut locked: Vec<_> = locks.into_iter().filter(matters).map(|(id, _)| id).collect();
+    let (page, unreadable) = match search.is_plain() {
+        true => (store.spatial_query(query, now, positions), Vec::new()),
+        false => store.search(search, now, positions, effort),
     };
+    locked.extend(unreadable);
+    let (page, locked) =
+        if is_complete && locked.len() <= LISTED_MAX { (page, locked) } else { (None, Vec::new()) };
     let departure_age_ms = now.0.saturating_sub(store.last_departure().0);
     MemberSpatialPage { page, locked, departure_age_ms }
+}
+
+/// Tests the versions that this node has, also in its outbox. Hidden objects are never tested.
+pub fn evaluate(
+    store: &dyn ObjectStore,
+    evaluation: &Evaluation,
+    now: UnixMs,
+) -> Vec<Option<bool>> {
+    let verdict = |(id, version): &(ObjectId, Version)| match find(store, id, now) {
+        Ok(Fetched::Live(object)) if object.version == *version && !id.is_hidden() => {
+            Some(evaluation.criteria.accepts(&object.value))
+        }
+        _ => None,
+    };
+    evaluation.objects.iter().take(LISTED_MAX).map(verdict).collect()
 }
 
 /// Returns the fast writes in the outbox that fall within a listing page.
@@ -268,6 +286,7 @@ mod tests {
 
     use super::*;
     use crate::test_group::persist_transaction;
+    use nomad_core::spatial::SpatialQuery;
     use nomad_core::world::Position;
     use nomad_doubles::ManualClock;
     use nomad_storage::MemoryStore;
@@ -285,7 +304,7 @@ mod tests {
                 prefix: prefix.into(),
                 ..SpatialQuery::near(Position::default(), 9)
             };
-            query(&store, &nearby, now, positions).locked
+            query(&store, &nearby.into(), now, (positions, Effort::Brief)).locked
         };
         assert_eq!(locked("", Positions::Persisted), [a, b.clone()]);
         assert_eq!(locked("b", Positions::Persisted), [b]);

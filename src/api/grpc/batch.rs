@@ -41,7 +41,8 @@ pub(super) fn encode_results(
 }
 
 pub(super) fn to_proto(result: OperationResult) -> BatchResult {
-    let OperationResult { status, version, object, number, error, durability, home: _ } = result;
+    let OperationResult { status, version, object, number, error, durability, home: _, warning } =
+        result;
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),
         None => ("", String::new(), ""),
@@ -55,5 +56,6 @@ pub(super) fn to_proto(result: OperationResult) -> BatchResult {
         detail,
         field: field.to_owned(),
         number,
+        warning: warning.unwrap_or_default(),
     }
 }

@@ -61,6 +61,8 @@ pub(super) struct GrpcCall {
     value_bytes: usize,
     /// Whether the response is about live moves.
     is_live: bool,
+    /// The metadata `nomad-warning` of the response.
+    pub(super) warning: Option<String>,
 }
 
 /// Responses with at most this many value bytes are not charged to admission: a message frame costs
@@ -76,7 +78,10 @@ impl GrpcCall {
             return Err(Status::internal("the request has no call; it bypassed the edge"));
         };
         let headers = metadata.into_headers();
-        Ok((Self { call, headers, timeout, value_bytes: 0, is_live: false }, message))
+        Ok((
+            Self { call, headers, timeout, value_bytes: 0, is_live: false, warning: None },
+            message,
+        ))
     }
 
     /// Splits a unary request and, if it has an idempotency key, records its fingerprint.
@@ -111,7 +116,7 @@ impl GrpcCall {
 
     /// Finishes the call and builds its response.
     pub(super) fn respond<M>(self, result: Result<M, ApiError>) -> GrpcResult<M> {
-        let Self { call, value_bytes, is_live, .. } = self;
+        let Self { call, value_bytes, is_live, warning, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
         let durability = match is_live {
             true => HeaderValue::from_static(live::DURABILITY),
@@ -119,6 +124,8 @@ impl GrpcCall {
         };
         response_headers.insert(DURABILITY, durability);
         set_placement_headers(&mut response_headers, &call);
+        response_headers
+            .extend(warning.and_then(|it| Some((crate::backend::WARNING, it.try_into().ok()?))));
         let (code, result) = match result {
             Ok(message) => {
                 let metadata = MetadataMap::from_headers(response_headers);

@@ -16,11 +16,11 @@ use crate::{
     access::Caller,
     backend::{Backend, Call, NodePhase},
     error::{ApiError, ErrorCode},
-    listing,
+    listing::{self, ListingParams},
 };
 use nomad_core::{
+    filter::SortKey,
     model::{object::ObjectMeta, time::UnixSecs, trace::TraceContext},
-    read::listing::ListingPage,
 };
 use nomad_proto::groupstorage::{ListObjectsRequest, ListObjectsResponse, ObjectItem};
 use nomad_service::Frontend;
@@ -82,21 +82,32 @@ async fn page(
     call: &mut Call,
     request: &ListObjectsRequest,
 ) -> Result<ListObjectsResponse, ApiError> {
-    let ListObjectsRequest { prefix, after, page_size, scope, group } = request;
-    let scope = listing::scope(scope, group)?;
+    let ListObjectsRequest {
+        prefix,
+        after,
+        page_size,
+        scope,
+        group,
+        r#where: condition,
+        order_by: order,
+    } = request;
     let page_size_max = call.backend().config.limits.page_size;
     let limit = if *page_size == 0 { page_size_max } else { *page_size as usize };
-    let after = (!after.is_empty()).then_some(after.as_str());
-    let ListingPage { items, next } = call.list(&scope, prefix, after, limit).await?;
+    let after = ("after", (!after.is_empty()).then_some(after.as_str()));
+    let page =
+        listing::page(call, ListingParams { scope, group, prefix, after, condition, order, limit })
+            .await?;
     Ok(ListObjectsResponse {
-        items: items.into_iter().map(item).collect(),
-        next: next.map_or_else(String::new, |id| id.as_str().to_owned()),
-        other_groups: call.groups_outside(&scope),
+        items: page.items.into_iter().map(item).collect(),
+        next: page.next.map_or_else(String::new, |id| id.as_str().to_owned()),
+        other_groups: page.other_groups,
+        complete: page.is_complete,
     })
 }
 
-fn item(meta: ObjectMeta) -> ObjectItem {
+fn item((key, meta): (Option<SortKey>, ObjectMeta)) -> ObjectItem {
     ObjectItem {
+        sort_key: key.map(|key| key.to_string()).unwrap_or_default(),
         id: meta.id.as_str().to_owned(),
         creation_time: to_wire_secs(meta.creation_time),
         ttl: meta.expires_at.map_or(0, |at| to_wire_secs(UnixSecs(at.secs))),

@@ -16,6 +16,7 @@ use crate::{
     error::ApiError,
     pipeline::{Key, Operation, Output, Pipeline, RequestMessage, Results, Tag, Work},
     server::session::SessionContext,
+    spatial::Search,
 };
 use nomad_core::model::trace::IdempotencyKey;
 use nomad_proto::{
@@ -65,13 +66,18 @@ fn operation(message: PipelineOperation) -> Result<Operation, ApiError> {
             Work::of_move(object::id("id", &id)?, object::spot(position, &detail)?, upsert)?
         }
         (None, Some(Spatial::Nearby(request))) => Work::Query(Box::new(spatial::nearby(request)?)),
-        (None, Some(Spatial::Within(request))) => Work::Query(Box::new(spatial::within(request)?)),
+        (None, Some(Spatial::Within(request))) => {
+            Work::Query(Box::new(spatial::in_area(Search::Within, request)?))
+        }
+        (None, Some(Spatial::Intersects(request))) => {
+            Work::Query(Box::new(spatial::in_area(Search::Intersects, request)?))
+        }
         (None, None) => {
             let detail = "the operation is empty; set put, get, delete or another";
             return Err(ApiError::invalid("operation", detail));
         }
         (Some(_), Some(_)) => {
-            let detail = "operation is set beside move, nearby or within; set only one";
+            let detail = "operation is set beside move, nearby, within or intersects; set only one";
             return Err(ApiError::invalid("operation", detail));
         }
     };

@@ -92,6 +92,7 @@ pub static STORAGE: &[Route] = routes! {
     "nomad.spatial.v1.SpatialService" => Spatial {
         Nearby: READ,
         Within: READ,
+        Intersects: READ,
         SetPosition: MOVE,
         GetWorld: Credential,
     }

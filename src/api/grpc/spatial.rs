@@ -25,14 +25,15 @@ use nomad_core::{
 use nomad_proto::spatial::{
     Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
     NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
-    SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World,
+    SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World, area::Shape,
     spatial_service_server::SpatialService,
 };
 
 unary_service! {
     SpatialService, ctx {
         nearby(request: NearbyRequest) -> QueryResponse = find(ctx, nearby(request));
-        within(request: WithinRequest) -> QueryResponse = find(ctx, within(request));
+        within(request: WithinRequest) -> QueryResponse = find(ctx, in_area(Search::Within, request));
+        intersects(request: WithinRequest) -> QueryResponse = find(ctx, in_area(Search::Intersects, request));
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
@@ -71,13 +72,16 @@ pub(super) fn nearby(request: NearbyRequest) -> Result<SpatialParams, ApiError> 
     Ok(params(search, limit, filter))
 }
 
-pub(super) fn within(request: WithinRequest) -> Result<SpatialParams, ApiError> {
+pub(super) fn in_area(
+    search: fn(Shape) -> Search,
+    request: WithinRequest,
+) -> Result<SpatialParams, ApiError> {
     let WithinRequest { area, limit, filter } = request;
     let shape = area.and_then(|Area { shape }| shape).ok_or_else(|| {
         let detail = "the request has no area; set a box, a circle, a polygon, geojson or geofence";
         ApiError::invalid("area", detail)
     })?;
-    Ok(params(Search::Within(shape), limit, filter))
+    Ok(params(search(shape), limit, filter))
 }
 
 fn params(search: Search, limit: u32, filter: Option<Filter>) -> SpatialParams {
@@ -100,7 +104,8 @@ async fn find(
 }
 
 pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
-    let item = |SpatialHit { object: hit, distance, home, value }| Item {
+    let item = |SpatialHit { object: hit, distance, home, value, sort_key }| Item {
+        sort_key: sort_key.map(|key| key.to_string()).unwrap_or_default(),
         id: hit.id.as_str().to_owned(),
         version: hit.version.to_string(),
         position: Some(object::point(hit.at, hit.z)),

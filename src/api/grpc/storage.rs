@@ -8,6 +8,7 @@ use super::{
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
     control, edits, list, object, operation, pipeline, transaction,
 };
+use crate::area::ClaimedShape;
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{
     change::{Change, Condition, WriteRefusal, Written},
@@ -202,8 +203,12 @@ pub(super) async fn write(
         // These are implied by the call, and the client has not asked for them.
         Condition::Any | Condition::Absent | Condition::Present => ctx.mode()?,
     };
+    let shape = ClaimedShape::of(&change);
     match ctx.call.write(tier, id, change, mode).await? {
-        Ok(written) => Ok(Some(written)),
+        Ok(written) => {
+            ctx.warning = ClaimedShape::warning(shape, &ctx.call).await;
+            Ok(Some(written))
+        }
         Err(WriteRefusal::Exists { .. } | WriteRefusal::Missing) => Ok(None),
         Err(refusal) => Err(refusal.into()),
     }

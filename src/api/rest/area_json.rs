@@ -27,7 +27,7 @@ pub struct AskedArea {
     /// maxX.
     bbox: Option<[f64; 4]>,
     /// A GeoJSON Polygon, MultiPolygon, GeometryCollection, Feature or FeatureCollection, of at most
-    /// 100,000 vertices.
+    /// 100,000 vertices. A Feature with the property `radius` may have points and lines.
     #[schema(value_type = Option<HashMap<String, Value>>)]
     geojson: Option<Box<RawValue>>,
     /// The id of an object whose value is such GeoJSON.

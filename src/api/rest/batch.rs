@@ -147,14 +147,16 @@ pub struct ShownResult<'a> {
     /// The offending field of the operation, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
-    /// The members of the operation that were ignored.
+    /// The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
 impl<'a> ShownResult<'a> {
-    pub fn of((result, warnings): (&'a OperationResult, Vec<String>)) -> Self {
-        let OperationResult { status, version, object, number, error, durability, home } = result;
+    pub fn of((result, mut warnings): (&'a OperationResult, Vec<String>)) -> Self {
+        let OperationResult { status, version, object, number, error, durability, home, warning } =
+            result;
+        warnings.extend(warning.clone());
         Self {
             status: status.as_u16(),
             version: version.map(AsText),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderName, HeaderValue};
 use serde::Serialize;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{
@@ -13,9 +14,15 @@ use super::{
     object_json::AsText,
     request::{RestRequest, RestResult},
     response,
+    spatial_page::sort_key,
 };
-use crate::{backend::Call, error::ApiError, listing};
+use crate::{
+    backend::Call,
+    error::ApiError,
+    listing::{self, ListingParams},
+};
 use nomad_core::{
+    filter::SortKey,
     ledger::ObjectReplicas,
     model::object::{ObjectId, ObjectMeta, Version},
 };
@@ -46,6 +53,12 @@ parameters! {
         /// The group to list; default this node's. Not with `scope=network`.
         #[param(max_length = 64, pattern = "^[0-9A-Za-z._-]*$")]
         "group" => group: Option<String> = query,
+        /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
+        #[param(example = "state = 'free' AND load.kg > 100", max_length = 4096)]
+        "where" => condition: Option<String> = query,
+        /// Return a single page, with the first objects by a member of their values. Not with `cursor`.
+        #[param(example = "score DESC", max_length = 4096)]
+        "orderBy" => order: Option<String> = query,
     }
 }
 
@@ -65,13 +78,16 @@ parameters! {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectPage {
-    /// The objects, sorted by id.
+    /// The objects, sorted by id or by `orderBy`.
     items: Vec<ObjectItem>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
     /// The number of groups whose objects the listing leaves out; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     other_groups: Option<u32>,
+    /// With `orderBy`: whether all objects were examined before the time ran out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    complete: Option<bool>,
 }
 
 /// The metadata of an object.
@@ -95,11 +111,16 @@ pub struct ObjectItem {
     /// The media type of the value; null if none was stored.
     #[schema(value_type = Option<String>)]
     content_type: Option<std::sync::Arc<str>>,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Value>)]
+    sort_key: Option<Box<RawValue>>,
 }
 
-impl From<ObjectMeta> for ObjectItem {
-    fn from(meta: ObjectMeta) -> Self {
+impl ObjectItem {
+    fn of((key, meta): (Option<SortKey>, ObjectMeta)) -> Self {
         Self {
+            sort_key: key.as_ref().and_then(sort_key),
             size: meta.size_bytes,
             creation_time: meta.creation_time.0,
             ttl: meta.expires_at.unwrap_or_default().secs,
@@ -131,17 +152,21 @@ pub struct LedgerEntry {
     responses((status = 200, description = "A page", body = ObjectPage), (status = 400), (status = 404), (status = 503))
 )]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
-    let ListQuery { prefix, limit, cursor, scope, group } = ListQuery::read(request)?;
+    let ListQuery { prefix, limit, cursor, scope, group, condition, order } =
+        ListQuery::read(request)?;
     let limit = limit.unwrap_or(PAGE_DEFAULT.min(request.backend().config.limits.page_size));
-    let (prefix, after) =
-        (prefix.unwrap_or_default(), cursor.as_deref().map(decode_cursor).transpose()?);
-    let scope = listing::scope(&scope.unwrap_or_default(), &group.unwrap_or_default())?;
-    let page = call.list(&scope, &prefix, after.as_deref(), limit).await?;
-    let items = page.items.into_iter().map(ObjectItem::from).collect();
+    let after = cursor.as_deref().map(decode_cursor).transpose()?;
+    let [scope, group, prefix, condition, order] =
+        [&scope, &group, &prefix, &condition, &order].map(|it| it.as_deref().unwrap_or_default());
+    let after = ("cursor", after.as_deref());
+    let page =
+        listing::page(call, ListingParams { scope, group, prefix, after, condition, order, limit })
+            .await?;
     Ok(response::ok(&ObjectPage {
-        items,
+        items: page.items.into_iter().map(ObjectItem::of).collect(),
         next: page.next.as_ref().map(|id| encode_cursor(id.as_str())),
-        other_groups: Some(call.groups_outside(&scope)).filter(|count| *count > 0),
+        other_groups: Some(page.other_groups).filter(|count| *count > 0),
+        complete: page.is_complete,
     }))
 }
 

@@ -1,4 +1,4 @@
-//! Spatial query endpoints: objects near a point, and objects within an area.
+//! Spatial query endpoints: objects near a point or within an area, and shapes that meet an area.
 //!
 //! The OpenAPI operations list only the JSON page, because generators decode every response as the
 //! first media type. The GeoJSON page is among the document's schemas.
@@ -13,7 +13,7 @@ use super::{
     fields::parameters,
     request::{RestRequest, RestResult},
     response,
-    spatial_page::{FeatureCollection, GEOJSON, PlacePage},
+    spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage},
 };
 use crate::{
     area,
@@ -21,7 +21,7 @@ use crate::{
     error::ApiError,
     spatial::{self, Search, SpatialParams},
 };
-use nomad_proto::spatial::{Filter, area::Shape};
+use nomad_proto::spatial::{Circle, Filter, area::Shape};
 
 /// States whether the result is complete.
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
@@ -46,7 +46,7 @@ parameters! {
 }
 
 parameters! {
-    /// The area of `within`, unless that is in the body.
+    /// The area of `within` and `intersects`, unless that is in the body.
     pub struct AreaQuery in Query {
         /// minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX.
         #[param(example = "0,0,0.5,0.5")]
@@ -57,12 +57,33 @@ parameters! {
 }
 
 parameters! {
+    /// The point or circle of `intersects`.
+    pub struct PointQuery in Query {
+        /// The x of the point.
+        "x" => x: Option<f64> = query_float,
+        /// The y of the point.
+        "y" => y: Option<f64> = query_float,
+        /// Another name of x.
+        "lon" => lon: Option<f64> = query_alias,
+        /// Another name of y.
+        "lat" => lat: Option<f64> = query_alias,
+        /// Also the shapes within this distance of the point; on Earth, in metres.
+        #[param(minimum = 0)]
+        "radius" => radius: Option<f64> = query_float,
+    }
+}
+
+parameters! {
     /// What queries and watches select from their area. A WebSocket has it as JSON.
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
     pub struct FilterQuery in Query {
         /// Only ids with this prefix.
         "prefix" => prefix: Option<String> = query,
+        /// Only objects whose JSON value meets this condition, in a subset of CQL2 text. Of a GeoJSON Feature,
+        /// it tests the properties.
+        #[param(example = "state = 'free' AND load.kg > 100", max_length = 4096)]
+        "where" => r#where: Option<String> = query,
         /// Minimum height.
         "minZ" => min_z: Option<f64> = query_float,
         /// Maximum height.
@@ -74,9 +95,16 @@ parameters! {
 
 impl FilterQuery {
     pub fn into_proto(self) -> Filter {
-        let Self { prefix, min_z, max_z, value } = self;
+        let Self { prefix, r#where, min_z, max_z, value } = self;
         let (prefix, value) = (prefix.unwrap_or_default(), value.unwrap_or_default());
-        Filter { prefix, min_z, max_z, value, ..Filter::default() }
+        Filter {
+            prefix,
+            r#where: r#where.unwrap_or_default(),
+            min_z,
+            max_z,
+            value,
+            ..Filter::default()
+        }
     }
 }
 
@@ -88,6 +116,9 @@ parameters! {
         "limit" => limit: Option<usize> = query_page_size,
         /// The `next` of the previous page.
         "cursor" => cursor: Option<String> = query,
+        /// Return a single page, with the first objects of the area by a member of their values. Not with `cursor`.
+        #[param(example = "score DESC", max_length = 4096)]
+        "orderBy" => order_by: Option<String> = query,
         /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,
         /// refuse in safe mode.
         #[param(value_type = Option<String>, pattern = "^(allow|refuse)$")]
@@ -173,6 +204,58 @@ pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
     run_query(call, request, Search::Within(shape(request)?)).await
 }
 
+/// Finds the shapes that contain a point, or meet a circle, a rectangle or a geofence, ordered by id.
+///
+/// A shape is an object with the content type `application/geo+json` and a valid geometry. Give `x` and `y`,
+/// `lon` and `lat`, `bbox`, or `geofence`. Borders count.
+#[utoipa::path(
+    get, path = "/nomad/v1/intersects", operation_id = "intersectsPoint", tag = "objects",
+    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery),
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 503)
+    )
+)]
+pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestResult {
+    intersects(call, request).await
+}
+
+/// Finds the shapes that meet a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by id.
+#[utoipa::path(
+    post, path = "/nomad/v1/intersects", operation_id = "intersects", tag = "objects",
+    params(ReadModeHeader, FilterQuery, PageQuery),
+    request_body = AskedArea,
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
+    )
+)]
+pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
+    let has_area = *request.method() == Method::POST
+        || AreaQuery::NAMES.iter().any(|it| request.has_query(it));
+    let shape = match (PointQuery::NAMES.iter().find(|it| request.has_query(it)), has_area) {
+        (Some(name), true) => {
+            return Err(ApiError::invalid(
+                name,
+                format!("{name} and an area are both given; give one"),
+            ));
+        }
+        (None, true) => shape(request)?,
+        (None, false) => {
+            return Err(ApiError::invalid(
+                "x",
+                "no place is given; give x and y, lon and lat, bbox, or geofence",
+            ));
+        }
+        (Some(_), false) => {
+            let PointQuery { x, y, lon, lat, radius } = PointQuery::read(request)?;
+            let at = coordinates::point((x, y), (lon, lat))?;
+            Shape::Circle(Circle { x: at.x, y: at.y, radius: radius.unwrap_or_default() })
+        }
+    };
+    run_query(call, request, Search::Intersects(shape)).await
+}
+
 fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
     let is_post = *request.method() == Method::POST;
     let AreaQuery { bbox, geofence } = AreaQuery::read(request)?;
@@ -215,14 +298,29 @@ fn prefers_geojson(headers: &HeaderMap) -> bool {
 
 async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> RestResult {
     let filter = FilterQuery::read(request)?.into_proto();
-    let PageQuery { limit, cursor, partial, count, is_geojson } = PageQuery::read(request)?;
+    let PageQuery { limit, cursor, order_by, partial, count, is_geojson } =
+        PageQuery::read(request)?;
     let is_geojson = is_geojson.unwrap_or_else(|| prefers_geojson(request.headers()));
-    let (cursor, count) = (cursor.unwrap_or_default(), count.unwrap_or_default());
-    let filter = Filter { cursor, count, refuse_partial: partial.map(|allow| !allow), ..filter };
+    let (cursor, count, order_by) =
+        (cursor.unwrap_or_default(), count.unwrap_or_default(), order_by.unwrap_or_default());
+    // The geometry of a shape is in its value.
+    let (with_values, has_shapes) = (filter.value, matches!(search, Search::Intersects(_)));
+    let value = with_values || is_geojson && has_shapes && !count;
+    let filter = Filter {
+        cursor,
+        count,
+        order_by,
+        value,
+        refuse_partial: partial.map(|allow| !allow),
+        ..filter
+    };
     let params = SpatialParams { search, limit, filter };
     let found = spatial::find(call, params, request.retrieval_mode()?).await?;
+    let feature = |item| {
+        if has_shapes { Feature::of_shape(item, with_values) } else { Feature::of_position(item) }
+    };
     let mut response = match is_geojson {
-        true => response::ok(&FeatureCollection::of(PlacePage::of(&found), |next| {
+        true => response::ok(&FeatureCollection::of(PlacePage::of(&found), feature, |next| {
             request.page_url(next)
         })),
         false => response::ok(&PlacePage::of(&found)),

@@ -22,7 +22,8 @@ use super::{
     response,
 };
 use crate::{
-    backend::Call,
+    area::ClaimedShape,
+    backend::{Call, WARNING},
     error::{ApiError, ErrorCode},
     request_id::KeyHeaders,
 };
@@ -315,9 +316,11 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
     request_body(content = inline(RawBytes), description = "The value; its Content-Type is stored", content_type = "application/octet-stream"),
     responses(
         (status = 201, description = "The object was created", headers(("ETag" = String), ("Location" = String),
-         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
+         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"),
+         ("Nomad-Warning" = String, description = "Why a value of the type `application/geo+json` is no shape"))),
         (status = 204, description = "The object was replaced", headers(("ETag" = String),
-         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"))),
+         ("Nomad-Replicas" = u32, description = "The number of replicas that the object has in its home group"),
+         ("Nomad-Warning" = String, description = "Why a value of the type `application/geo+json` is no shape"))),
         (status = 400), (status = 412), (status = 413), (status = 422)
     )
 )]
@@ -338,7 +341,10 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let creation_time = request.seconds("nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
     let content = Content { value, creation_time, expires_at, content_type, spot };
     let make = |condition| Change::Write { content: content.clone(), condition };
-    Ok(written_response(&id, expected.write(call, &id, mode, make).await?))
+    let mut response = written_response(&id, expected.write(call, &id, mode, make).await?);
+    let warning = ClaimedShape::warning(ClaimedShape::of_content(&content), call).await;
+    response.headers_mut().extend(warning.and_then(|it| Some((WARNING, it.try_into().ok()?))));
+    Ok(response)
 }
 
 /// Builds the response to a write, without a body.

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const ROOT_PAGE: &str = include_str!("root.html");
 
 /// The map's modules, each after those that it imports.
-const MAP_MODULES: [&str; 11] = [
+const MAP_MODULES: [&str; 12] = [
     include_str!("map/geometry.js"),
     include_str!("map/graticule.js"),
     include_str!("map/view.js"),
@@ -27,6 +27,7 @@ const MAP_MODULES: [&str; 11] = [
     include_str!("map/connection.js"),
     include_str!("map/objects.js"),
     include_str!("map/selection.js"),
+    include_str!("map/shapes.js"),
     include_str!("map/topology.js"),
     include_str!("map/draw.js"),
     include_str!("map/panel.js"),
@@ -43,14 +44,26 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
     let is_code =
         |line: &&str| !(line.is_empty() || line.starts_with("//") || line.starts_with("import "));
     let lines = code.lines().map(str::trim).filter(is_code);
-    let script: Vec<_> = lines.map(|line| line.trim_start_matches("export ")).collect();
+    let compact = |line: &str| match line.trim_start_matches("export ") {
+        line if line.contains(['"', '`']) => line.to_owned(),
+        line => tighten(line.to_owned(), &[", ", ": ", " - ", " / ", " (", ") "]),
+    };
+    let script: Vec<_> = lines.map(compact).collect();
     // No text in the modules contains one of these.
-    let spaced = [" === ", " !== ", " => ", " && ", " ?? ", " = ", ";\n", "{\n"];
-    let script = spaced.iter().fold(script.join("\n"), |code, it| code.replace(it, it.trim()));
+    let spaced = [
+        " === ", " !== ", " => ", " && ", " ?? ", " = ", " || ", " * ", " ? ", " : ", " + ",
+        " <= ", " >= ", " += ", " < ", " > ", ";\n", ",\n", "{\n", " {", "{ ", " }", "\n}",
+    ];
+    let script = tighten(script.join("\n"), &spaced);
     let style =
         include_str!("map/style.css").replace(" { ", "{").replace("; ", ";").replace(": ", ":");
     include_str!("map/index.html").replacen("{script}", &script, 1).replacen("{style}", &style, 1)
 });
+
+/// Removes the white space of these tokens.
+fn tighten(code: String, spaced: &[&str]) -> String {
+    spaced.iter().fold(code, |code, it| code.replace(it, it.trim()))
+}
 
 /// Serves the entry page to a browser, and redirects any other client to the Swagger UI.
 pub async fn root(request: &RestRequest) -> RestResult {

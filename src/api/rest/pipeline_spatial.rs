@@ -16,7 +16,7 @@ use crate::{
     spatial::{Search, SpatialParams},
 };
 use nomad_core::{model::position::Spot, world::Position};
-use nomad_proto::spatial::Filter;
+use nomad_proto::spatial::{Filter, area::Shape};
 
 const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "upsert"];
 const ADVICE: &str = r#"Send {"move":{"id":..,"x":..,"y":..}}, {"nearby":{"x":..,"y":..,"limit":..}} or {"within":{"area":..}}"#;
@@ -28,6 +28,7 @@ enum SpatialJson<'a> {
     Move(Members<'a>),
     Nearby(Box<QueryJson<'a>>),
     Within(Box<QueryJson<'a>>),
+    Intersects(Box<QueryJson<'a>>),
 }
 
 #[derive(Deserialize)]
@@ -44,6 +45,8 @@ struct QueryJson<'a> {
     filter: Option<FilterQuery>,
     limit: Option<NonZeroUsize>,
     cursor: Option<String>,
+    #[serde(rename = "orderBy")]
+    order_by: Option<String>,
     count: Option<bool>,
     partial: Option<Partial>,
 }
@@ -58,7 +61,9 @@ enum Partial {
 /// Returns whether the text of an operation names a move or a query.
 pub fn is_spatial(text: &str) -> bool {
     let name = text.strip_prefix('{').unwrap_or_default().trim_start();
-    [r#""move""#, r#""nearby""#, r#""within""#].iter().any(|it| name.starts_with(it))
+    [r#""move""#, r#""nearby""#, r#""within""#, r#""intersects""#]
+        .iter()
+        .any(|it| name.starts_with(it))
 }
 
 pub fn read(text: &str) -> Result<Work, ApiError> {
@@ -72,7 +77,12 @@ pub fn read(text: &str) -> Result<Work, ApiError> {
             Work::of_move(id, Some(spot), members.flag("upsert")? == Some(true))
         }
         SpatialJson::Nearby(query) => query.near().map(|search| query.into_work(search)),
-        SpatialJson::Within(query) => query.within().map(|search| query.into_work(search)),
+        SpatialJson::Within(query) => {
+            query.area().map(|area| query.into_work(Search::Within(area)))
+        }
+        SpatialJson::Intersects(query) => {
+            query.area().map(|area| query.into_work(Search::Intersects(area)))
+        }
     }
 }
 
@@ -95,17 +105,21 @@ impl QueryJson<'_> {
         }
     }
 
-    fn within(&self) -> Result<Search, ApiError> {
+    fn area(&self) -> Result<Shape, ApiError> {
         let is_near = self.has_point() || self.around.is_some() || self.radius.is_some();
         let area = self.area.filter(|_| !is_near).ok_or_else(|| {
-            ApiError::invalid("area", "within takes an area, and no point, around or radius")
+            ApiError::invalid(
+                "area",
+                "within takes an area, and no point, around or radius; so does intersects",
+            )
         })?;
-        Ok(Search::Within(area_json::parse(area.get().as_bytes())?))
+        area_json::parse(area.get().as_bytes())
     }
 
     fn into_work(self, search: Search) -> Work {
         let filter = Filter {
             cursor: self.cursor.unwrap_or_default(),
+            order_by: self.order_by.unwrap_or_default(),
             count: self.count.unwrap_or_default(),
             refuse_partial: self.partial.map(|partial| partial == Partial::Refuse),
             ..self.filter.unwrap_or_default().into_proto()

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
@@ -21,7 +21,7 @@ use super::{
     response,
 };
 use crate::{
-    backend::Call,
+    backend::{Call, WARNING},
     batch::{self, WarnedItem},
     error::{ApiError, ErrorCode},
     live::{self, LiveMove, MOVES_MAX},
@@ -40,8 +40,6 @@ use nomad_service::BatchOperation;
 
 /// The members of a move in bulk. A single move has no id.
 const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "positionVersion"];
-
-const WARNING: HeaderName = HeaderName::from_static("nomad-warning");
 
 parameters! {
     /// Whether a move may create its object.

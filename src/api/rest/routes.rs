@@ -118,6 +118,11 @@ routes! {
         GET: READ => nearby::within_box,
         POST: READ => nearby::within,
     }
+    "/nomad/v1/intersects".body(Area)
+        .query(&[nearby::PointQuery::NAMES, nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+        GET: READ => nearby::intersects_point,
+        POST: READ => nearby::intersects,
+    }
     "/nomad/v1/watch".body(Area).session(watch::token_fallback)
         .query(&[watch::SelectorQuery::NAMES, FilterQuery::NAMES, watch::OptionsQuery::NAMES]) {
         GET: READ_OR_MOVE => watch::watch,

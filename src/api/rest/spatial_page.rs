@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::object_json::{AsText, Base64, PointJson};
 use crate::spatial::{SpatialHit, SpatialHits};
-use nomad_core::model::object::Version;
+use nomad_core::{
+    filter::SortKey,
+    model::{byte_order_mark, object::Version},
+};
 
 pub const GEOJSON: &str = "application/geo+json";
 
@@ -17,7 +20,7 @@ pub const GEOJSON: &str = "application/geo+json";
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacePage<'a> {
-    /// The objects: nearest first for `nearby`, by id for `within`.
+    /// The objects: nearest first for `nearby`, else by id, unless `orderBy` is given.
     items: Vec<PlaceItem<'a>>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
@@ -46,7 +49,7 @@ pub struct PlaceItem<'a> {
     /// The version of its value.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// Its position.
+    /// Its position. For `intersects`, the centre of the shape's bounding box.
     position: PointJson,
     /// The version of its last move.
     #[schema(value_type = String)]
@@ -61,6 +64,10 @@ pub struct PlaceItem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
     value: Option<Base64<'a>>,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Value>)]
+    sort_key: Option<Box<RawValue>>,
 }
 
 /// A group that was queried.
@@ -79,7 +86,7 @@ pub struct AskedGroup<'a> {
 pub struct FeatureCollection<'a> {
     /// `FeatureCollection`.
     r#type: &'static str,
-    /// The objects: nearest first for `nearby`, by id for `within`.
+    /// The objects: nearest first for `nearby`, else by id, unless `orderBy` is given.
     features: Vec<Feature<'a>>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
@@ -118,10 +125,48 @@ pub struct Feature<'a> {
     r#type: &'static str,
     /// The object's id.
     id: &'a str,
-    /// Its position.
-    geometry: PointGeometry,
+    /// Its position. For `intersects`, the shape's geometry instead, of any type.
+    #[schema(value_type = PointGeometry)]
+    geometry: FeatureGeometry<'a>,
     /// Its other attributes.
     properties: FeatureProperties<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum FeatureGeometry<'a> {
+    Point(PointGeometry),
+    Stored(&'a RawValue),
+    Collection { r#type: &'static str, geometries: Vec<&'a RawValue> },
+}
+
+/// The parts of a stored shape.
+#[derive(Deserialize)]
+struct StoredShape<'a> {
+    r#type: &'a str,
+    #[serde(borrow)]
+    geometry: Option<&'a RawValue>,
+    #[serde(borrow)]
+    properties: Option<&'a RawValue>,
+    #[serde(borrow)]
+    features: Option<Vec<StoredShape<'a>>>,
+}
+
+impl<'a> FeatureGeometry<'a> {
+    /// Also returns the properties of a Feature.
+    fn of_shape(value: &'a [u8]) -> Option<(Self, Option<&'a RawValue>)> {
+        let whole: &RawValue = serde_json::from_slice(byte_order_mark::strip(value).ok()?).ok()?;
+        let StoredShape { r#type, geometry, properties, features } =
+            serde_json::from_str(whole.get()).ok()?;
+        Some(match r#type {
+            "Feature" => (Self::Stored(geometry?), properties),
+            "FeatureCollection" => {
+                let geometries = features?.into_iter().filter_map(|it| it.geometry).collect();
+                (Self::Collection { r#type: "GeometryCollection", geometries }, None)
+            }
+            _ => (Self::Stored(whole), None),
+        })
+    }
 }
 
 /// A GeoJSON Point.
@@ -135,7 +180,8 @@ pub struct PointGeometry {
 }
 
 /// The members of a `PlaceItem`, but for its position. With `value=true`, the members of a value that is
-/// a JSON object follow; one that has the name of another property gets the prefix `value.`.
+/// a JSON object follow; one that has the name of another property gets the prefix `value.`. For `intersects`,
+/// the properties of the stored Feature always follow.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FeatureProperties<'a> {
@@ -156,21 +202,33 @@ pub struct FeatureProperties<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
     value: Option<Base64<'a>>,
+    /// With `orderBy`: the number or text by which the object is sorted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Value>)]
+    sort_key: Option<Box<RawValue>>,
     #[serde(flatten)]
     #[schema(ignore)]
     members: IndexMap<String, &'a RawValue>,
 }
 
+/// Returns a key with its exact text.
+pub fn sort_key(key: &SortKey) -> Option<Box<RawValue>> {
+    RawValue::from_string(key.as_json().to_owned()).ok()
+}
+
 impl<'a> PlacePage<'a> {
     pub fn of(found: &'a SpatialHits) -> Self {
-        let item = |SpatialHit { object, distance, home, value }: &'a SpatialHit| PlaceItem {
-            id: object.id.as_str(),
-            version: AsText(object.version),
-            position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
-            position_version: AsText(object.moved),
-            distance: *distance,
-            home,
-            value: value.as_deref().map(Base64),
+        let item = |SpatialHit { object, distance, home, value, sort_key: key }: &'a SpatialHit| {
+            PlaceItem {
+                id: object.id.as_str(),
+                version: AsText(object.version),
+                position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
+                position_version: AsText(object.moved),
+                distance: *distance,
+                home,
+                value: value.as_deref().map(Base64),
+                sort_key: key.as_ref().and_then(sort_key),
+            }
         };
         let group = |(name, state): &'a (Arc<str>, &'static str)| AskedGroup { name, state };
         Self {
@@ -187,25 +245,50 @@ impl<'a> PlacePage<'a> {
 
 impl<'a> FeatureCollection<'a> {
     /// `url_of` returns the URL of the page after a cursor.
-    pub fn of(page: PlacePage<'a>, url_of: impl FnOnce(&str) -> String) -> Self {
+    pub fn of(
+        page: PlacePage<'a>,
+        feature: impl Fn(PlaceItem<'a>) -> Feature<'a>,
+        url_of: impl FnOnce(&str) -> String,
+    ) -> Self {
         let PlacePage { items, next, complete, count, groups, directory_age_ms, warnings } = page;
-        let (r#type, features) =
-            ("FeatureCollection", items.into_iter().map(Feature::from).collect());
+        let (r#type, features) = ("FeatureCollection", items.into_iter().map(feature).collect());
         let link = |href| Link { rel: "next", r#type: GEOJSON, href };
         let links = Vec::from_iter(next.as_deref().map(url_of).map(link));
         Self { r#type, features, next, links, complete, count, groups, directory_age_ms, warnings }
     }
 }
 
-impl<'a> From<PlaceItem<'a>> for Feature<'a> {
-    fn from(item: PlaceItem<'a>) -> Self {
-        let PlaceItem { id, version, position, position_version, distance, home, value } = item;
+impl<'a> Feature<'a> {
+    /// Returns the Feature of a shape whose value was read. It includes that only if `with_value`.
+    pub fn of_shape(item: PlaceItem<'a>, with_value: bool) -> Self {
+        let value = item.value.as_ref().map(|Base64(value)| *value);
+        let mut feature = Self::of_position(PlaceItem { value: None, ..item });
+        if let Some((value, (geometry, properties))) =
+            value.zip(value.and_then(FeatureGeometry::of_shape))
+        {
+            feature.properties.members =
+                properties.map(|it| members(it.get().as_bytes())).unwrap_or_default();
+            feature
+                .properties
+                .sort_key
+                .take_if(|_| feature.properties.members.contains_key("sortKey"));
+            (feature.geometry, feature.properties.value) =
+                (geometry, with_value.then_some(Base64(value)));
+        }
+        feature
+    }
+
+    pub fn of_position(item: PlaceItem<'a>) -> Self {
+        let PlaceItem { id, version, position, position_version, distance, home, value, sort_key } =
+            item;
         let coordinates = [position.x, position.y].into_iter().chain(position.z).collect();
-        let members = value.as_ref().map(|Base64(value)| members(value)).unwrap_or_default();
+        let members: IndexMap<_, _> =
+            value.as_ref().map(|Base64(value)| members(value)).unwrap_or_default();
+        let sort_key = sort_key.filter(|_| !members.contains_key("sortKey"));
         Self {
             r#type: "Feature",
             id,
-            geometry: PointGeometry { r#type: "Point", coordinates },
+            geometry: FeatureGeometry::Point(PointGeometry { r#type: "Point", coordinates }),
             properties: FeatureProperties {
                 id,
                 version,
@@ -213,6 +296,7 @@ impl<'a> From<PlaceItem<'a>> for Feature<'a> {
                 distance,
                 home,
                 value,
+                sort_key,
                 members,
             },
         }

@@ -23,16 +23,16 @@ pub(super) async fn spec(geometry: Geometry, start: Start) -> Result<WatchSpec, 
     let Start {
         ids, filter, area, token, snapshot, max_hz, margin, dwell_ms, kinds, rings, ..
     } = start;
-    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count } =
+    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count, r#where, order_by } =
         filter.unwrap_or_default();
-    if !cursor.is_empty() || refuse_partial.is_some() || count {
-        let detail =
-            "filter.cursor, filter.refusePartial and filter.count apply to queries only; omit them";
+    if !cursor.is_empty() || refuse_partial.is_some() || count || !order_by.is_empty() {
+        let detail = "filter.cursor, filter.refusePartial, filter.count and filter.orderBy apply to queries only; omit them";
         return Err(ApiError::invalid("filter", detail));
     }
     let mut spec = WatchSpec::new(selector(geometry, &ids, area).await?);
     spec.prefix = prefix;
     spec.heights = (min_z, max_z);
+    spec.filter = crate::filter::condition(&r#where)?;
     spec.with_values = value;
     spec.with_snapshot = snapshot.unwrap_or(true);
     let resume = (!token.is_empty()).then(|| token.parse::<ResumeToken>());

@@ -183,6 +183,9 @@ impl<'a> EventView<'a> {
             WatchEvent::Exit { id, cause } => {
                 Self { id: id.as_str(), cause: exit_cause(*cause), ..bare(Kind::Exit) }
             }
+            WatchEvent::Mismatch { id } => {
+                Self { id: id.as_str(), cause: Cause::Filter, ..bare(Kind::Exit) }
+            }
             WatchEvent::SnapshotEnd => bare(Kind::SnapshotEnd),
             WatchEvent::Bookmark(token) => Self { token: Some(token), ..bare(Kind::Bookmark) },
             WatchEvent::Gap => bare(Kind::Gap),

@@ -22,7 +22,8 @@ pub(super) async fn run(client: &ApiClient, args: &BenchArgs) -> Result<Vec<u8>,
     let prefix = &args.load.key_prefix;
     let (mut cursor, mut deleted, mut progress) = (None, 0, Progress::new("deleted", None));
     loop {
-        let request = || Scope::Network.request(&format!("{prefix}:"), cursor.clone());
+        let request =
+            || Scope::Network.request(&format!("{prefix}:")).query([("cursor", cursor.clone())]);
         let large = || request().query([("limit", Some(BATCH_OPERATIONS_MAX.to_string()))]);
         let response = match send_with_retry(client, large).await {
             // The node's `limits.pageSize` is lower.

@@ -28,6 +28,7 @@ pub(crate) const EXPORT_HELP: &str = "\
 Examples:
   nomad export objects.csv
   nomad export shops.geojson --prefix shop:
+  nomad export open.csv --prefix shop: --where \"state = 'open'\"
   nomad export objects.ndjson.gz
 
 Covers all groups, and fails if one does not answer; a file is then left as it was. nomad import restores
@@ -138,6 +139,8 @@ pub(crate) struct ExportArgs {
     /// Export only the objects whose ids begin with this
     #[arg(long)]
     pub(super) prefix: Option<String>,
+    #[command(flatten)]
+    pub(super) condition: crate::filter::WhereArgs,
     #[command(flatten)]
     pub(super) write: WriteOptions,
     #[command(flatten)]

@@ -97,16 +97,19 @@ async fn write_all(
     }
     let mut writer = Writer::new(format.unwrap_or(Format::Ndjson), args.write, into)?;
     snapshot::limited_subject(client).await?.iter().for_each(|it| snapshot::warn_of_limit(it));
-    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let listing = Scope::Network.request(args.prefix.as_deref().unwrap_or_default());
+    let (listing, filter) = (&listing.query([args.condition.parameter()]), args.condition.filter());
     let pages = stream::try_unfold(Some(None), async |cursor: Option<Option<String>>| {
         let Some(cursor) = cursor else { return Ok::<_, CliError>(None) };
-        let ObjectsPage { items, next, .. } = list(client, prefix, cursor).await?;
+        let ObjectsPage { items, next, .. } = list(client, listing, cursor).await?;
         Ok(Some((stream::iter(split(items)).map(Ok::<_, CliError>), next.map(Some))))
     });
     let batches = Batches::new(client, "read the objects");
     let reads = pages.try_flatten().map_ok(|listed| read_batch(&batches, listed));
     let (mut reads, mut bar) = (pin!(reads.try_buffered(BATCHES_MAX)), Bar::new("exported"));
-    while let Some(records) = reads.try_next().await? {
+    while let Some(mut records) = reads.try_next().await? {
+        // A value may have changed since it was listed.
+        records.retain(|record| filter.as_ref().is_none_or(|filter| filter.matches(&record.value)));
         records.iter().try_for_each(|record| writer.add(record))?;
         bar.add(records.len(), None);
     }
@@ -123,10 +126,10 @@ struct Listed {
 
 async fn list(
     client: &ApiClient,
-    prefix: &str,
+    listing: &crate::client::CliRequest,
     cursor: Option<String>,
 ) -> Result<ObjectsPage<Listed>, CliError> {
-    let request = || Scope::Network.request(prefix, cursor.clone());
+    let request = || listing.clone().query([("cursor", cursor.clone())]);
     let large = || request().query([("limit", Some(OPERATIONS_MAX.to_string()))]);
     match send_with_retry(client, large).await {
         // The node's `limits.pageSize` is lower.

@@ -155,14 +155,11 @@ impl<R: Read> Rows<R> {
 
     fn check_shape(&mut self, line: u64, value: &[u8]) {
         self.shapes += 1;
-        match Area::from_geojson(self.geometry.unwrap_or_default(), value) {
+        match Area::from_any_geojson(self.geometry.unwrap_or_default(), value) {
             Ok(area) => {
                 area.warning().into_iter().for_each(|it| self.doubtful_shapes.add(line, it))
             }
-            Err(error) if value.windows(8).any(|part| part == br#"Polygon""#) => {
-                self.invalid_shapes.add(line, one_line(&error.to_string()));
-            }
-            Err(_) => {}
+            Err(error) => self.invalid_shapes.add(line, one_line(&error.to_string())),
         }
     }
 
@@ -193,7 +190,7 @@ impl<R: Read> Rows<R> {
         if let Problems(count, Some((line, reason))) = &self.invalid_shapes {
             let shapes = pluralize(*count, "shape");
             warnings.push(format!(
-                "{shapes} cannot be used as a geofence, first on line {line}: {reason}"
+                "{shapes} cannot be searched or used as a geofence, first on line {line}: {reason}"
             ));
         }
         if let Problems(count, Some((line, reason))) = &self.doubtful_shapes {

@@ -1,4 +1,4 @@
-//! The flags and help of `nomad nearby` and `within`.
+//! The flags and help of `nomad nearby`, `within` and `intersects`.
 
 use std::path::PathBuf;
 
@@ -10,6 +10,7 @@ use clap::{
 use crate::{
     args::ConnectionArgs,
     client::CliRequest,
+    filter::{OrderArgs, WhereArgs},
     point::{LonLatArgs, PointArg},
 };
 use nomad_core::group::RetrievalMode;
@@ -18,6 +19,7 @@ pub(crate) const NEARBY_HELP: &str = "\
 Examples:
   nomad nearby 0.5,0.3 --radius 0.1
   nomad nearby 0.5,0.3 --limit 10 --prefix player:
+  nomad nearby 0.5,0.3 --limit 5 --where \"state = 'free' AND seats >= 4\"
   nomad nearby -0.12,51.5 --radius 2000 --output geojson
   nomad nearby --around bus:7 --radius 500 --count
 
@@ -27,10 +29,22 @@ pub(crate) const WITHIN_HELP: &str = "\
 Examples:
   nomad within --bbox 0,0,0.5,0.5
   echo '[[0,0],[0.5,0],[0,0.5]]' > corner.json && nomad within --polygon corner.json
+  nomad within --bbox 0,0,5,5 --order-by 'score DESC' --limit 10
   nomad within --geojson borough.geojson --count
   nomad put zone:1 --file borough.geojson && nomad within --geofence zone:1
 
-An area includes its border. GeoJSON is a Polygon, a MultiPolygon, or a Feature or collection of them.";
+An area includes its border. GeoJSON is a Polygon, a MultiPolygon, or a Feature or collection of them.
+A Feature with the property radius may have points, which are circles, and lines, which are corridors.";
+
+pub(crate) const INTERSECTS_HELP: &str = "\
+Examples:
+  nomad put zone:1 --file borough.geojson --content-type application/geo+json
+  nomad intersects -0.12,51.5 --prefix zone:
+  nomad intersects -0.12,51.5 --radius 500 --where \"tariff = 'night'\"
+  nomad intersects --bbox 0,0,5,5 --output geojson
+
+A shape is an object with the content type application/geo+json: polygons, lines or points. nomad import stores
+polygons and lines so. Borders count. Each shape is printed with the centre of its bounding box.";
 
 /// Flags shared by the spatial queries.
 #[derive(Debug, Args)]
@@ -44,6 +58,10 @@ pub(crate) struct SpatialArgs {
     /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
+    #[command(flatten)]
+    pub condition: WhereArgs,
+    #[command(flatten)]
+    pub order: OrderArgs,
     /// Only objects at this height or above
     #[arg(long, value_name = "Z", allow_hyphen_values = true)]
     pub min_z: Option<f64>,
@@ -71,6 +89,8 @@ impl SpatialArgs {
     pub(super) fn add_to(&self, request: CliRequest) -> CliRequest {
         request.query([
             ("prefix", self.prefix.clone()),
+            self.condition.parameter(),
+            self.order.parameter(),
             ("minZ", self.min_z.map(|z| z.to_string())),
             ("maxZ", self.max_z.map(|z| z.to_string())),
             ("value", self.value.then(|| true.to_string())),
@@ -101,6 +121,33 @@ pub(crate) struct NearbyArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("area").required(true)))]
 pub(crate) struct WithinArgs {
+    #[command(flatten)]
+    pub area: AreaArgs,
+    #[command(flatten)]
+    pub spatial: SpatialArgs,
+}
+
+/// `nomad intersects`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("area")))]
+pub(crate) struct IntersectsArgs {
+    /// The point that the shapes contain
+    #[arg(id = "point", value_name = "X,Y", allow_hyphen_values = true, required_unless_present_any = ["lon", "lat", "area"], conflicts_with = "area")]
+    pub at: Option<PointArg>,
+    #[command(flatten)]
+    pub lon_lat: LonLatArgs,
+    /// Also the shapes within this distance of the point; on Earth, in metres
+    #[arg(long, allow_hyphen_values = true, conflicts_with = "area")]
+    pub radius: Option<f64>,
+    #[command(flatten)]
+    pub area: AreaArgs,
+    #[command(flatten)]
+    pub spatial: SpatialArgs,
+}
+
+/// The flags of the group `area`.
+#[derive(Debug, Args)]
+pub(crate) struct AreaArgs {
     /// Bounding box; on Earth west,south,east,north, which may cross the antimeridian
     #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", group = "area", allow_hyphen_values = true)]
     pub bbox: Option<String>,
@@ -116,8 +163,6 @@ pub(crate) struct WithinArgs {
     /// The object whose value is such GeoJSON
     #[arg(long, value_name = "ID", group = "area", value_parser = NonEmptyStringValueParser::new())]
     pub geofence: Option<String>,
-    #[command(flatten)]
-    pub spatial: SpatialArgs,
 }
 
 /// Output format of a spatial query.

@@ -1,4 +1,4 @@
-//! `nomad nearby` and `nomad within`: spatial queries.
+//! `nomad nearby`, `nomad within` and `nomad intersects`: spatial queries.
 
 pub(super) mod args;
 
@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::args::{NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs};
+use self::args::{AreaArgs, IntersectsArgs, NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs};
 use super::{
     area_file,
     client::{ApiClient, CliRequest},
@@ -47,14 +47,31 @@ pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<
 
 /// Lists or counts the objects in an area.
 pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
-    let (path, action) = ("/nomad/v1/within", "run the within query");
-    let request = match (&args.polygon, &args.geojson) {
-        (Some(file), _) => area_file::post_polygon(path, action, file)?,
-        (None, Some(file)) => area_file::post_geojson(path, action, file, args.long_sides)?,
-        (None, None) => CliRequest::get(path, action)
-            .query([("bbox", args.bbox.clone()), ("geofence", args.geofence.clone())]),
-    };
+    let request = in_area("/nomad/v1/within", "run the within query", &args.area)?;
     run(client, &args.spatial, request).await
+}
+
+/// Lists or counts the shapes that contain a point or meet an area.
+pub(super) async fn intersects(
+    client: &ApiClient,
+    args: &IntersectsArgs,
+) -> Result<Vec<u8>, CliError> {
+    let at = args.lon_lat.or_point(args.at);
+    let request = in_area("/nomad/v1/intersects", "run the intersects query", &args.area)?.query([
+        ("x", at.map(|at| at.x.to_string())),
+        ("y", at.map(|at| at.y.to_string())),
+        ("radius", args.radius.map(|radius| radius.to_string())),
+    ]);
+    run(client, &args.spatial, request).await
+}
+
+fn in_area(path: &str, action: &str, area: &AreaArgs) -> Result<CliRequest, CliError> {
+    match (&area.polygon, &area.geojson) {
+        (Some(file), _) => area_file::post_polygon(path, action, file),
+        (None, Some(file)) => area_file::post_geojson(path, action, file, area.long_sides),
+        (None, None) => Ok(CliRequest::get(path, action)
+            .query([("bbox", area.bbox.clone()), ("geofence", area.geofence.clone())])),
+    }
 }
 
 async fn run(
@@ -116,10 +133,12 @@ async fn list(
 ) -> Result<Vec<u8>, CliError> {
     let (mut cursor, mut shown) = (None::<String>, Vec::new());
     let (limit, mut page_size) = (args.limit as usize, PAGE_SIZE_MAX);
+    // An order has a single page.
+    let is_ordered = args.order.text.is_some();
     let (mut is_complete, mut warnings) = (true, BTreeSet::new());
     loop {
         // Only one more object proves that there are more.
-        let wanted = (limit + 1 - shown.len()).min(page_size);
+        let wanted = if is_ordered { limit } else { (limit + 1 - shown.len()).min(page_size) };
         let request = request.clone().query([
             ("limit", Some(wanted.to_string())),
             ("cursor", cursor.clone()),
@@ -128,7 +147,7 @@ async fn list(
         let response = match client.send(request).await {
             // The node's `limits.pageSize` is smaller.
             Err(CliError::Refused { refused, .. })
-                if refused.field.as_deref() == Some("limit") && wanted > 1 =>
+                if refused.field.as_deref() == Some("limit") && wanted > 1 && !is_ordered =>
             {
                 page_size = wanted / 2;
                 continue;
@@ -158,7 +177,7 @@ async fn list(
         print_status(&format!("there are more than these {limit} objects; --limit N shows more"));
     }
     if !is_complete {
-        print_status(INCOMPLETE);
+        print_status(if is_ordered { crate::filter::INCOMPLETE_ORDER } else { INCOMPLETE });
     }
     Ok(match args.output {
         SpatialOutput::Json => pretty(&Value::Array(shown)),
@@ -177,10 +196,11 @@ fn feature_collection(features: &[Value]) -> Vec<u8> {
         .into_bytes()
 }
 
-fn line(Hit { id, position, distance, value, .. }: &Hit, geometry: Geometry) -> String {
+fn line(Hit { id, position, distance, value, sort_key, .. }: &Hit, geometry: Geometry) -> String {
     let distance = distance.map(|distance| distance_text(distance, geometry));
     let position = point_text(position);
-    let parts = [Some(format!("{id}  {position}")), distance, value.as_ref().map(value_text)];
+    let key = sort_key.as_ref().map(|key| one_line(&key.to_string()));
+    let parts = [Some(format!("{id}  {position}")), distance, key, value.as_ref().map(value_text)];
     parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
 }
 

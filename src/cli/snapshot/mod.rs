@@ -148,7 +148,7 @@ pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), 
 async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
     let Status { group, at, .. } = client.send(status::status_request()).await?.json()?;
     let list = async |cursor: Option<String>| -> Result<ObjectsPage<ListedObject>, CliError> {
-        let request = || Scope::network_or(only).request("", cursor.clone());
+        let request = || Scope::network_or(only).request("").query([("cursor", cursor.clone())]);
         send_with_retry(client, request).await?.json()
     };
     // Nothing is written if a group is missing from the start.

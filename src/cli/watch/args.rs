@@ -17,6 +17,7 @@ Examples:
   nomad watch --prefix player: --output json
   nomad watch --bbox 0,0,5,5 --kinds enter,exit
   nomad watch --geofence zone:1 --prefix bus: --kinds enter,exit
+  nomad watch --prefix van: --where \"fuel < 10\"      enter and exit as they start and stop to match
   nomad watch --around player:3 --radius 2 --max-hz 1
   nomad watch --id job:7 --no-snapshot --count 1      wait for the next change
   nomad watch --prefix item: --resume \"$TOKEN\"
@@ -103,6 +104,8 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = EVENTS)]
     dwell: Option<Duration>,
 
+    #[command(flatten)]
+    condition: crate::filter::WhereArgs,
     /// Continue an earlier watch with the same selection, at any node
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     pub resume: Option<String>,
@@ -139,6 +142,7 @@ impl WatchArgs {
         let ids = self.ids.iter().map(|id| ("id", Some(id.clone())));
         Ok(request.query(ids).query([
             ("prefix", self.prefix.clone()),
+            self.condition.parameter(),
             ("bbox", self.bbox.clone()),
             ("circle", self.circle.clone()),
             ("geofence", self.geofence.clone()),

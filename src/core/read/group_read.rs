@@ -51,6 +51,8 @@ pub enum GroupReadRequest {
     /// Asks for the load, with at most this many samples of each kind. Response:
     /// [`GroupReadResponse::Load`]. Since wire version 9.
     Load { samples: u32 },
+    /// Asks which values match. Response: [`GroupReadResponse::Verdicts`]. Since wire version 9.
+    Evaluate(super::listing::Evaluation),
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -66,6 +68,7 @@ pub enum GroupReadResponse {
     Details(GroupReport, Box<GroupDetails>),
     /// `None` until the member has counted its objects.
     Load(Option<Box<GroupLoad>>),
+    Verdicts(Vec<Option<bool>>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -3,14 +3,14 @@
 //! Each object appears once, with the newest version seen. Replicas that disagree are queried
 //! again; otherwise a copy that missed a delete would resurrect the object. Members are not
 //! trusted: a page that does not match its request is ignored.
-//! A filter must be applied here, after the newest version is known, because a member may list an
-//! older one.
+//! A filter is applied to the merged page, because a member may list an older version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    filter::Criteria,
     group::{layout::Layout, table::Configuration},
     model::{
         node_id::NodeId,
@@ -18,7 +18,8 @@ use crate::{
         time::UnixMs,
     },
     register::{ReplicaSet, Value},
-    spatial::{Density, Positions, SpatialQuery, SpatialResponse},
+    spatial::{Density, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
+    world::Extent,
 };
 
 /// Maximum number of objects in one member's page, and in one lookup.
@@ -115,6 +116,26 @@ pub enum ListingRequest {
         /// The group's name.
         group: String,
     },
+    /// Like `Spatial`, for a search that is not plain. This and the following exist since wire version 9.
+    Search {
+        group: String,
+        search: SpatialSearch,
+        positions: Positions,
+        /// Whether it is answered like a [`CurrentQuery`].
+        needs_current: bool,
+    },
+    /// Asks where the member has shapes.
+    ShapeExtent { group: String },
+    /// Asks which of at most [`LISTED_MAX`] values match.
+    Evaluate { group: String, evaluation: Evaluation },
+}
+
+/// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
+/// is not at hand.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Evaluation {
+    pub criteria: Criteria,
+    pub objects: Vec<(ObjectId, Version)>,
 }
 
 impl ListingRequest {
@@ -124,7 +145,10 @@ impl ListingRequest {
             Self::Page { group, .. }
             | Self::Lookup { group, .. }
             | Self::Spatial { group, .. }
-            | Self::Density { group } => group,
+            | Self::Density { group }
+            | Self::Search { group, .. }
+            | Self::ShapeExtent { group }
+            | Self::Evaluate { group, .. } => group,
         }
     }
 }
@@ -148,13 +172,17 @@ pub enum ListingResponse {
     /// Object counts per grid square.
     Density(Density),
     Spatial(MemberSpatialPage),
+    /// `None` while the member's index of shapes is loading.
+    ShapeExtent(Option<Extent>),
+    Verdicts(Vec<Option<bool>>),
 }
 
 /// One member's result of a spatial query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberSpatialPage {
     pub page: SpatialResponse,
-    /// For persisted positions, the member's locked objects that may match.
+    /// The objects that may match and must be read: for persisted positions the locked ones, and those that
+    /// the member could not test.
     pub locked: Vec<ObjectId>,
     /// The time since a transferred object last left the member's index.
     pub departure_age_ms: u64,

@@ -326,7 +326,9 @@ impl PositionIndex {
         let reach = circle.filter(|it| Some(it.centre) == query.from).map(|it| it.reach());
         let mut distance_max = reach.map_or(f64::INFINITY, |reach| reach * reach);
         let area = query.area.as_ref().filter(|_| reach.is_none());
-        let mut leaves = NearestLeaves::new(self.tree.root(), from, area.map(Touching::new));
+        let distance_min = query.after.as_ref().map_or(0.0, Rank::square);
+        let mut leaves =
+            NearestLeaves::new(self.tree.root(), from, area.map(Touching::new), distance_min);
         let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
         // One extra item shows whether another page follows.
         let enough = query.limit.saturating_add(1);

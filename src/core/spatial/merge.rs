@@ -55,7 +55,7 @@ impl SpatialMerge {
         let is_valid = page.items.len() <= self.query.limit
             && ranks.is_sorted_by(|one, next| one < next)
             && ranks.iter().chain(&page.next).all(is_behind)
-            && page.next.as_ref().is_none_or(|next| ranks.last() == Some(next));
+            && page.next.as_ref().is_none_or(|next| ranks.last() <= Some(next));
         if !is_valid {
             return false;
         }

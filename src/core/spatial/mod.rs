@@ -1,4 +1,4 @@
-//! Spatial queries: the objects near a point or within an area.
+//! Spatial queries: the objects near a point or within an area, and the shapes that meet an area.
 //!
 //! Invariants: results are ordered by distance, then by id; filters apply before the limit; each
 //! page continues exactly after the previous one.
@@ -7,19 +7,26 @@ mod density;
 #[cfg(test)]
 mod earth_tests;
 mod fan_out;
+mod filtered_page;
 mod index;
 mod merge;
 #[deny(missing_docs, reason = "part of the library API")]
 mod motion;
 mod query;
+#[deny(missing_docs, reason = "part of the library API")]
+mod search;
+mod shape_index;
 mod tree_search;
 mod unplaced;
 
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
+pub use filtered_page::{CandidateSource, Effort, filtered_page};
 pub use index::{LIVE_TTL_MS, PositionIndex, Positions};
 pub use merge::{SpatialMerge, covers_all_writes};
 pub use query::{
     GroupSpatialRequest, GroupSpatialResponse, PartialSpatialPage, PlacedObject, Rank,
     SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery, SpatialResponse,
 };
+pub use search::{SpatialSearch, Target};
+pub use shape_index::{IndexedShape, ShapeIndex};

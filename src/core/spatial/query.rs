@@ -3,26 +3,26 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Density;
+use super::{Density, SpatialSearch};
 use crate::{
     model::{
         object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
-    world::{Area, AreaError, Geometry, Origin, Position},
+    world::{Area, AreaError, Extent, Geometry, Origin, Position},
 };
 
 /// Maximum number of objects in one member's page.
 pub const SPATIAL_PAGE_MAX: usize = 1_000;
 
-const SHORT_LIMIT_MAX: usize = 128;
+pub(super) const SHORT_LIMIT_MAX: usize = 128;
 
 /// A query hit: an object's id, position and versions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacedObject {
     /// The object's id.
     pub id: ObjectId,
-    /// The object's position.
+    /// The object's position. In a search for shapes, the centre of the shape's bounding box.
     pub at: Position,
     /// The object's height, if it has one.
     pub z: Option<f64>,
@@ -195,6 +195,12 @@ impl SpatialQuery {
 
     /// Returns whether an object matches the query's filters, ignoring the cursor.
     pub fn wants(&self, item: &PlacedObject, now: UnixMs) -> bool {
+        self.wants_anywhere(item, now)
+            && self.area.as_ref().is_none_or(|area| area.contains(item.at))
+    }
+
+    /// Like [`wants`](Self::wants), but ignores the area too.
+    pub(super) fn wants_anywhere(&self, item: &PlacedObject, now: UnixMs) -> bool {
         let (min, max) = self.heights;
         let is_high = match item.z {
             Some(z) => min.is_none_or(|min| z >= min) && max.is_none_or(|max| z <= max),
@@ -204,7 +210,6 @@ impl SpatialQuery {
             && item.id.as_str().starts_with(&self.prefix)
             && !item.id.is_hidden()
             && item.is_live(now)
-            && self.area.as_ref().is_none_or(|area| area.contains(item.at))
     }
 }
 
@@ -232,6 +237,15 @@ pub enum GroupSpatialRequest {
     },
     /// Asks for the density of the group's objects. Response: [`GroupSpatialResponse::Counted`].
     Count,
+    /// Like `Find`, for a search that is not [plain](SpatialSearch::is_plain). Since wire version 9.
+    Search {
+        /// The search to run.
+        search: SpatialSearch,
+        /// As in `Find`.
+        is_safe: bool,
+    },
+    /// Asks where the group has shapes. Response: [`GroupSpatialResponse::ShapeExtent`]. Since wire version 9.
+    ShapeExtent,
 }
 
 /// The response to a [`GroupSpatialRequest`].
@@ -241,6 +255,8 @@ pub enum GroupSpatialResponse {
     Found(PartialSpatialPage),
     /// Approximate object counts per grid square.
     Counted(Density),
+    /// Where the group has shapes; `None` if too few members know.
+    ShapeExtent(Option<Extent>),
 }
 
 /// One group's page, and whether it is complete.

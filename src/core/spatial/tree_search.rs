@@ -58,6 +58,8 @@ impl SelectionFunction<Leaf> for Touching {
 pub(super) struct NearestLeaves<'a> {
     origin: Origin,
     area: Option<Touching>,
+    /// Boxes whose points all have a lower squared distance are skipped.
+    min: f64,
     /// The node whose children are queued next.
     parent: Option<&'a ParentNode<Leaf>>,
     queue: BinaryHeap<Queued<'a>>,
@@ -87,8 +89,19 @@ impl PartialEq for Queued<'_> {
 impl Eq for Queued<'_> {}
 
 impl<'a> NearestLeaves<'a> {
-    pub fn new(root: &'a ParentNode<Leaf>, origin: Origin, area: Option<Touching>) -> Self {
-        Self { origin, area, parent: Some(root), queue: BinaryHeap::with_capacity(QUEUE_CAPACITY) }
+    pub fn new(
+        root: &'a ParentNode<Leaf>,
+        origin: Origin,
+        area: Option<Touching>,
+        min: f64,
+    ) -> Self {
+        Self {
+            origin,
+            area,
+            min,
+            parent: Some(root),
+            queue: BinaryHeap::with_capacity(QUEUE_CAPACITY),
+        }
     }
 
     /// Returns the nearest remaining leaf, unless its squared distance exceeds `max`. That must not
@@ -99,7 +112,10 @@ impl<'a> NearestLeaves<'a> {
                 let bounds = bounds(&node.envelope());
                 if self.area.as_ref().is_none_or(|area| area.selects(&bounds)) {
                     let square = self.origin.min_distance_squared(&bounds);
-                    if square <= max {
+                    let is_before = || {
+                        square < self.min && self.origin.max_distance_squared(&bounds) < self.min
+                    };
+                    if square <= max && !is_before() {
                         self.queue.push(Queued(square.to_bits(), node));
                     }
                 }

@@ -43,6 +43,8 @@ pub enum WatchEvent {
     Inside { object: Arc<WatchedObject>, distance: Option<f64> },
     /// An object is no longer in the area.
     Exit { id: ObjectId, cause: ExitCause },
+    /// An object's value no longer matches the filter. The APIs report this as an exit with the cause `filter`.
+    Mismatch { id: ObjectId },
     /// The snapshot is complete, unless the watch is degraded. A watch that resumes without a gap
     /// has an empty snapshot.
     SnapshotEnd,

@@ -262,6 +262,9 @@ impl Watcher {
     ) {
         watch.view.scopes.iter().for_each(|scope| self.release_scope(now, *scope, id));
         let scopes: BTreeSet<_> = scopes.into_iter().map(|it| self.acquire_scope(it, id)).collect();
+        if watch.view.spec.filter.is_some() {
+            scopes.iter().for_each(|scope| self.filter_scope(*scope));
+        }
         watch.view.scopes = scopes.into_iter().collect();
         (watch.needs_scan, watch.needs_status) = (true, true);
         // A new scope has no objects until it is synchronised, but the client's must stay in view.

@@ -5,11 +5,13 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use slab::Slab;
 
 use super::{ExitCause, WatchedObject};
 use crate::{
     feed::ScopeId,
+    filter::Filter,
     home::{GroupName, queues::HomeQueues},
     model::{
         object::{ObjectId, Version},
@@ -19,6 +21,9 @@ use crate::{
     state_machine::Ticket,
     world::Position,
 };
+
+/// Maximum number of filters whose verdicts an object retains.
+const VERDICTS_MAX: usize = 16;
 
 /// An object's key in [`Objects`]. Reused after the object is dropped.
 pub(super) type Slot = usize;
@@ -54,6 +59,10 @@ pub(super) struct FollowedObject {
     pub read: ReadState,
     /// The scopes that count it as unreadable.
     pub unreadable_in: Vec<ScopeId>,
+    /// The value of a version, if that is too large for an event. Retained only for filters.
+    pub large_value: Option<Box<(Version, Bytes)>>,
+    /// The results of the last filters, each for a version. So a move evaluates none.
+    verdicts: Vec<(Filter, Version, bool)>,
     /// Its weight in [`Objects::weight`].
     weight: usize,
     is_changed: bool,
@@ -108,6 +117,25 @@ impl FollowedObject {
 
     pub fn set_gone(&mut self, cause: ExitCause) {
         (self.chosen, self.live, self.gone, self.home) = (None, None, Some(cause), None);
+    }
+
+    /// Returns the bytes of a state's value, if they are at hand.
+    pub fn value_of<'a>(&'a self, state: &'a WatchedObject) -> Option<&'a Bytes> {
+        let large = self.large_value.as_ref().filter(|it| it.0 == state.version);
+        state.value.as_ref().or(large.map(|it| &it.1))
+    }
+
+    /// Returns whether the shown value matches a filter; `None` until it has been read.
+    pub fn verdict(&mut self, filter: &Filter) -> Option<bool> {
+        let shown = self.shown.as_ref()?;
+        self.verdicts.retain(|(_, version, _)| *version == shown.version);
+        if let Some((.., verdict)) = self.verdicts.iter().find(|(known, ..)| known == filter) {
+            return Some(*verdict);
+        }
+        let verdict = filter.matches(self.value_of(shown)?);
+        self.verdicts.truncate(VERDICTS_MAX - 1);
+        self.verdicts.insert(0, (filter.clone(), shown.version, verdict));
+        Some(verdict)
     }
 
     /// Returns the position that watches show.
@@ -217,6 +245,8 @@ impl Objects {
             watches: 0,
             read: ReadState::default(),
             unreadable_in: Vec::new(),
+            large_value: None,
+            verdicts: Vec::new(),
             weight: 1,
             is_changed: false,
             timer: None,
@@ -238,7 +268,7 @@ impl Objects {
 
     pub fn update_weight(&mut self, slot: Slot) {
         let Some(object) = self.all.get_mut(slot) else { return };
-        let value = object.chosen.as_ref().and_then(|chosen| chosen.value.as_ref());
+        let value = object.chosen.as_ref().and_then(|chosen| object.value_of(chosen));
         let weight = 1 + value.map_or(0, |value| value.len() >> 10);
         self.weight = self.weight + weight - std::mem::replace(&mut object.weight, weight);
     }

@@ -51,6 +51,8 @@ struct Query {
 #[derive(Debug, Default)]
 pub(super) struct ScopeState {
     pub with_values: bool,
+    /// Whether it has had a watch with a filter, which needs values of any size.
+    pub is_filtered: bool,
     pub watches: BTreeSet<WatchId>,
     pub objects: FxHashSet<Slot>,
     /// The objects that have changed since the last tick, including those that have left.
@@ -137,6 +139,18 @@ impl Watcher {
         let id = known.unwrap_or_else(|| self.create_scope(scope));
         self.scopes.states.entry(id).or_default().watches.insert(watch);
         id
+    }
+
+    /// Has a scope follow values of any size.
+    pub(super) fn filter_scope(&mut self, id: ScopeId) {
+        if self
+            .scopes
+            .states
+            .get_mut(&id)
+            .is_some_and(|it| !std::mem::replace(&mut it.is_filtered, true))
+        {
+            self.resynchronise(id);
+        }
     }
 
     fn create_scope(&mut self, scope: Scope) -> ScopeId {
@@ -329,11 +343,11 @@ impl Watcher {
         let Some(query) = self.scopes.running.remove(&ticket) else { return };
         let Query { scope, started, ref group, .. } = query;
         let state = self.scopes.states.get(&scope).filter(|state| state.started == Some(started));
-        let Some(&ScopeState { with_values, .. }) = state else { return };
+        let Some(&ScopeState { with_values, is_filtered, .. }) = state else { return };
         let (has_failed, page) = (page.is_none(), page.unwrap_or_default());
         for (id, versions) in page.objects.into_iter().filter(|(id, _)| !id.is_hidden()) {
             let slot = self.objects.slot_of(&id);
-            if !self.confirm(slot, (versions, with_values), group, started) {
+            if !self.confirm(slot, versions, (with_values, is_filtered), group, started) {
                 self.read(slot, [Waiter::Sync(scope)]);
             }
         }

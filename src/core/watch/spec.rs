@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{ResumeToken, WatchError};
 use crate::{
     access::{Access, Denied, Verb},
+    filter::Filter,
     model::object::ObjectId,
     world::{Area, Geometry},
 };
@@ -76,6 +77,8 @@ pub struct WatchSpec {
     pub prefix: String,
     /// The minimum and maximum height, as in a spatial query. Needs an area.
     pub heights: (Option<f64>, Option<f64>),
+    /// Only objects whose values match. They enter and exit as they start and stop to, also without an area.
+    pub filter: Option<Filter>,
     /// Whether events include values.
     pub with_values: bool,
     /// Whether the objects that match at the start are reported. On by default. After a gap they
@@ -138,6 +141,7 @@ impl WatchSpec {
             selector,
             prefix: String::new(),
             heights: (None, None),
+            filter: None,
             with_values: false,
             with_snapshot: true,
             resume: None,
@@ -158,6 +162,16 @@ impl WatchSpec {
     /// Returns whether objects enter and exit the watch by their position.
     pub(super) fn is_spatial(&self) -> bool {
         !matches!(self.selector, Selector::Ids(_) | Selector::All)
+    }
+
+    /// Returns whether objects enter and exit the watch, by their position or by their value.
+    pub(super) fn has_entries(&self) -> bool {
+        self.is_spatial() || self.filter.is_some()
+    }
+
+    /// Returns whether the node must follow the objects' values.
+    pub(super) fn needs_values(&self) -> bool {
+        self.with_values || self.filter.is_some()
     }
 
     /// Reads the area's numbers in the world's geometry.
@@ -186,6 +200,9 @@ impl WatchSpec {
         let mut text = format!("{selector:?} {prefix:?} {heights:?} {with_values}");
         if let Some(access) = &self.access {
             text += &format!(" {:?} {:?}", access.ids(Verb::Read), access.bound());
+        }
+        if let Some(filter) = &self.filter {
+            text += &format!(" {filter:?}");
         }
         xxh3_64(text.as_bytes())
     }
@@ -304,12 +321,17 @@ impl WatchSpec {
         use ObjectEventKind::{Delete, Enter, Exit, Expire, Inside};
         for kind in &self.kinds {
             let name: &str = kind.into();
-            match (kind, self.is_spatial()) {
+            match (kind, self.has_entries()) {
                 (Enter | Exit | Inside, false) => {
-                    return invalid("kinds", format!("has {name}, which {NEEDS_AREA}"));
+                    return invalid(
+                        "kinds",
+                        format!("has {name}, which {NEEDS_AREA}, or a filter"),
+                    );
                 }
                 (Delete | Expire, true) => {
-                    let reason = format!("has {name}, which an area reports as an exit; use exit");
+                    let reason = format!(
+                        "has {name}, which an area reports as an exit, as does a filter; use exit"
+                    );
                     return invalid("kinds", reason);
                 }
                 _ => {}

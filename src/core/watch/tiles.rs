@@ -85,7 +85,7 @@ impl WatchSpec {
         };
         let prefix = self.ranges().into_iter().map(|range| range.text).reduce(shared);
         let range = ScopeRange::Region(bounds.into(), prefix.unwrap_or_default());
-        Scope { range, with_values: self.with_values }
+        Scope { range, with_values: self.needs_values() }
     }
 
     /// Returns the bounding box of an area, out to where objects exit.
@@ -102,7 +102,7 @@ impl WatchSpec {
 
     /// Returns the scopes that follow from the selector alone.
     pub(super) fn fixed_scopes(&self) -> Vec<Scope> {
-        let scope = |range| Scope { range, with_values: self.with_values };
+        let scope = |range| Scope { range, with_values: self.needs_values() };
         match &self.selector {
             Selector::Ids(ids) => ids.iter().cloned().map(ScopeRange::Id).map(scope).collect(),
             Selector::All => {

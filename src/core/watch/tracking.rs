@@ -129,14 +129,17 @@ impl Watcher {
     pub(super) fn confirm(
         &mut self,
         slot: Slot,
-        (versions, needs_value): (Option<(Version, Version)>, bool),
+        versions: Option<(Version, Version)>,
+        (needs_value, is_filtered): (bool, bool),
         home: &GroupName,
         started: Ticket,
     ) -> bool {
         let Some(object) = self.objects.get_mut(slot) else { return false };
         object.home.get_or_insert_with(|| Arc::clone(home));
         let is_same = object.chosen.as_ref().is_some_and(|it| {
-            Some(it.versions()) == versions && !(needs_value && it.lacks_value())
+            Some(it.versions()) == versions
+                && !(needs_value && it.lacks_value()
+                    || is_filtered && object.value_of(it).is_none())
         }) && object.home.as_ref() == Some(home);
         if is_same {
             object.verified = object.verified.max(started);
@@ -327,6 +330,7 @@ impl Watcher {
         matches.sort_unstable();
         matches.dedup();
         let (mut wants_value, mut is_unverified, mut entered) = (false, false, Vec::new());
+        let mut is_filtered = false;
         let left = object.scopes.iter().filter(|scope| matches.binary_search(scope).is_err());
         for id in left.chain(&*matches) {
             let Some(state) = self.scopes.states.get_mut(id) else { continue };
@@ -339,6 +343,7 @@ impl Watcher {
                 continue;
             }
             wants_value |= state.with_values;
+            is_filtered |= state.is_filtered;
             let is_down = object.home.as_ref().is_some_and(|home| state.failed.contains(home));
             is_unverified |=
                 !is_down && state.queried_since().is_some_and(|it| object.verified < it);
@@ -359,6 +364,10 @@ impl Watcher {
             }
             _ => {}
         }
+        let version = object.chosen.as_ref().map(|chosen| chosen.version);
+        object.large_value.take_if(|it| !is_filtered || Some(it.0) != version);
+        is_unverified |=
+            is_filtered && object.chosen.as_ref().is_some_and(|it| object.value_of(it).is_none());
         let must_read = is_unverified && !object.is_being_read() && object.unreadable_in.is_empty();
         let home = object.home.clone().filter(|_| !entered.is_empty() && object.chosen.is_some());
         self.objects.publish(slot);
@@ -419,6 +428,11 @@ impl FollowedObject {
         (started, rewinds): (Ticket, Option<Version>),
         found: FoundObject,
     ) -> bool {
+        let large =
+            found.object.as_ref().filter(|it| it.value.len() > crate::feed::WATCH_VALUE_BYTES_MAX);
+        if let Some(large) = large {
+            self.large_value = Some(Box::new((large.version, large.value.clone())));
+        }
         let new = found.object.map(|object| Arc::new(WatchedObject::of(object, true)));
         match (new, &self.chosen) {
             (Some(new), Some(old)) if self.read.is_overtaken && new.versions() < old.versions() => {

@@ -177,7 +177,11 @@ impl ClientView {
     ) -> Comparison {
         let sent = self.sent.get(&slot).map(|sent| (sent.versions, sent.at));
         let known = sent.and_then(|(versions, at)| Some((versions?, at)));
-        let matches = self.matches(slot, object, known.is_some());
+        let is_selected = self.matches(slot, object, known.is_some());
+        let verdict =
+            self.spec.filter.as_ref().filter(|_| is_selected).map(|it| object.verdict(it));
+        // The read of a value that is not at hand marks the object as changed.
+        let Some(matches) = verdict.unwrap_or(Some(is_selected)) else { return Comparison::Done };
         if sent.is_some() && object.shown.is_none() && object.gone.is_none() {
             // Its first read is pending.
             return Comparison::Deferred;
@@ -209,7 +213,8 @@ impl ClientView {
                 let cause = if has_moved { ExitCause::Moved } else { ExitCause::Area };
                 self.sent.remove(&slot);
                 object.watches -= 1;
-                self.report_removal(&object.id, object.gone.unwrap_or(cause), batch);
+                let cause = (!is_selected).then(|| object.gone.unwrap_or(cause));
+                self.report_removal(&object.id, cause, batch);
             }
             (Some(shown), Some((versions, _))) if versions == shown.versions() => {}
             (Some(shown), Some(((version, _), _))) if shown.version < version => {
@@ -288,7 +293,7 @@ impl ClientView {
         use ObjectEventKind::{Enter, Inside, Put};
         let kind = match reporting {
             Reporting::Silent => return batch.bytes += SILENT_BYTES,
-            _ if !self.spec.is_spatial() => Put,
+            _ if !self.spec.has_entries() => Put,
             Reporting::Snapshot if self.wants(Inside) => Inside,
             Reporting::Snapshot | Reporting::Changes => Enter,
         };
@@ -342,11 +347,15 @@ impl ClientView {
         self.push(&shown.id, event, bytes, batch);
     }
 
-    fn report_removal(&mut self, object: &ObjectId, cause: ExitCause, batch: &mut Batch) {
+    /// Without a `cause`, the value has stopped matching the filter.
+    fn report_removal(&mut self, object: &ObjectId, cause: Option<ExitCause>, batch: &mut Batch) {
         let id = object.clone();
         let (kind, event) = match cause {
-            _ if self.spec.is_spatial() => (ObjectEventKind::Exit, WatchEvent::Exit { id, cause }),
-            ExitCause::Expired => (ObjectEventKind::Expire, WatchEvent::Expire { id }),
+            None => (ObjectEventKind::Exit, WatchEvent::Mismatch { id }),
+            Some(cause) if self.spec.has_entries() => {
+                (ObjectEventKind::Exit, WatchEvent::Exit { id, cause })
+            }
+            Some(ExitCause::Expired) => (ObjectEventKind::Expire, WatchEvent::Expire { id }),
             _ => (ObjectEventKind::Delete, WatchEvent::Delete { id }),
         };
         if self.wants(kind) {

@@ -1,24 +1,25 @@
-//! Query areas: a box, a circle or polygons, on a plane or on Earth. An area includes its border.
+//! Query areas: a box, a circle, or polygons and corridors, on a plane or on Earth. An area includes its border.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
     Bounds, Circle, Geometry, Position, PositionError, Shape, World,
-    geojson::{self, LongSides},
+    corridors::{Corridor, Corridors},
+    geojson::{self, LongSides, Part},
     polygons::{self, Polygons, Rings, VERTICES_MAX},
     simple_polygon::{CORNERS_MAX, distinct_corners, encloses, polygons_intersect},
 };
 
 /// Maximum absolute value of an area's coordinates. Worlds are smaller.
 const COORDINATE_MAX: f64 = 1e12;
-/// Maximum size of an area in a message between nodes: that of separate, closed triangles.
-pub const AREA_BYTES_MAX: usize = VERTICES_MAX * 22 + 64;
+/// Maximum size of an area in a message between nodes: that of separate circles.
+pub const AREA_BYTES_MAX: usize = VERTICES_MAX * 25 + 64;
 
 /// A validated area. Deserialization validates it too.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "EncodedArea", into = "EncodedArea")]
 pub struct Area {
     geometry: Geometry,
@@ -26,6 +27,32 @@ pub struct Area {
     bounds: Bounds, // invariant: see `Area::bounds`
     /// If present, these decide what the area contains.
     polygons: Option<Arc<Polygons>>,
+    corridors: Option<Arc<Corridors>>,
+    /// The longitudes of a side that crosses the antimeridian although its author may not have meant that.
+    doubtful_side: Option<(f64, f64)>,
+}
+
+/// Polygons, and corridors.
+type Parts = (Arc<[Rings]>, Arc<[Corridor]>);
+
+impl PartialEq for Area {
+    fn eq(&self, other: &Self) -> bool {
+        (self.geometry, &self.shape, &self.polygons, &self.corridors)
+            == (other.geometry, &other.shape, &other.polygons, &other.corridors)
+    }
+}
+
+/// Cursors and resume tokens have a hash of this text, so it must not change for an area of a release.
+impl fmt::Debug for Area {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("Area");
+        text.field("geometry", &self.geometry).field("shape", &self.shape);
+        text.field("bounds", &self.bounds).field("polygons", &self.polygons);
+        if let Some(corridors) = &self.corridors {
+            text.field("corridors", corridors);
+        }
+        text.finish()
+    }
 }
 
 /// The first three variants are those of [`Shape`], as which a simple area on a plane is encoded.
@@ -36,6 +63,8 @@ enum EncodedArea {
     Polygon(Vec<Position>),
     Earth(Shape),
     Polygons(Geometry, Arc<[Rings]>),
+    /// Since wire version 9.
+    Parts(Geometry, Parts),
 }
 
 /// Reason why a shape is not a valid area.
@@ -94,9 +123,10 @@ pub enum AreaError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// The text is not GeoJSON, or has other geometries than polygons.
+    /// The text is not GeoJSON, or has a point or a line that needs a radius.
     #[error(
-        "the shape is not a GeoJSON Polygon or MultiPolygon, or a Feature or collection of those: {0}"
+        "the shape is not a GeoJSON Polygon or MultiPolygon, a Feature with points or lines and the property \
+         `radius`, or a collection of those: {0}"
     )]
     GeoJson(String),
 }
@@ -125,14 +155,18 @@ impl TryFrom<EncodedArea> for Area {
             EncodedArea::Polygon(corners) => Self::new(Shape::Polygon(corners)),
             EncodedArea::Earth(shape) => Self::with_geometry(Geometry::Earth, shape),
             EncodedArea::Polygons(geometry, rings) => Self::from_polygons(geometry, rings),
+            EncodedArea::Parts(geometry, parts) => Self::indexed(geometry, parts),
         }
     }
 }
 
 impl From<Area> for EncodedArea {
     fn from(area: Area) -> Self {
-        match (area.rings(), area.geometry, area.shape) {
-            (Some(rings), geometry, _) => Self::Polygons(geometry, rings),
+        match (area.parts(), area.geometry, area.shape) {
+            (Some((rings, corridors)), geometry, _) if corridors.is_empty() => {
+                Self::Polygons(geometry, rings)
+            }
+            (Some(parts), geometry, _) => Self::Parts(geometry, parts),
             (None, Geometry::Earth, shape) => Self::Earth(shape),
             (None, Geometry::Plane, Shape::Box(bounds)) => Self::Box(bounds),
             (None, Geometry::Plane, Shape::Circle(circle)) => Self::Circle(circle),
@@ -172,9 +206,7 @@ impl Area {
             }
             Shape::Circle(circle @ Circle { centre, radius }) => {
                 check(geometry, [centre])?;
-                if !(0.0..=COORDINATE_MAX).contains(&radius) {
-                    return Err(AreaError::Radius { given: radius });
-                }
+                check_radius(radius)?;
                 (Shape::Circle(circle), geometry.circle_bounds(circle))
             }
             Shape::Polygon(corners) if geometry == Geometry::Earth => {
@@ -183,8 +215,8 @@ impl Area {
                     distinct_corners(&continuous)?;
                 }
                 let doubtful_side = polygons::crossing_side(&corners);
-                let area = Self::indexed(geometry, [vec![corners.clone()]].into(), doubtful_side)?;
-                return Ok(Self { shape: Shape::Polygon(corners), ..area });
+                let area = Self::from_polygons(geometry, [vec![corners.clone()]])?;
+                return Ok(Self { shape: Shape::Polygon(corners), doubtful_side, ..area });
             }
             Shape::Polygon(corners) => {
                 check(geometry, corners.iter().copied())?;
@@ -193,7 +225,11 @@ impl Area {
                 (Shape::Polygon(corners), bounds.ok_or(AreaError::Corners { given: 0 })?)
             }
         };
-        Ok(Self { geometry, shape, bounds, polygons: None })
+        Ok(Self::simple(geometry, shape, bounds))
+    }
+
+    fn simple(geometry: Geometry, shape: Shape, bounds: Bounds) -> Self {
+        Self { geometry, shape, bounds, polygons: None, corridors: None, doubtful_side: None }
     }
 
     /// Returns the union of polygons. Each is its outer ring and then its holes, in either winding
@@ -206,21 +242,41 @@ impl Area {
         geometry: Geometry,
         polygons: impl Into<Arc<[Vec<Vec<Position>>]>>,
     ) -> Result<Self, AreaError> {
-        Self::indexed(geometry, polygons.into(), None)
+        Self::indexed(geometry, (polygons.into(), Arc::default()))
     }
 
-    fn indexed(
-        geometry: Geometry,
-        rings: Arc<[Rings]>,
-        doubtful_side: Option<(f64, f64)>,
-    ) -> Result<Self, AreaError> {
+    fn indexed(geometry: Geometry, (rings, corridors): Parts) -> Result<Self, AreaError> {
         check(geometry, rings.iter().flatten().flatten().copied())?;
-        let (mut polygons, bounds) = Polygons::new(geometry, rings)?;
-        polygons.doubtful_side = doubtful_side;
-        Ok(Self { geometry, shape: Shape::Box(bounds), bounds, polygons: Some(Arc::new(polygons)) })
+        let mut area = Self::earth();
+        if !rings.is_empty() || corridors.is_empty() {
+            let (polygons, bounds) = Polygons::new(geometry, rings)?;
+            (area.polygons, area.bounds) = (Some(Arc::new(polygons)), bounds);
+        }
+        if !corridors.is_empty() {
+            let vertices = || corridors.iter().flat_map(|it| it.line.iter().copied());
+            check(geometry, vertices())?;
+            corridors.iter().try_for_each(|it| check_radius(it.radius))?;
+            let given = vertices().count() + area.polygons.as_ref().map_or(0, |it| it.vertices);
+            let mut boxes = area
+                .polygons
+                .as_ref()
+                .map(|_| geometry.rectangles(area.bounds))
+                .unwrap_or_default();
+            boxes.extend(
+                corridors
+                    .iter()
+                    .flat_map(|it| it.sides(geometry))
+                    .flat_map(|it| it.rectangles(geometry)),
+            );
+            let bounds = polygons::bounding_box(geometry, &boxes).filter(|_| given <= VERTICES_MAX);
+            area.bounds = bounds.ok_or(AreaError::Vertices { given })?;
+            area.corridors = Some(Arc::new(Corridors::new(geometry, corridors)));
+        }
+        Ok(Self { geometry, shape: Shape::Box(area.bounds), ..area })
     }
 
-    /// Returns the union of the polygons in a GeoJSON geometry, Feature or FeatureCollection.
+    /// Returns the union of the polygons in a GeoJSON geometry, Feature or FeatureCollection. A Feature with
+    /// the property `radius` may also have points, which are circles, and lines, which are corridors.
     ///
     /// On Earth, a side of more than 180 degrees crosses the antimeridian, unless the text has the member
     /// `"longSides":"direct"`.
@@ -228,28 +284,46 @@ impl Area {
     /// # Errors
     /// Fails if the text is not that, and as [`from_polygons`](Self::from_polygons) does.
     pub fn from_geojson(geometry: Geometry, text: &[u8]) -> Result<Self, AreaError> {
-        let mut polygons = geojson::read_polygons(text).map_err(AreaError::GeoJson)?;
-        let mut doubtful_side = None;
-        for (rings, sides) in polygons.iter_mut().filter(|_| geometry == Geometry::Earth) {
-            for ring in rings {
-                ring.iter_mut().for_each(|at| *at = geometry.clamp_rounding(*at));
-                match sides {
-                    Some(LongSides::Direct) => *ring = polygons::with_short_sides(ring),
-                    Some(LongSides::Across) => {}
-                    None => doubtful_side = doubtful_side.or_else(|| polygons::crossing_side(ring)),
-                }
+        Self::read(geometry, text, None)
+    }
+
+    /// Like [`from_geojson`](Self::from_geojson), but points and lines need no radius. This is how a stored
+    /// shape is read.
+    ///
+    /// # Errors
+    /// As for [`from_geojson`](Self::from_geojson).
+    pub fn from_any_geojson(geometry: Geometry, text: &[u8]) -> Result<Self, AreaError> {
+        Self::read(geometry, text, Some(0.0))
+    }
+
+    fn read(
+        geometry: Geometry,
+        text: &[u8],
+        default_radius: Option<f64>,
+    ) -> Result<Self, AreaError> {
+        let (mut polygons, mut corridors, mut doubtful_side) = (Vec::new(), Vec::new(), None);
+        for (mut part, sides) in
+            geojson::read_parts(text, default_radius).map_err(AreaError::GeoJson)?
+        {
+            if geometry == Geometry::Earth {
+                doubtful_side = doubtful_side.or(put_on_earth(&mut part, sides));
+            }
+            match part {
+                Part::Polygon(rings) => polygons.push(rings),
+                Part::Corridor(corridor) => corridors.push(corridor),
             }
         }
-        Self::indexed(
-            geometry,
-            polygons.into_iter().map(|(rings, _)| rings).collect(),
-            doubtful_side,
-        )
+        if let ([], &[Corridor { ref line, radius }]) = (&*polygons, &*corridors)
+            && let [centre] = **line
+        {
+            return Self::with_geometry(geometry, Shape::Circle(Circle { centre, radius }));
+        }
+        Ok(Self { doubtful_side, ..Self::indexed(geometry, (polygons.into(), corridors.into()))? })
     }
 
     /// Returns why the area may be another than its author has meant.
     pub fn warning(&self) -> Option<String> {
-        let (from, to) = self.polygons.as_ref()?.doubtful_side?;
+        let (from, to) = self.doubtful_side?;
         Some(format!(
             "the side from longitude {from} to {to} was taken to cross the antimeridian; to choose, \
              give GeoJSON with the member \"longSides\": \"across\", or \"direct\" as in RFC 7946"
@@ -259,29 +333,47 @@ impl Area {
     /// Returns the whole Earth.
     pub(crate) fn earth() -> Self {
         let bounds = World::EARTH.bounds();
-        Self { geometry: Geometry::Earth, shape: Shape::Box(bounds), bounds, polygons: None }
+        Self::simple(Geometry::Earth, Shape::Box(bounds), bounds)
     }
 
     /// Returns the area with the same numbers in a given geometry.
     pub(crate) fn in_geometry(self, geometry: Geometry) -> Result<Self, AreaError> {
-        match self.rings() {
+        match self.parts() {
             _ if self.geometry == geometry => Ok(self),
-            Some(rings) => Self::from_polygons(geometry, rings),
+            Some(parts) => Self::indexed(geometry, parts),
             None => Self::with_geometry(geometry, self.shape),
         }
     }
 
-    /// Returns the polygons as they were given, unless `shape` describes the area.
-    fn rings(&self) -> Option<Arc<[Rings]>> {
+    /// Returns the polygons and corridors as they were given, unless `shape` describes the area.
+    pub(super) fn parts(&self) -> Option<Parts> {
         let polygons = self.polygons.as_ref().filter(|_| matches!(self.shape, Shape::Box(_)));
-        polygons.map(|polygons| Arc::clone(&polygons.rings))
+        let rings = polygons.map(|polygons| Arc::clone(&polygons.rings));
+        let corridors = self.corridors.as_ref().map(|corridors| Arc::clone(&corridors.given));
+        (rings.is_some() || corridors.is_some())
+            .then(|| (rings.unwrap_or_default(), corridors.unwrap_or_default()))
+    }
+
+    /// Returns whether the area has corridors, which release 28ebe2e5 cannot decode.
+    #[doc(hidden)]
+    pub fn has_corridors(&self) -> bool {
+        self.corridors.is_some()
+    }
+
+    /// Returns the number of vertices of its polygons and corridors.
+    #[doc(hidden)]
+    pub fn vertices(&self) -> usize {
+        let own = if let Shape::Polygon(corners) = &self.shape { corners.len() } else { 0 };
+        self.polygons.as_ref().map_or(own, |it| it.vertices)
+            + self.corridors.as_ref().map_or(0, |it| it.vertices)
     }
 
     /// If the area has more vertices than a [`Shape`] may, returns an id that only its clones share,
     /// and that number.
     pub(crate) fn large_polygons(&self) -> Option<(usize, usize)> {
-        let polygons = self.polygons.as_ref().filter(|it| it.vertices > CORNERS_MAX);
-        polygons.map(|polygons| (Arc::as_ptr(polygons).addr(), polygons.vertices))
+        let id = self.polygons.as_ref().map(|it| Arc::as_ptr(it).addr());
+        let id = id.or(self.corridors.as_ref().map(|it| Arc::as_ptr(it).addr()));
+        id.zip(Some(self.vertices()).filter(|vertices| *vertices > CORNERS_MAX))
     }
 
     /// Returns the geometry in which the area is measured.
@@ -315,6 +407,11 @@ impl Area {
     /// Returns whether the area contains a point.
     pub fn contains(&self, point: Position) -> bool {
         let Position { x, y } = point;
+        match &self.corridors {
+            Some(corridors) if corridors.sides.contain(point) => return true,
+            Some(_) if self.polygons.is_none() => return false,
+            _ => {}
+        }
         if self.geometry == Geometry::Earth && self.circle().is_none() {
             if y.abs() == 90.0 {
                 let is_in_box = (self.bounds.min.y..=self.bounds.max.y).contains(&y);
@@ -356,6 +453,35 @@ impl Area {
             }
         }
     }
+}
+
+/// Corrects the rounding errors of a part's coordinates, and applies the choice for its long sides. Without a
+/// choice, returns the longitudes of the first such side.
+fn put_on_earth(part: &mut Part, sides: Option<LongSides>) -> Option<(f64, f64)> {
+    let clamp = |at: &mut Position| *at = Geometry::Earth.clamp_rounding(*at);
+    let is_direct = sides == Some(LongSides::Direct);
+    let crossing = match part {
+        Part::Polygon(rings) => {
+            rings.iter_mut().flatten().for_each(clamp);
+            rings
+                .iter_mut()
+                .filter(|_| is_direct)
+                .for_each(|it| *it = polygons::with_short_sides(it));
+            rings.iter().find_map(|ring| polygons::crossing_side(ring))
+        }
+        Part::Corridor(corridor) => {
+            corridor.line.iter_mut().for_each(clamp);
+            if is_direct {
+                corridor.line = polygons::with_short_steps(&corridor.line);
+            }
+            corridor.sides(Geometry::Earth).find(|it| it.turn != 0).map(|it| (it.from.x, it.to.x))
+        }
+    };
+    crossing.filter(|_| sides.is_none())
+}
+
+fn check_radius(given: f64) -> Result<(), AreaError> {
+    if (0.0..=COORDINATE_MAX).contains(&given) { Ok(()) } else { Err(AreaError::Radius { given }) }
 }
 
 /// Brings the longitudes of a box into range. A web map counts on past the antimeridian.

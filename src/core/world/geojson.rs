@@ -1,9 +1,9 @@
-//! Reads the polygons of a GeoJSON text.
+//! Reads the polygons, lines and points of a GeoJSON text.
 
-use geojson::{Feature, GeoJson, Geometry, GeometryValue, JsonObject, PolygonType};
+use geojson::{Feature, GeoJson, Geometry, GeometryValue, JsonObject};
 use strum::EnumString;
 
-use super::{Position, polygons::Rings};
+use super::{Position, corridors::Corridor, polygons::Rings};
 use crate::model::truncate::truncate;
 
 /// The foreign member `longSides`: how a side runs whose ends are more than 180 degrees apart.
@@ -30,9 +30,24 @@ fn long_sides(
     })
 }
 
-/// Returns the polygons of a geometry, Feature or FeatureCollection, or what is wrong with it.
-/// Heights and features without a geometry are ignored.
-pub(super) fn read_polygons(text: &[u8]) -> Result<Vec<(Rings, Option<LongSides>)>, String> {
+/// Returns whether a content type is that of GeoJSON, which makes a valid value a shape.
+pub fn is_geojson_type(content_type: Option<&str>) -> bool {
+    let name = content_type.and_then(|it| it.split(';').next());
+    name.is_some_and(|name| name.trim_end().eq_ignore_ascii_case("application/geo+json"))
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Part {
+    Polygon(Rings),
+    Corridor(Corridor),
+}
+
+/// Returns the parts of a geometry, Feature or FeatureCollection, or what is wrong with it. Points and lines
+/// get the `radius` of their Feature, or else the default. Heights and features without a geometry are ignored.
+pub(super) fn read_parts(
+    text: &[u8],
+    default_radius: Option<f64>,
+) -> Result<Vec<(Part, Option<LongSides>)>, String> {
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
         return Err("it is UTF-16; save it as UTF-8".into());
     }
@@ -46,35 +61,68 @@ pub(super) fn read_polygons(text: &[u8]) -> Result<Vec<(Rings, Option<LongSides>
                 (all.features, long_sides(all.foreign_members.as_ref(), None)?)
             }
         };
-    let mut left: Vec<(Geometry, _)> = Vec::new();
-    for feature in features.into_iter().rev() {
+    let mut parts = Vec::new();
+    for feature in features {
+        let radius = feature.property("radius").filter(|it| !it.is_null()).cloned();
         let sides = long_sides(feature.foreign_members.as_ref(), outer)?;
-        left.extend(feature.geometry.map(|geometry| (geometry, sides)));
-    }
-    let mut polygons = Vec::new();
-    while let Some((geometry, outer)) = left.pop() {
-        let sides = long_sides(geometry.foreign_members.as_ref(), outer)?;
-        match geometry.value {
-            GeometryValue::Polygon { coordinates } => polygons.push((coordinates, sides)),
-            GeometryValue::MultiPolygon { coordinates } => {
-                polygons.extend(coordinates.into_iter().map(|rings| (rings, sides)));
-            }
-            GeometryValue::GeometryCollection { geometries } => {
+        let mut left: Vec<(Geometry, _)> = Vec::from_iter(feature.geometry.map(|it| (it, sides)));
+        while let Some((geometry, outer)) = left.pop() {
+            let sides = long_sides(geometry.foreign_members.as_ref(), outer)?;
+            if let GeometryValue::GeometryCollection { geometries } = geometry.value {
                 left.extend(geometries.into_iter().rev().map(|geometry| (geometry, sides)));
+                continue;
             }
-            other => return Err(format!("it has a {}", other.type_name())),
+            let radius = match &radius {
+                Some(given) => given.as_f64().ok_or_else(|| {
+                    format!(
+                        "its radius is {}, but must be a number",
+                        truncate(&given.to_string(), 40)
+                    )
+                }),
+                None => default_radius.ok_or_else(|| {
+                    format!("it has a {} without a radius", geometry.value.type_name())
+                }),
+            };
+            parts.extend(
+                read_geometry(geometry.value, radius)?.into_iter().map(|part| (part, sides)),
+            );
         }
     }
-    polygons.retain(|(rings, _)| !rings.is_empty());
-    polygons.iter().map(|(rings, sides)| Ok((read_rings(rings)?, *sides))).collect()
+    Ok(parts)
 }
 
-fn read_rings(rings: &PolygonType) -> Result<Rings, String> {
+/// `radius` matters only for points and lines.
+fn read_geometry(
+    geometry: GeometryValue,
+    radius: Result<f64, String>,
+) -> Result<Vec<Part>, String> {
+    let (polygons, lines) = match geometry {
+        GeometryValue::Polygon { coordinates } => (vec![coordinates], Vec::new()),
+        GeometryValue::MultiPolygon { coordinates } => (coordinates, Vec::new()),
+        GeometryValue::LineString { coordinates } => (Vec::new(), vec![coordinates]),
+        GeometryValue::MultiLineString { coordinates } => (Vec::new(), coordinates),
+        GeometryValue::Point { coordinates } => (Vec::new(), vec![vec![coordinates]]),
+        GeometryValue::MultiPoint { coordinates } => {
+            (Vec::new(), coordinates.into_iter().map(|point| vec![point]).collect())
+        }
+        GeometryValue::GeometryCollection { .. } => Default::default(),
+    };
+    let polygons = polygons.iter().filter(|rings| !rings.is_empty()).map(|rings| {
+        rings.iter().map(|ring| read_path(ring)).collect::<Result<_, _>>().map(Part::Polygon)
+    });
+    let lines = lines.iter().filter(|line| !line.is_empty());
+    let corridors = lines.map(|line| {
+        Ok(Part::Corridor(Corridor { line: read_path(line)?, radius: radius.clone()? }))
+    });
+    polygons.chain(corridors).collect()
+}
+
+fn read_path(path: &[geojson::Position]) -> Result<Vec<Position>, String> {
     let read = |vertex: &geojson::Position| match *vertex.as_slice() {
         [x, y, ..] => Ok(Position { x, y }),
         _ => Err("a position has fewer than two numbers".to_owned()),
     };
-    rings.iter().map(|ring| ring.iter().map(read).collect()).collect()
+    path.iter().map(read).collect()
 }
 
 #[cfg(test)]
@@ -83,12 +131,16 @@ mod tests {
 
     const POLYGON: &str = r#"{"type":"Polygon","coordinates":[[[0,0,9],[4,0],[0,4],[0,0,9]]]}"#;
 
+    fn read_polygons(text: &[u8]) -> Result<Vec<(Part, Option<LongSides>)>, String> {
+        read_parts(text, None)
+    }
+
     #[test]
     fn every_wrapping_gives_the_same_polygons() {
         let feature = format!(r#"{{"type":"Feature","properties":null,"geometry":{POLYGON}}}"#);
         let empty = r#"{"type":"Feature","properties":{},"geometry":null}"#;
         let expected = read_polygons(POLYGON.as_bytes()).unwrap();
-        assert_eq!(expected.iter().flat_map(|(rings, _)| rings).flatten().count(), 4);
+        assert!(matches!(&*expected, [(Part::Polygon(rings), None)] if rings.concat().len() == 4));
         for text in [
             format!("\u{feff}{POLYGON}\r\n"),
             format!(r#"{{"type":"FeatureCollection","features":[{empty},{feature}]}}"#),
@@ -145,7 +197,12 @@ mod tests {
     #[test]
     fn error_names_the_cause() {
         let error = |text: &[u8]| read_polygons(text).unwrap_err();
-        assert_eq!(error(br#"{"type":"Point","coordinates":[1,2]}"#), "it has a Point");
+        assert_eq!(
+            error(br#"{"type":"Point","coordinates":[1,2]}"#),
+            "it has a Point without a radius"
+        );
+        let circle = br#"{"type":"Feature","geometry":{"type":"Point","coordinates":[1,2]},"properties":{"radius":"5"}}"#;
+        assert_eq!(error(circle), r#"its radius is "5", but must be a number"#);
         assert!(error(b"\xff\xfe{\0").contains("UTF-16"));
         assert!(error(b"a sword").contains("line 1"));
     }

@@ -169,6 +169,20 @@ impl Origin {
         }
         arc_squared(sum * (1.0 - ROUNDING))
     }
+
+    /// Returns an upper bound of `distance_squared` over the valid positions in a rectangle.
+    pub(crate) fn max_distance_squared(&self, &Bounds { min, max }: &Bounds) -> f64 {
+        let Some(own) = self.cos_latitude else {
+            let farther = |at: f64, min: f64, max: f64| if at - min > max - at { min } else { max };
+            let (x, y) = (farther(self.at.x, min.x, max.x), farther(self.at.y, min.y, max.y));
+            return self.at.distance_squared(Position { x, y }) * (1.0 + ROUNDING);
+        };
+        let Position { x, y } = self.at;
+        let (up, along) = ((y - min.y).max(max.y - y), (x - min.x).max(max.x - x));
+        let widest = cos_latitude(0.0_f64.clamp(min.y, max.y).clamp(-90.0, 90.0));
+        let sum = haversine(up.min(180.0)) + own * widest * haversine(along.min(180.0));
+        arc_squared(sum * (1.0 + ROUNDING.sqrt()))
+    }
 }
 
 /// Returns the unit vector of a position on Earth.
@@ -220,14 +234,15 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn rectangle_is_never_farther_than_its_points() {
+    fn distances_of_a_rectangle_bound_those_of_its_points() {
         let rng = &mut SmallRng::seed_from_u64(1);
         for _ in 0..50_000 {
             let (origin, point) = (Origin::new(Geometry::Earth, on_earth(rng)), on_earth(rng));
             for other in [point, on_earth(rng)] {
                 let bounds = Bounds::around([point, other]).unwrap();
                 let least = origin.min_distance_squared(&bounds);
-                assert!(least <= origin.distance_squared(point), "{origin:?} {bounds:?}");
+                let range = least..=origin.max_distance_squared(&bounds);
+                assert!(range.contains(&origin.distance_squared(point)), "{origin:?} {bounds:?}");
             }
         }
     }

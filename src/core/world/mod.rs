@@ -3,19 +3,24 @@
 
 mod area;
 mod cells;
+mod corridors;
 mod earth_cells;
 mod extent;
 mod geojson;
 mod geometry;
+mod intersection;
 mod polygons;
 mod shape;
+mod sides;
 mod simple_polygon;
 
 pub use crate::model::position::Position;
 pub use area::{AREA_BYTES_MAX, Area, AreaError};
 pub use cells::{Cell, Cells, Site};
 pub use extent::{Extent, Overlap, RecentExtent};
+pub use geojson::is_geojson_type;
 pub use geometry::{EARTH_RADIUS_M, Geometry, Origin};
+pub use intersection::PreparedArea;
 pub use polygons::VERTICES_MAX;
 pub use shape::{Bounds, Circle, Shape};
 

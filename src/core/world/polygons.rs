@@ -13,7 +13,7 @@ use geo::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{AreaError, Bounds, Geometry, Position};
+use super::{AreaError, Bounds, Geometry, Position, sides::Side};
 
 /// Maximum number of vertices of an area. The repetition of a ring's first vertex does not count.
 pub const VERTICES_MAX: usize = 100_000;
@@ -35,8 +35,6 @@ pub(super) struct Polygons {
     index: IntervalTreeMultiPolygon<f64>,
     /// On Earth, the latitudes of the poles that are inside.
     pub poles: Vec<f64>,
-    /// The longitudes of a side that crosses the antimeridian although its author may not have meant that.
-    pub doubtful_side: Option<(f64, f64)>,
 }
 
 impl PartialEq for Polygons {
@@ -84,7 +82,7 @@ impl Polygons {
         };
         let poles = [-90.0, 90.0].into_iter().filter(is_inside).collect();
         let digest = digest.digest();
-        Ok((Self { rings, vertices, digest, index, poles, doubtful_side: None }, bounds))
+        Ok((Self { rings, vertices, digest, index, poles }, bounds))
     }
 
     /// The border counts as inside.
@@ -161,7 +159,7 @@ fn off_the_edges(ring: &[Position]) -> Vec<Position> {
     vertices
 }
 
-fn turned(Position { x, y }: Position, turns: i32) -> Position {
+pub(super) fn turned(Position { x, y }: Position, turns: i32) -> Position {
     Position { x: x + 360.0 * f64::from(turns), y }
 }
 
@@ -176,36 +174,57 @@ fn continuous(ring: &[Position]) -> (Vec<TurnedVertex>, i32) {
     let mut turns = 0;
     let vertices = sides.map(|((before, start), (end, after))| {
         let vertex = (*start, turns);
-        // A side from one edge of the map to the other spans the globe, unless the ring only passes
-        // from one name of a point to the other.
-        let is_inward = |edge: Position, it: Position| it.x * edge.x > 0.0 && it.x.abs() < 180.0;
-        let is_passing = start.y == end.y && is_inward(*start, before) && is_inward(end, after);
-        let apart = (end.x - start.x).abs();
-        if apart > 180.0 && (apart < 360.0 || is_passing) {
-            turns += if start.x > end.x { 1 } else { -1 };
-        }
+        turns += turn([before, *start, end, after]);
         vertex
     });
     (vertices.collect(), turns)
 }
 
-/// Returns the longitudes of a ring's first side that crosses the antimeridian.
-pub(super) fn crossing_side(ring: &[Position]) -> Option<(f64, f64)> {
-    let (vertices, turns) = continuous(ring);
-    let ends = vertices.iter().copied().skip(1).chain(vertices.first().map(|(at, _)| (*at, turns)));
-    let mut sides = vertices.iter().zip(ends);
-    sides.find(|(start, end)| start.1 != end.1).map(|(start, end)| (start.0.x, end.0.x))
+/// Returns 1 if the side between the middle two vertices crosses the antimeridian eastwards, -1 if
+/// westwards, and else 0.
+pub(super) fn turn([before, start, end, after]: [Position; 4]) -> i32 {
+    // A side from one edge of the map to the other spans the globe, unless the path only passes
+    // from one name of a point to the other.
+    let is_inward = |edge: Position, it: Position| it.x * edge.x > 0.0 && it.x.abs() < 180.0;
+    let is_passing = start.y == end.y && is_inward(start, before) && is_inward(end, after);
+    let apart = (end.x - start.x).abs();
+    match apart > 180.0 && (apart < 360.0 || is_passing) {
+        true if start.x > end.x => 1,
+        true => -1,
+        false => 0,
+    }
 }
 
-/// Halves each side of more than 180 degrees, so that none crosses the antimeridian.
+pub(super) fn ring_sides(geometry: Geometry, ring: &[Position]) -> Vec<Side> {
+    let (vertices, turns) = match geometry {
+        Geometry::Plane => (open(ring).iter().map(|at| (*at, 0)).collect(), 0),
+        Geometry::Earth => continuous(ring),
+    };
+    let ends = vertices.iter().copied().skip(1).chain(vertices.first().map(|(at, _)| (*at, turns)));
+    vertices.iter().zip(ends).map(|(from, to)| Side::new(from.0, to.0, to.1 - from.1)).collect()
+}
+
+/// Returns the longitudes of a ring's first side that crosses the antimeridian.
+pub(super) fn crossing_side(ring: &[Position]) -> Option<(f64, f64)> {
+    let crossing = ring_sides(Geometry::Earth, ring).into_iter().find(|side| side.turn != 0);
+    crossing.map(|side| (side.from.x, side.to.x))
+}
+
+/// Halves each side of more than 180 degrees, so that none of a ring crosses the antimeridian.
 pub(super) fn with_short_sides(ring: &[Position]) -> Vec<Position> {
     let ring = open(ring);
-    let sides = ring.iter().zip(ring.iter().cycle().skip(1));
-    let vertices = sides.flat_map(|(start, end)| {
+    let mut path = with_short_steps(&[ring, ring.get(..1).unwrap_or_default()].concat());
+    path.pop();
+    path
+}
+
+/// The same for a line.
+pub(super) fn with_short_steps(line: &[Position]) -> Vec<Position> {
+    let steps = line.iter().zip(line.iter().skip(1)).flat_map(|(start, end)| {
         let middle = Position { x: start.x.midpoint(end.x), y: start.y.midpoint(end.y) };
-        [Some(*start), ((end.x - start.x).abs() > 180.0).then_some(middle)]
+        [((end.x - start.x).abs() > 180.0).then_some(middle), Some(*end)]
     });
-    vertices.flatten().collect()
+    line.first().copied().into_iter().chain(steps.flatten()).collect()
 }
 
 /// Returns the corners of a ring on Earth as a polygon on a plane; `None` if it goes around a pole.
@@ -224,7 +243,7 @@ fn nearer_pole(points: impl Iterator<Item = Position> + Clone) -> f64 {
 }
 
 /// Returns a box around others. On Earth it crosses the antimeridian if that makes it narrower.
-fn bounding_box(geometry: Geometry, boxes: &[Bounds]) -> Option<Bounds> {
+pub(super) fn bounding_box(geometry: Geometry, boxes: &[Bounds]) -> Option<Bounds> {
     let corners = |it: &Bounds| [it.min, it.max];
     if geometry == Geometry::Plane {
         return Bounds::around(boxes.iter().flat_map(corners));

@@ -26,7 +26,7 @@ fn orientation(a: Position, b: Position, point: Position) -> f64 {
 }
 
 /// Returns whether two segments have a point in common.
-fn segments_intersect((a, b): Side, (c, d): Side) -> bool {
+pub(super) fn segments_intersect((a, b): Side, (c, d): Side) -> bool {
     let spans = |a: Position, b: Position| Bounds {
         min: Position { x: a.x.min(b.x), y: a.y.min(b.y) },
         max: Position { x: a.x.max(b.x), y: a.y.max(b.y) },

@@ -1,5 +1,6 @@
 //! Listings of one group or of the whole network.
 
+mod filtered;
 mod network;
 mod quorum;
 

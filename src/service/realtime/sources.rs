@@ -188,7 +188,7 @@ impl Paths {
         let query = SpatialQuery { prefix, after, ..SpatialQuery::within(area, SPATIAL_PAGE_MAX) };
         let cx = self.context(READ_TIMEOUT);
         let page = if self.is_own(group) {
-            let read = self.reads.query_spatial(&self.from, cx, query, RetrievalMode::Safe);
+            let read = self.reads.query_spatial(&self.from, cx, query.into(), RetrievalMode::Safe);
             let found = self.read_own(group, read).await?;
             found.missing.is_none().then_some(found.page)?
         } else {

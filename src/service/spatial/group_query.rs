@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 
 use crate::{ServiceError, reads::ReadPath};
@@ -24,8 +25,8 @@ use nomad_core::{
     },
     register::error::ReplicationError,
     spatial::{
-        Density, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX, SpatialMerge,
-        SpatialPage, SpatialQuery, covers_all_writes,
+        Density, Effort, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX,
+        SpatialMerge, SpatialPage, SpatialSearch, Target, covers_all_writes,
     },
 };
 use nomad_runtime::RequestContext;
@@ -33,7 +34,7 @@ use nomad_runtime::RequestContext;
 /// The number of concurrent quorum reads of objects whose replicas disagree.
 const READS_MAX: usize = 32;
 /// The extra rounds of requests allowed for one page, because reported objects may turn out to have
-/// moved.
+/// moved, or a filter may match few. Then the page ends with a cursor.
 const PARTS_MAX: usize = 8;
 /// How long a fast query waits for the members that cover every object before it asks all.
 const COVER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -67,7 +68,7 @@ impl ReadPath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        query: SpatialQuery,
+        mut search: SpatialSearch,
         mode: RetrievalMode,
     ) -> Result<GroupSpatialResult, ServiceError> {
         let mut whole = GroupSpatialResult {
@@ -75,19 +76,25 @@ impl ReadPath {
             missing: None,
             departure_age_ms: u64::MAX,
         };
-        let mut part = query.clone();
-        for _ in 0..query.limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
-            part.limit = query.limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
+        let limit = search.query.limit;
+        // Half of the time is left for the last part, and for the response.
+        let start = self.system.clock.monotonic();
+        let end = cx.deadline.map(|deadline| start.plus_us(deadline.since(start) / 2));
+        for _ in 0..limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
+            search.query.limit = limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
             let found =
-                self.query_spatial_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
+                self.query_spatial_part(from, cx, &search, mode == RetrievalMode::Safe).await?;
             whole.missing = whole.missing.or(found.missing);
             whole.departure_age_ms = whole.departure_age_ms.min(found.departure_age_ms);
             Box::pin(self.add_live(from, cx, found.page.items, mode, &mut whole)).await;
             whole.page.next = found.page.next;
-            if whole.page.next.is_none() || whole.page.items.len() >= query.limit {
+            if whole.page.next.is_none()
+                || whole.page.items.len() >= limit
+                || !search.is_plain() && end.is_some_and(|end| end <= self.system.clock.monotonic())
+            {
                 break;
             }
-            part.after.clone_from(&whole.page.next);
+            search.query.after.clone_from(&whole.page.next);
         }
         Ok(whole)
     }
@@ -128,7 +135,7 @@ impl ReadPath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        query: &SpatialQuery,
+        search: &SpatialSearch,
         is_safe: bool,
     ) -> Result<GroupSpatialResult, ServiceError> {
         let view = self.view.load_full();
@@ -136,7 +143,7 @@ impl ReadPath {
         let (now, this) = (self.system.clock.wall(), view.this.node);
         let positions = if is_safe { Positions::Persisted } else { Positions::Live };
         let (own, locked, mut departure_age_ms) =
-            self.query_local_index(cx, query, positions).await?;
+            self.query_local_index(from, cx, search, positions).await?;
         let mut locked = BTreeSet::from_iter(locked);
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
@@ -147,7 +154,7 @@ impl ReadPath {
         if is_sufficient && locked.is_empty() {
             return Ok(GroupSpatialResult { page: own, missing: None, departure_age_ms });
         }
-        let mut merge = SpatialMerge::new(query.clone(), now).of_positions(positions);
+        let mut merge = SpatialMerge::new(search.query_of_hits(), now).of_positions(positions);
         merge.add_page(this, own);
         let mut take = |node, response| {
             let ListingResponse::Spatial(member @ MemberSpatialPage { page: Some(_), .. }) =
@@ -168,9 +175,8 @@ impl ReadPath {
         };
         if !needs_quorum && !configuration.is_joint() && table.wire_version().is_newest() {
             let cover: Vec<_> = cover_with(this, configuration).collect();
-            let request = CurrentQuery { group: table.name.clone(), query: query.clone() };
             let (body, mut pending) =
-                (codec::encode(CURRENT_QUERY_ENCODING, &request), cover.len());
+                (encode_request(&table.name, search, positions, true), cover.len());
             let take_current = |node, response| {
                 let is_current = take(node, response);
                 pending -= usize::from(is_current);
@@ -183,12 +189,7 @@ impl ReadPath {
             }
         }
         if !others.is_empty() {
-            let request = ListingRequest::Spatial {
-                group: table.name.clone(),
-                query: query.clone(),
-                positions,
-            };
-            let body = codec::encode(codec::ENCODING, &request);
+            let body = encode_request(&table.name, search, positions, false);
             self.ask_each(within(QUORUM_TIMEOUT), (&view, others), body, take).await;
         }
         let is_complete = if needs_quorum {
@@ -204,7 +205,7 @@ impl ReadPath {
         unresolved.extend(disputed.map(|newest| (Some(newest.clone()), newest.id)));
         let mut reads = stream::iter(unresolved)
             .map(async |(newest, id)| match self.read_safe(from, cx, &id).await {
-                Ok((object, _)) => match (object.as_ref().and_then(PlacedObject::of), newest) {
+                Ok((object, _)) => match (object.and_then(|object| search.hit(&object)), newest) {
                     (Some(read), Some(newest)) if !is_safe => {
                         (Some(read.with_live_position(newest)), None)
                     }
@@ -263,13 +264,32 @@ impl ReadPath {
     /// the other fields of a [`MemberSpatialPage`].
     async fn query_local_index(
         &self,
+        from: &Arc<str>,
         cx: RequestContext,
-        query: &SpatialQuery,
+        search: &SpatialSearch,
         positions: Positions,
     ) -> Result<(SpatialPage, Vec<ObjectId>, u64), ServiceError> {
         loop {
-            let wall = self.system.clock.wall();
-            let found = local_read::query(&*self.store, query, wall, positions);
+            if search.target == Target::Shapes {
+                self.store.index_shapes(self.view.load().world.geometry);
+            }
+            let inline = || {
+                local_read::query(
+                    &*self.store,
+                    search,
+                    self.system.clock.wall(),
+                    (positions, Effort::Brief),
+                )
+            };
+            let inline = (search.is_plain() || search.is_short()).then(inline);
+            let found = match inline.filter(|found| search.is_plain() || found.page.is_some()) {
+                Some(found) => found,
+                None => {
+                    let search = Box::new(search.clone());
+                    let make = |reply| ReplicaReaderMsg::Spatial { search, positions, reply };
+                    Box::pin(self.actor.ask(from, cx, make)).await??
+                }
+            };
             if let Some(page) = found.page {
                 return Ok((page, found.locked, found.departure_age_ms));
             }
@@ -281,4 +301,25 @@ impl ReadPath {
             tokio::time::sleep(INDEX_RETRY_DELAY).await;
         }
     }
+}
+
+/// Encodes the request to a member, in the oldest form that can express it.
+fn encode_request(
+    group: &str,
+    search: &SpatialSearch,
+    positions: Positions,
+    needs_current: bool,
+) -> Result<Bytes, String> {
+    let (group, search) = (group.to_owned(), search.clone());
+    let request = match (search.is_plain(), needs_current) {
+        (true, true) => {
+            return codec::encode(
+                CURRENT_QUERY_ENCODING,
+                &CurrentQuery { group, query: search.query },
+            );
+        }
+        (true, false) => ListingRequest::Spatial { group, query: search.query, positions },
+        (false, _) => ListingRequest::Search { group, search, positions, needs_current },
+    };
+    codec::encode(codec::ENCODING, &request)
 }

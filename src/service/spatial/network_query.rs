@@ -14,9 +14,9 @@ use nomad_core::{
     register::error,
     spatial::{
         Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState, PlacedObject,
-        Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialQuery,
+        Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
     },
-    world::Extent,
+    world::{Area, Extent},
 };
 use nomad_ports::planted::PlantedBug;
 use nomad_runtime::RequestContext;
@@ -70,18 +70,33 @@ impl GroupService for SpatialRpcHandler {
                 self.0.density(&LINK, cx).await.map(GroupSpatialResponse::Counted)
             }
             GroupSpatialRequest::Find { query, is_safe } => {
-                let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
-                let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
-                let found = self.0.query_spatial(&LINK, cx, query, mode).await;
-                found.map(|found| GroupSpatialResponse::Found(found.into_partial().0))
+                self.find(cx, query.into(), is_safe).await
+            }
+            GroupSpatialRequest::Search { search, is_safe } => self.find(cx, search, is_safe).await,
+            GroupSpatialRequest::ShapeExtent => {
+                self.0.shape_extent(&LINK, cx).await.map(GroupSpatialResponse::ShapeExtent)
             }
         };
         response.map_err(|error| error.to_string())
     }
 }
 
+impl SpatialRpcHandler {
+    async fn find(
+        &self,
+        cx: RequestContext,
+        mut search: SpatialSearch,
+        is_safe: bool,
+    ) -> Result<GroupSpatialResponse, ServiceError> {
+        search.query.limit = search.query.limit.min(SPATIAL_PAGE_MAX);
+        let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
+        let found = self.0.query_spatial(&LINK, cx, search, mode).await?;
+        Ok(GroupSpatialResponse::Found(found.into_partial().0))
+    }
+}
+
 impl ServiceCall {
-    /// Finds objects by position across all groups: at most the query's `limit`, capped at
+    /// Finds objects by position, or shapes, across all groups: at most the query's `limit`, capped at
     /// `limits.pageSize`. `partial` says whether an incomplete result is acceptable; by default it
     /// is, unless the mode is `safe`.
     ///
@@ -89,16 +104,21 @@ impl ServiceCall {
     /// Fails if the result is incomplete and that is not acceptable.
     pub async fn find_spatial(
         &mut self,
-        query: SpatialQuery,
+        search: impl Into<SpatialSearch>,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<SpatialResult, ServiceError> {
+        let mut search = search.into();
         self.service.await_group(self.cx).await?;
-        let mut query = query.in_geometry(self.service.view.load().world.geometry)?;
-        query.limit = query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        search.query = search.query.in_geometry(self.service.view.load().world.geometry)?;
+        search.query.limit =
+            search.query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        if !search.is_released() {
+            self.ensure_upgraded()?;
+        }
         let (result, scope) = match self.restriction() {
-            Some(access) => Box::pin(self.find_readable(&access, query, (mode, partial))).await?,
-            None => self.find_anywhere(query, mode, partial).await?,
+            Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,
+            None => self.find_anywhere(&search, mode, partial).await?,
         };
         self.scope = scope;
         Ok(result)
@@ -107,16 +127,16 @@ impl ServiceCall {
     /// Runs a query regardless of the caller's grants.
     pub(crate) async fn find_anywhere(
         &self,
-        query: SpatialQuery,
+        search: &SpatialSearch,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
-        self.service.in_one_group(self.cx, || self.find_once(&query, mode, partial)).await
+        self.service.in_one_group(self.cx, || self.find_once(search, mode, partial)).await
     }
 
     async fn find_once(
         &self,
-        query: &SpatialQuery,
+        search: &SpatialSearch,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
@@ -129,27 +149,40 @@ impl ServiceCall {
             (mode, home, view.is_federated(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
-        let (extents, unconfirmed) = match is_federated {
+        let (mut extents, unconfirmed) = match is_federated {
             true => self.other_groups(&home, is_safe).await,
             false => Default::default(),
         };
-        let mut search = SpatialFanOut::new(query.clone(), world, extents, is_safe);
-        let request = GroupSpatialRequest::Find { query: query.clone(), is_safe };
-        let query_own = || service.reads.query_spatial(self.from, self.cx, query.clone(), mode);
+        let is_for_shapes = search.target == Target::Shapes;
+        // Extents cover only the world, but a shape may reach beyond it.
+        let leaves_world = |area: &Area| {
+            ![area.bounds().min, area.bounds().max].iter().all(|at| world.bounds().contains(*at))
+        };
+        let queries_all =
+            is_safe || is_for_shapes && search.query.area.as_ref().is_some_and(leaves_world);
+        if is_for_shapes && !queries_all && !extents.is_empty() {
+            Box::pin(self.replace_with_shape_extents(&mut extents)).await;
+        }
+        let mut fan_out = SpatialFanOut::new(search.query.clone(), world, extents, queries_all);
+        let request = match search.is_plain() {
+            true => GroupSpatialRequest::Find { query: search.query.clone(), is_safe },
+            false => GroupSpatialRequest::Search { search: search.clone(), is_safe },
+        };
+        let query_own = || service.reads.query_spatial(self.from, self.cx, search.clone(), mode);
         let start = service.system.clock.monotonic();
         let mut missing = {
-            let mut responses = Box::pin(self.ask_groups(search.next_groups(), &request, is_safe));
+            let mut responses = Box::pin(self.ask_groups(fan_out.next_groups(), &request, is_safe));
             // The own group's page must be merged first, so this many responses may wait for it.
             let early = responses.by_ref().take(GROUPS_IN_FLIGHT_MAX).collect::<Vec<_>>();
             let (local, early) = futures::join!(query_own(), early);
             let (page, missing) = local?.into_partial();
-            search.on_response(Arc::clone(&home), Ok(page));
-            early.into_iter().for_each(|response| merge(&mut search, response));
+            fan_out.on_response(Arc::clone(&home), Ok(page));
+            early.into_iter().for_each(|response| merge(&mut fan_out, response));
             loop {
                 while let Some(response) = responses.next().await {
-                    merge(&mut search, response);
+                    merge(&mut fan_out, response);
                 }
-                let next = search.next_groups();
+                let next = fan_out.next_groups();
                 if next.is_empty() {
                     break missing;
                 }
@@ -157,17 +190,17 @@ impl ServiceCall {
             }
         };
         let elapsed_ms = service.system.clock.monotonic().since(start).div_ceil(1_000);
-        let mut again = search.groups_to_repeat(elapsed_ms);
+        let mut again = fan_out.groups_to_repeat(elapsed_ms);
         if again.extract_if(.., |group| *group == home).count() > 0 {
             let page;
             (page, missing) = Box::pin(query_own()).await?.into_partial();
-            search.on_response(home, Ok(page));
+            fan_out.on_response(home, Ok(page));
         }
         if !again.is_empty() {
             let responses = Box::pin(self.ask_groups(again, &request, is_safe).collect::<Vec<_>>());
-            responses.await.into_iter().for_each(|response| merge(&mut search, response));
+            responses.await.into_iter().for_each(|response| merge(&mut fan_out, response));
         }
-        let mut silent: Vec<_> = search.incomplete_groups().map(|group| &**group).collect();
+        let mut silent: Vec<_> = fan_out.incomplete_groups().map(|group| &**group).collect();
         silent.sort_unstable();
         if !silent.is_empty() {
             missing.get_or_insert(ServiceError::SilentGroups(silent.join(", ")));
@@ -177,7 +210,7 @@ impl ServiceCall {
         if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
             return Err(missing);
         }
-        let FanOutResult { items, next, groups, .. } = search.finish();
+        let FanOutResult { items, next, groups, .. } = fan_out.finish();
         let scope =
             if is_safe && is_complete { DurabilityScope::Quorum } else { DurabilityScope::Local };
         let groups = groups.into_iter().map(|(group, state)| (group, state.as_str())).collect();
@@ -252,7 +285,7 @@ impl ServiceCall {
 
     /// Sends a request to other groups, a bounded number at a time. Unless `is_safe`, it hardly
     /// waits for a group that is known to be silent.
-    fn ask_groups<'a>(
+    pub(super) fn ask_groups<'a>(
         &'a self,
         groups: Vec<GroupName>,
         request: &'a GroupSpatialRequest,
@@ -287,10 +320,12 @@ impl ServiceCall {
     }
 }
 
-fn merge(search: &mut SpatialFanOut, (group, response): GroupOutcome) {
+fn merge(fan_out: &mut SpatialFanOut, (group, response): GroupOutcome) {
     let page = response.and_then(|response| match response {
         GroupSpatialResponse::Found(page) => Ok(page),
-        GroupSpatialResponse::Counted(_) => Err(GroupState::Unreachable),
+        GroupSpatialResponse::Counted(_) | GroupSpatialResponse::ShapeExtent(_) => {
+            Err(GroupState::Unreachable)
+        }
     });
-    search.on_response(group, page);
+    fan_out.on_response(group, page);
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::group_reports::ReportCache;
+use super::{group_reports::ReportCache, shape_extents::ShapeExtents};
 use crate::Densities;
 use nomad_actors::shared::group_view::GroupView;
 use nomad_core::{
@@ -84,6 +84,7 @@ pub struct WorldMap {
     /// Set while the table is the unconfirmed one of the last run.
     stale_until: Mutex<Option<MonotonicUs>>,
     pub(super) reports: ReportCache,
+    pub(super) shape_extents: ShapeExtents,
     pub(crate) geofences: super::geofences::GeofenceCache,
 }
 
@@ -149,7 +150,8 @@ impl WorldMap {
         advert_source: AdvertSource,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (known, cached_densities, silent, reports, geofences) = Default::default();
+        let (known, cached_densities, silent, reports, shape_extents, geofences) =
+            Default::default();
         let stale_until = clock.monotonic().plus_us(STORED_TABLE_STALE_US);
         Self {
             stale_until: Mutex::new(network_source().table.is_some().then_some(stale_until)),
@@ -161,6 +163,7 @@ impl WorldMap {
             cached_densities,
             silent,
             reports,
+            shape_extents,
             geofences,
         }
     }

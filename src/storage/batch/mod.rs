@@ -20,6 +20,7 @@ use super::{
     locks::LockChanges,
     reader::StoreMetadata,
     records::register_key,
+    shapes::ShapeChanges,
     spatial_index::PositionChanges,
     table::{RecordChanges, RecordTable},
 };
@@ -76,9 +77,10 @@ pub struct StagedBatch {
     pub swept: u64,
     /// Updates of the spatial index, applied after the commit.
     pub position_changes: PositionChanges,
+    pub shape_changes: ShapeChanges,
     /// The same for the index of the locks.
     pub lock_changes: LockChanges,
-    /// The batch's time if it removes a positioned object that was transferred away, or else zero.
+    /// The batch's time if it removes an object that was transferred away, or else zero.
     pub departed_at: UnixMs,
     /// The store's metadata after the commit.
     pub metadata: StoreMetadata,

@@ -22,6 +22,7 @@ use nomad_core::{
     home::OwnershipPhase,
     model::object::{Object, ObjectId, Tier},
     register::{History, Register, Value, shard_of},
+    world::is_geojson_type,
 };
 use nomad_ports::object_store::{ShardWrites, StoreError};
 
@@ -51,6 +52,11 @@ impl Footprint {
         };
         let (record, record_len) = (Some(record), Some(record_len));
         Self { record, record_len, has_object, object_len: None, index }
+    }
+
+    /// Whether there may have been an object.
+    fn may_be_live(&self) -> bool {
+        self.record.as_ref().map_or(self.has_object, RegisterRecord::is_live)
     }
 
     /// Whether the object may have had a position.
@@ -290,6 +296,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             corrupt_object = self.inline_object(&id).ok().flatten();
         }
         self.index_register(&id, &record, &before, is_new);
+        if is_new || !record.is_live() {
+            self.index_shape(&id, register.value.object(), &before);
+        }
         let (inline, separate) = match register.value.object() {
             Some(object) if may_inline && object.value.len() <= INLINE_BYTES_MAX => {
                 (Some(object), None)
@@ -358,7 +367,10 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
         let phase = record.history.ownership().map(|ownership| &ownership.phase);
-        if before.had_position() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
+        if before.may_be_live()
+            && !id.is_hidden()
+            && matches!(phase, Some(OwnershipPhase::Transferred { .. }))
+        {
             self.staged.departed_at = self.now;
         }
         self.index_locks(id, before, Some(&record.history));
@@ -388,6 +400,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
+    /// Updates the index of the shapes for a new value, or for none.
+    fn index_shape(&mut self, id: &ObjectId, object: Option<&Object>, before: &Footprint) {
+        let shape = object.filter(|object| is_geojson_type(object.content_type.as_deref()));
+        if shape.is_some() || before.may_be_live() {
+            self.staged.shape_changes.push((id.clone(), shape.cloned().map(Box::new)));
+        }
+    }
+
     /// Updates the index of the locks. `history` is `None` for a register that is removed.
     fn index_locks(&mut self, id: &ObjectId, before: &Footprint, history: Option<&History>) {
         for kind in LockKind::ALL {
@@ -410,6 +430,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 
     fn remove_register(&mut self, id: &ObjectId, before: Footprint) {
         self.index_locks(id, &before, None);
+        self.index_shape(id, None, &before);
         if before.had_position() {
             self.staged.position_changes.insert(id.clone(), None);
         }

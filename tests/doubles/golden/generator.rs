@@ -31,6 +31,7 @@ pub struct Generator {
     counter: u32,
     collection_len: usize,
     float_scale: f64,
+    text_suffix: &'static str,
 }
 
 impl Generator {
@@ -38,9 +39,14 @@ impl Generator {
         let mut samples = Vec::new();
         self.pending.push_back(Vec::new());
         while let Some(choices) = self.pending.pop_front() {
-            // A polygon is valid only with three corners, and a position on Earth with small numbers.
-            let sample = self.sample(&choices, 2, 1.0).or_else(|_| self.sample(&choices, 3, 1.0));
-            match sample.or_else(|_| self.sample(&choices, 3, 1.0 / 128.0)) {
+            // A polygon is valid only with three corners, a position on Earth with small numbers, and a
+            // filter with a condition.
+            let others = [(3, 1.0, ""), (3, 1.0 / 128.0, ""), (3, 1.0 / 128.0, " IS NULL")];
+            let first = self.sample(&choices, (2, 1.0, ""));
+            match others
+                .into_iter()
+                .fold(first, |last, form| last.or_else(|_| self.sample(&choices, form)))
+            {
                 Ok(sample) => samples.push(sample),
                 Err(error) => panic!("{} rejects sample {choices:?}: {error}", type_name::<T>()),
             }
@@ -56,12 +62,12 @@ impl Generator {
     fn sample<T: DeserializeOwned>(
         &mut self,
         choices: &[u32],
-        len: usize,
-        float_scale: f64,
+        form: (usize, f64, &'static str),
     ) -> Result<T, Error> {
         self.planned = choices.iter().copied().collect();
         self.chosen.clear();
-        (self.counter, self.collection_len, self.float_scale) = (0, len, float_scale);
+        self.counter = 0;
+        (self.collection_len, self.float_scale, self.text_suffix) = form;
         T::deserialize(self)
     }
 
@@ -105,12 +111,16 @@ impl<'de> Deserializer<'de> for &mut Generator {
         deserialize_u128 => visit_u128(n => (1 << 64) + u128::from(n));
         deserialize_i64 => visit_i64(n => -(1 << 32) - i64::from(n));
         deserialize_str => visit_str(n => &format!("s{n}"));
-        deserialize_string => visit_string(n => format!("s{n}"));
         deserialize_bytes => visit_bytes(n => &n.to_be_bytes());
     }
 
     serde::forward_to_deserialize_any! {
         i8 i16 i32 i128 f32 char byte_buf unit_struct tuple_struct identifier ignored_any
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let n = self.count();
+        visitor.visit_string(format!("s{n}{}", self.text_suffix))
     }
 
     /// Floats grow as squares, so that a box is not inverted and a polygon is convex.

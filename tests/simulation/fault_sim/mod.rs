@@ -16,6 +16,7 @@ mod registers;
 mod resends;
 mod restarts;
 mod scenario;
+mod searches;
 mod setup;
 mod starts;
 mod transfers;

@@ -9,7 +9,12 @@ use tokio::time::sleep;
 
 use super::{clients::Clients, setup::random_position};
 use nomad_core::{
-    model::{change::Condition, object::Version, position::Spot},
+    filter::Filter,
+    model::{
+        change::Condition,
+        object::{Object, Version},
+        position::Spot,
+    },
     watch::{Selector, WatchEvent, WatchSpec},
     world::{Area, Circle, Position, Shape},
 };
@@ -27,6 +32,7 @@ type View = BTreeMap<String, (Version, Option<Position>)>;
 struct Watcher {
     /// `None` for all objects with the prefix.
     area: Option<Area>,
+    filter: Option<Filter>,
     view: Mutex<View>,
 }
 
@@ -45,8 +51,9 @@ impl Watchers {
             let circle = Circle { centre: random_position(&clients.world.random), radius: 4.0 };
             Some(Area::new(Shape::Circle(circle)).unwrap())
         };
-        let watchers = [None, circle(), circle()]
-            .map(|area| Arc::new(Watcher { area, view: Mutex::default() }));
+        let filter = || Some(Filter::parse("kind < 3").unwrap());
+        let watchers = [(None, None), (circle(), None), (circle(), filter()), (None, filter())]
+            .map(|(area, filter)| Arc::new(Watcher { area, filter, view: Mutex::default() }));
         for watcher in &watchers {
             tokio::spawn(Arc::clone(watcher).run(Arc::clone(clients)));
         }
@@ -66,7 +73,7 @@ impl Watchers {
                 0 => node.delete(id, options).await.map(drop),
                 1..4 => {
                     let options = WriteOptions { spot: Some(spot), ..options.when(Condition::Any) };
-                    node.put(id, "", options).await.map(drop)
+                    node.put(id, format!(r#"{{"kind":{kind}}}"#), options).await.map(drop)
                 }
                 4..8 => node.move_to(id, Some(spot), options).await.map(drop),
                 _ => node.move_live(id, spot).await.map(drop),
@@ -89,15 +96,12 @@ impl Watchers {
     }
 }
 
-async fn read_all(node: Arc<Node>) -> Result<View, ServiceError> {
-    let mut view = View::new();
+async fn read_all(node: Arc<Node>) -> Result<BTreeMap<String, Object>, ServiceError> {
+    let mut all = BTreeMap::new();
     for id in (0..OBJECTS).map(id_of) {
-        if let Some(object) = node.get(&id, ReadOptions::safe()).await? {
-            let at = object.position.and_then(|position| position.spot).map(|spot| spot.at);
-            view.insert(id, (object.version, at));
-        }
+        all.extend(node.get(&id, ReadOptions::safe()).await?.map(|object| (id, object)));
     }
-    Ok(view)
+    Ok(all)
 }
 
 impl Watcher {
@@ -115,7 +119,7 @@ impl Watcher {
     async fn follow(&self, node: Arc<Node>) {
         let selector = self.area.clone().map_or(Selector::All, Selector::Area);
         let mut spec = WatchSpec::new(selector);
-        spec.prefix = PREFIX.into();
+        (spec.prefix, spec.filter) = (PREFIX.into(), self.filter.clone());
         let Ok(mut watch) = node.watch(spec).await else { return };
         self.view.lock().clear();
         while let Some(event) = watch.next().await {
@@ -142,15 +146,20 @@ impl Watcher {
         }
     }
 
-    fn compare(&self, all: &View) -> Result<(), String> {
+    fn compare(&self, all: &BTreeMap<String, Object>) -> Result<(), String> {
         let is_inside = |at: Option<Position>| {
             self.area.as_ref().is_none_or(|area| at.is_some_and(|at| area.contains(at)))
         };
         let view = self.view.lock();
         for id in (0..OBJECTS).map(id_of) {
-            let (seen, expected) = (view.get(&id), all.get(&id).filter(|(_, at)| is_inside(*at)));
+            let object = all
+                .get(&id)
+                .filter(|it| self.filter.as_ref().is_none_or(|filter| filter.matches(&it.value)));
+            let at = |object: &Object| Some(object.position.as_ref()?.spot.as_ref()?.at);
+            let expected = object.map(|it| (it.version, at(it))).filter(|(_, at)| is_inside(*at));
+            let seen = view.get(&id).copied();
             if seen != expected {
-                let area = self.area.as_ref().map(Area::shape);
+                let area = (self.area.as_ref().map(Area::shape), &self.filter);
                 return Err(format!(
                     "the watcher of {area:?} has {seen:?} for {id}, not {expected:?}"
                 ));

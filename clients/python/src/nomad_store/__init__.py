@@ -15,6 +15,7 @@ from ._errors import (
     Unauthenticated,
     Unavailable,
 )
+from ._filter import bind
 from ._model import Entry, Event, Mode, Object, ObjectInfo, Point, Position, RefusedMove, Value
 from ._operations import Check, Delete, Get, Increment, Operation, Patch, Put, Result, Touch
 from ._positions import AsyncPositionStream
@@ -65,4 +66,5 @@ __all__ = [
     "Value",
     "View",
     "Watch",
+    "bind",
 ]

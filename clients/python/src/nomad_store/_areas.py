@@ -32,7 +32,10 @@ class Polygon:
 
 @dataclass(frozen=True)
 class GeoJson:
-    """A parsed GeoJSON geometry, Feature or FeatureCollection of polygons."""
+    """A parsed GeoJSON geometry, Feature or FeatureCollection of polygons.
+
+    A Feature with the property `radius` may have points and lines.
+    """
 
     shape: Mapping[str, Any]
 

@@ -16,7 +16,7 @@ class InvalidCall(Invalid, TypeError):
 
 
 _KINDS: list[tuple[str, type, str]] = [
-    ("text", str, "id prefix pointer content_type if_version mode resume"),
+    ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
     ("a whole number", numbers.Integral, "by min max ttl limit page_size"),
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell"),
     ("a number", numbers.Real, "radius min_z max_z max_hz margin"),

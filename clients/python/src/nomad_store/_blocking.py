@@ -267,6 +267,7 @@ class Client:
     list = _iterator(AsyncClient.list)
     nearby = _iterator(AsyncClient.nearby)
     within = _iterator(AsyncClient.within)
+    intersects = _iterator(AsyncClient.intersects)
     watch = _stream(AsyncClient.watch, Watch)
     view = _stream(AsyncClient.view, View)
     positions = _stream(AsyncClient.positions, PositionStream)

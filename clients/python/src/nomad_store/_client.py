@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from typing import Any, Literal, Self
 
 from . import _requests, _wire
-from ._areas import Area, point_of, query_area
+from ._areas import Area, Circle, point_of, query_area
 from ._arguments import checked
 from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
@@ -56,8 +56,10 @@ from ._view import AsyncView
 from ._watch import AsyncWatch, Selector, encode_rings, start_request
 
 
-def _filters(prefix: str, min_z: float | None, max_z: float | None) -> dict[str, object]:
-    return {"prefix": prefix or None, "minZ": min_z, "maxZ": max_z}
+def _filters(
+    prefix: str, where: str | None, min_z: float | None = None, max_z: float | None = None
+) -> dict[str, object]:
+    return {"prefix": prefix or None, "where": where, "minZ": min_z, "maxZ": max_z}
 
 
 class AsyncClient:
@@ -328,10 +330,21 @@ class AsyncClient:
 
     @checked
     async def list(
-        self, prefix: str = "", *, page_size: int = 100, timeout: float | None = None
+        self,
+        prefix: str = "",
+        *,
+        where: str | None = None,
+        order_by: str | None = None,
+        page_size: int = 100,
+        timeout: float | None = None,
     ) -> AsyncIterator[ObjectInfo]:
-        """Iterates over the objects of the whole network, by id."""
-        query = {"scope": "network", "prefix": prefix or None, "limit": page_size}
+        """Iterates over the objects of the whole network, by id.
+
+        `where` is a condition on their JSON values, such as `state = 'free'`: see `bind`.
+        With `order_by`, such as `score DESC`, it yields the first `page_size` in that order.
+        """
+        query: dict[str, object] = {"scope": "network", "orderBy": order_by, "limit": page_size}
+        query |= _filters(prefix, where)
         page: _wire.ObjectPage
         async for page in self._pages("/objects", query, None, None, timeout):
             for item in page["items"]:
@@ -345,6 +358,8 @@ class AsyncClient:
         *,
         limit: int | None = None,
         prefix: str = "",
+        where: str | None = None,
+        order_by: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
         values: bool = False,
@@ -353,7 +368,7 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects around a point or another object, nearest first."""
-        query = {"radius": radius, **_filters(prefix, min_z, max_z)}
+        query = {"radius": radius, "orderBy": order_by, **_filters(prefix, where, min_z, max_z)}
         if isinstance(centre, str):
             query["around"] = centre
         else:
@@ -368,6 +383,8 @@ class AsyncClient:
         *,
         limit: int | None = None,
         prefix: str = "",
+        where: str | None = None,
+        order_by: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
         values: bool = False,
@@ -376,8 +393,32 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects in an area, by id."""
-        query, body = _filters(prefix, min_z, max_z), to_json(query_area(area))
+        query = {"orderBy": order_by, **_filters(prefix, where, min_z, max_z)}
+        body = to_json(query_area(area))
         return self._hits("/within", query, body, limit, values, page_size, mode, timeout)
+
+    @checked
+    def intersects(
+        self,
+        area: Area | Point,
+        *,
+        limit: int | None = None,
+        prefix: str = "",
+        where: str | None = None,
+        order_by: str | None = None,
+        values: bool = False,
+        page_size: int = 100,
+        mode: Mode | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Entry]:
+        """Iterates over the shapes that contain a point or meet an area, by id.
+
+        A shape is an object with the content type `application/geo+json` and a valid geometry.
+        The `position` of a hit is the centre of its bounding box.
+        """
+        body = to_json(query_area(area if isinstance(area, Area) else Circle(area, 0)))
+        query = {"orderBy": order_by, **_filters(prefix, where)}
+        return self._hits("/intersects", query, body, limit, values, page_size, mode, timeout)
 
     @checked
     async def count(
@@ -385,13 +426,14 @@ class AsyncClient:
         area: Area,
         *,
         prefix: str = "",
+        where: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> int:
         """Returns the number of objects in an area."""
-        query = {**_filters(prefix, min_z, max_z), "count": True, "partial": "refuse"}
+        query = {**_filters(prefix, where, min_z, max_z), "count": True, "partial": "refuse"}
         pages: AsyncIterator[_wire.PlacePage]
         pages = self._pages("/within", query, to_json(query_area(area)), mode, timeout)
         return sum([page.get("count") or 0 async for page in pages])
@@ -402,6 +444,7 @@ class AsyncClient:
         selector: Selector | None = None,
         *,
         prefix: str = "",
+        where: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
         values: bool = False,
@@ -422,7 +465,7 @@ class AsyncClient:
         dwell_ms = round((dwell or 0) * 1000)
         options = {"snapshot": bool(snapshot), "kinds": [*(kinds or ())], "dwellMs": dwell_ms}
         rates = {"maxHz": max_hz, "rings": encode_rings(rings), "margin": margin}
-        filters = {**_filters(prefix, min_z, max_z), "value": bool(values)}
+        filters = {**_filters(prefix, where, min_z, max_z), "value": bool(values)}
         start = start_request(selector, filters, {**options, **rates})
         return AsyncWatch(
             self._transport, self._streams, self._hubs, start, has_values=values, resume=resume
@@ -434,6 +477,7 @@ class AsyncClient:
         selector: Selector | None = None,
         *,
         prefix: str = "",
+        where: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
         values: bool = False,
@@ -450,6 +494,7 @@ class AsyncClient:
         watch = self.watch(
             selector,
             prefix=prefix,
+            where=where,
             min_z=min_z,
             max_z=max_z,
             values=values,
@@ -497,6 +542,11 @@ class AsyncClient:
             page = (await self._read(target, mode, timeout, body, point)).json()
             for warning in page.get("warnings", ()) if cursor is None else ():
                 LOGGER.warning("%s", warning)
+            if query.get("orderBy") and not page["complete"]:
+                raise Invalid(
+                    "the node ran out of time before it had examined all objects for order_by; "
+                    "narrow the prefix or the area"
+                )
             yield page
             if (cursor := page.get("next")) is None:
                 return
@@ -515,6 +565,8 @@ class AsyncClient:
         if limit == 0:
             return
         size = page_size if limit is None else min(limit, page_size)
+        if query.get("orderBy"):
+            size = limit or page_size
         query = {**query, "limit": size, "value": values or None, "partial": "refuse"}
         numbers = itertools.count(1)
         page: _wire.PlacePage

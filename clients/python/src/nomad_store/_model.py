@@ -83,6 +83,8 @@ class ObjectInfo:
     size: int
     content_type: str | None
     expires_at: int | None
+    sort_key: float | str | None = None
+    """With `order_by`: the value by which the object is sorted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,8 @@ class Entry(_Decodable):
     value: bytes | None
     detail: bytes | None = None
     """In a view: the payload of the position."""
+    sort_key: float | str | None = None
+    """With `order_by`: the value by which the object is sorted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,13 +194,14 @@ def decode_object(item: _wire.GameObject) -> Object:
 
 def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
     content_type, expires_at = item.get("contentType"), item["ttl"] or None
-    return ObjectInfo(item["id"], item["version"], item["size"], content_type, expires_at)
+    key = item.get("sortKey")
+    return ObjectInfo(item["id"], item["version"], item["size"], content_type, expires_at, key)
 
 
 def decode_hit(item: _wire.PlaceItem, has_value: bool) -> Entry:
     value = base64.b64decode(item.get("value") or "") if has_value else None
-    position = decode_point(item["position"])
-    return Entry(item["id"], item["version"], position, item.get("distance"), value)
+    position, key = decode_point(item["position"]), item.get("sortKey")
+    return Entry(item["id"], item["version"], position, item.get("distance"), value, sort_key=key)
 
 
 def decode_event(event: _wire.WatchEvent, has_values: bool) -> Event:

@@ -21,6 +21,7 @@ import httpx
 from . import _wire
 from ._credentials import Authority, Tokens, TokenSource, authorization, tls_context
 from ._errors import (
+    LOGGER,
     Invalid,
     NomadError,
     NotDone,
@@ -118,6 +119,7 @@ def response_of(node: str, result: _wire.ShownResult) -> Response:
     """Returns the response that an operation would have had as a request, or raises its failure."""
     headers, found = {"etag": result.get("version") or ""}, result.get("object")
     headers["nomad-home"] = result.get("home") or ""
+    headers["nomad-warning"] = "; ".join(result.get("warnings", ()))
     if result["status"] >= 300:
         raise Failure.of_response(node, result["status"], "1", json.dumps(result).encode())
     if found is None:
@@ -286,6 +288,8 @@ class Transport:
                         raise
                 response = response or await self._attempt(node, request, headers, deadline)
                 self._router.learn(subject, response.headers.get("nomad-home"))
+                if warning := response.headers.get("nomad-warning"):
+                    LOGGER.warning("%s", warning)
                 if key is not None and request.resend is not Resend.NEVER:
                     self._remember(request.id, key)
                 return replace(response, was_resent=True) if is_uncertain else response

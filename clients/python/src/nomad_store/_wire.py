@@ -83,6 +83,7 @@ class FeatureProperties(TypedDict):
     home: str
     id: str
     positionVersion: str
+    sortKey: NotRequired[Any]
     value: NotRequired[str | None]
     version: str
 
@@ -301,11 +302,13 @@ class ObjectItem(TypedDict):
     id: str
     lastModified: int
     size: int
+    sortKey: NotRequired[Any]
     ttl: int
     version: str
 
 
 class ObjectPage(TypedDict):
+    complete: NotRequired[bool | None]
     items: list[ObjectItem]
     next: NotRequired[str | None]
     otherGroups: NotRequired[int | None]
@@ -759,6 +762,7 @@ class PlaceItem(TypedDict):
     id: str
     position: Point
     positionVersion: str
+    sortKey: NotRequired[Any]
     value: NotRequired[str | None]
     version: str
 

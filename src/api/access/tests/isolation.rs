@@ -350,6 +350,43 @@ async fn bound_hides_positions_outside_its_circle() {
 }
 
 #[tokio::test]
+async fn filters_orders_and_shapes_reveal_nothing_hidden() {
+    let (fixture, player) = start().await;
+    for (x, id) in (1..).zip(["item:1", "key:10", "player:1", "player:10", "zone:1"]) {
+        let geometry = json!({"type": "Point", "coordinates": [9, 9]});
+        let value = json!({"type": "Feature", "geometry": geometry, "properties": {"radius": x}});
+        let sender = fixture.admin.with("content-type", "application/geo+json");
+        fixture.send(&sender, &format!("PUT /nomad/v1/objects/{id}"), value).await.expect(204, "");
+    }
+    for search in [
+        "objects?scope=network",
+        "nearby?x=0&y=1&radius=20",
+        "within?bbox=0,0,9,9",
+        "intersects?x=9&y=9",
+    ] {
+        let path = format!("/nomad/v1/{search}");
+        assert_eq!(pages(&fixture, &player, &format!("{path}&where=radius%3E0")).await, READABLE);
+        let top = fixture.get(&player, &format!("{path}&orderBy=-radius&limit=2")).await;
+        assert_eq!(top.column("items", "id"), ["zone:1", "player:1"], "{search}");
+        // A guess of a hidden value gets the same response whether or not it is right.
+        let guess = async |radius| {
+            fixture.get(&player, &format!("{path}&where=radius%3D{radius}")).await.text
+        };
+        assert_eq!(guess(4).await, guess(7).await, "{search}");
+    }
+    let bounded = fixture.sender("1", "read:* within:1.5:player:{sub}");
+    let path = "/nomad/v1/within?bbox=0,0,9,9";
+    let top = fixture.get(&bounded, &format!("{path}&orderBy=-radius&limit=2")).await;
+    assert_eq!(top.column("items", "id"), ["player:10", "player:1"]);
+    let far = fixture.get(&bounded, &format!("{path}&count=true&where=radius%3D5")).await;
+    assert_eq!(far.json()["count"], 0);
+    // A shape is a value, and its hit does not have the object's position.
+    let zone = fixture.get(&bounded, "/nomad/v1/intersects?x=9&y=9&prefix=zone").await;
+    assert_eq!(zone.column("items", "position"), [json!({"x": 9.0, "y": 9.0})]);
+    fixture.node.stop().await;
+}
+
+#[tokio::test]
 async fn counts_origins_geofences_and_upserts_respect_the_grants() {
     let (fixture, player) = start().await;
     for (query, count) in [("within?bbox=0,0,9,9", 3), ("nearby?around=player:1&radius=9", 2)] {

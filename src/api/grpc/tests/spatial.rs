@@ -189,3 +189,41 @@ async fn earth_takes_upserts_shapes_counts_and_queries_around_an_object() {
     assert_eq!((&*world.kind, world.min_x, world.min_y), ("earth", -180.0, -90.0));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn intersects_takes_a_filter_and_an_order() {
+    let node = TestNode::start().await;
+    let (edge, _) = edges(&node);
+    for (id, radius) in [("a", 1), ("b", 3), ("c", 4), ("d", 5)] {
+        let geometry = r#"{"type":"Point","coordinates":[3,1]}"#;
+        let value = format!(
+            r#"{{"type":"Feature","geometry":{geometry},"properties":{{"radius":{radius}}}}}"#
+        );
+        let object = GameObjectGrpc {
+            id: id.into(),
+            value: value.into(),
+            content_type: "application/geo+json".into(),
+            ..GameObjectGrpc::default()
+        };
+        let request = PutObjectRequest { object: Some(object) };
+        let _: PutObjectResponse = call(&edge, &format!("{GROUP}/put"), &request).await.unwrap();
+    }
+    let find = async |condition: &str| -> Result<QueryResponse, Status> {
+        let filter = Filter {
+            r#where: condition.into(),
+            order_by: "radius DESC".into(),
+            ..Filter::default()
+        };
+        let point = within(Shape::Circle(Circle { x: 1.0, y: 1.0, radius: 0.0 }));
+        let request = WithinRequest { filter: Some(filter), ..point };
+        call(&edge, "/nomad.spatial.v1.SpatialService/Intersects", &request).await
+    };
+    let found = find("radius < 5").await.unwrap();
+    assert_eq!((ids(&found), &*found.items[0].sort_key), (vec!["c", "b"], "4"));
+    let refused = find("radius <").await.unwrap_err();
+    assert!(
+        refused.code() == Code::InvalidArgument && refused.message().contains("column 9"),
+        "{refused}"
+    );
+    node.stop().await;
+}

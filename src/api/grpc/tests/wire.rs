@@ -117,7 +117,7 @@ async fn list_streams_all_pages() {
         page_size,
         // A standalone group is the whole network.
         scope: if page_size == 0 { "network" } else { "" }.into(),
-        group: String::new(),
+        ..Default::default()
     };
     for (after, page_size, expected) in [
         ("", 2, &[&["p/1", "p/2"][..], &["p/3", "p/4"], &["p/5"]][..]),

@@ -1,6 +1,6 @@
 // Draws the scene on the canvas.
 
-import { isEarth } from "./geometry.js";
+import { METRES_PER_DEGREE, isEarth } from "./geometry.js";
 import { graticule, scaleBar } from "./graticule.js";
 import { prefixOf, squareBox } from "./objects.js";
 import { clamp, distance } from "./view.js";
@@ -24,6 +24,7 @@ const TURN = 2 * Math.PI;
  * @property {import("./view.js").View} view
  * @property {import("./topology.js").Topology} topology
  * @property {import("./objects.js").ObjectLayer} objects
+ * @property {import("./shapes.js").ShapeLayer} shapes
  * @property {import("./selection.js").SelectedObject | null} selected
  * @property {boolean} coloursPrefixes
  *
@@ -66,10 +67,13 @@ export class Painter {
     pen.save();
     if (isEarth(view.world)) pen.clip(this.#rectangle(view.visible()));
     this.#drawCells(topology.world);
-    if (objects.fallback && objects.density && !objects.prefix) this.#drawDensity(objects.density);
+    if (objects.fallback && objects.density && !objects.isFiltered) this.#drawDensity(objects.density);
+    const shapeLabels = this.#drawShapes();
     pen.restore();
     if (isEarth(view.world)) this.#drawGraticule();
-    const isMoving = this.#drawObjects(now);
+    const isMoving = this.#drawObjects(now), unlabelled = shapeLabels.filter(({ id }) => !objects.markers.has(id));
+    if (shapeLabels.length <= LABELS_MAX) for (const { id, at } of unlabelled) this.#label(id, at, -6, this.#theme.soft);
+    this.objects.push(...unlabelled);
     this.#drawSelected(now);
     const isLabelled = this.nodes.filter(({ at }) => this.#isOnScreen(at)).length <= LABELS_MAX;
     for (const drawn of this.nodes) this.#drawNode(drawn, isLabelled);
@@ -101,10 +105,10 @@ export class Painter {
     this.#pen.setLineDash([]);
   }
 
-  /** @param {Path2D} path @param {string} colour */
-  #fill(path, colour) {
+  /** @param {Path2D} path @param {string} colour @param {CanvasFillRule} rule */
+  #fill(path, colour, rule = "nonzero") {
     this.#pen.fillStyle = colour;
-    this.#pen.fill(path);
+    this.#pen.fill(path, rule);
   }
 
   /** @param {string} text @param {Point} at @param {number} dy */
@@ -130,6 +134,26 @@ export class Painter {
       this.#stroke(outline, this.#colour(group, 0.45), 1);
       if (this.#isUnreachable(world, group)) this.#hatch(corners.length > 0 ? outline : disc(toScreen(site), LOST_RADIUS_PX));
     }
+  }
+
+  /** Draws the shapes, and returns the first vertex of each. @returns {DrawnObject[]} */
+  #drawShapes() {
+    const { view, topology, shapes } = this.#scene, onEarth = isEarth(view.world);
+    return shapes.shown.map(({ id, radius, outlines }) => {
+      const hue = topology.hueOfPrefix(prefixOf(id)), width = 2 * radius * view.scale / (onEarth ? METRES_PER_DEGREE : 1);
+      for (const { isArea, lines } of outlines) {
+        const path = new Path2D();
+        for (const turn of onEarth ? [-360, 0, 360] : [0]) {
+          for (const line of lines) {
+            line.map(({ x, y }) => view.project({ x: x + turn, y })).forEach((at, index) => index ? path.lineTo(at.x, at.y) : addLine(path, at, { x: at.x + 0.01, y: at.y }));
+          }
+        }
+        if (isArea) this.#fill(path, this.#shade(hue, 0.2), "evenodd");
+        else if (width > 0) this.#stroke(path, this.#shade(hue, 0.2), width);
+        this.#stroke(path, this.#shade(hue), 1.5);
+      }
+      return { id, at: view.toScreen(outlines[0]?.lines[0]?.[0] ?? view.centre) };
+    });
   }
 
   /** @param {Box} box */

@@ -9,6 +9,7 @@ import { formatPoint, isEarth, wrapX } from "./geometry.js";
 import { ObjectLayer, prefixOf, totalOf } from "./objects.js";
 import { actionOf, byId, cellDetails, counted, logEvent, nodeDetails, objectDetails, showDetails, showGroups, showPrefixes, showSuggestions, showText } from "./panel.js";
 import { SelectedObject } from "./selection.js";
+import { ShapeLayer } from "./shapes.js";
 import { boundOf, describeIdentity, isToken, loadToken, switchToken } from "./token.js";
 import { Topology } from "./topology.js";
 import { View, ZOOM_STEP, attachKeys, attachPointer, distance } from "./view.js";
@@ -52,8 +53,9 @@ connection.origin = demoOrigins.find((url) => url === location.origin.replace("l
 connection.alternatives = demoOrigins;
 connection.token = loadToken();
 const objects = new ObjectLayer(connection, view, refresh);
+const shapes = new ShapeLayer();
 /** @type {import("./draw.js").Scene} */
-const scene = { view, topology, objects, selected: null, coloursPrefixes: false };
+const scene = { view, topology, objects, shapes, selected: null, coloursPrefixes: false };
 const painter = new Painter(pen, scene);
 
 /** The id of the node or the name of the group whose details are shown. */
@@ -124,6 +126,7 @@ async function pollObjects() {
     onGesture(true);
   }
   await objects.poll();
+  await shapes.poll(objects, view);
 }
 
 /** Logs a change of the node in use, and of the members that the watch lacks. @param {string} node @param {string} missing */
@@ -145,7 +148,8 @@ function showPanel() {
   showText("trouble", pollError || objects.fallback || (missing && `Changes from ${missing} may be late.`));
   if (!world) return;
   const count = objects.fallback ? counted(totalOf(objects.density), "object") : `${counted(objects.markers.size, "object")} in view`;
-  showText("summary", `${count}, ${counted(nodes.length, "node")}, ${counted(world.cells.length, "group")}, via ${via}`);
+  const shapeCount = shapes.shown.length > 0 ? `${shapes.hasMore ? "the first " : ""}${counted(shapes.shown.length, "shape")}, ` : "";
+  showText("summary", `${count}, ${shapeCount}${counted(nodes.length, "node")}, ${counted(world.cells.length, "group")}, via ${via}`);
   showGroups(topology);
   showPrefixes(scene.coloursPrefixes ? [...objects.markers.keys()].map(prefixOf) : [], topology);
   const node = nodes.find(({ nodeId }) => nodeId === inspected), cell = world.cells.find(({ group }) => group === inspected);
@@ -236,6 +240,7 @@ function askForToken(reason) {
   connection.close();
   restartWatches();
   objects.markers.clear();
+  shapes.shown = [];
   inspect({});
   showText("refusal", connection.token ? `The token was refused: ${reason}` : "");
   byId("sign-in", HTMLDialogElement).showModal();
@@ -308,8 +313,8 @@ byId("find", HTMLFormElement).addEventListener("submit", (event) => {
 });
 byId("filter", HTMLFormElement).addEventListener("submit", (event) => {
   event.preventDefault();
-  objects.filter(byId("prefix", HTMLInputElement).value);
-  void objects.poll().then(refresh);
+  objects.filter(byId("prefix", HTMLInputElement).value, byId("where", HTMLInputElement).value.trim());
+  void pollObjects().then(refresh);
 });
 onClickOf("colour", () => {
   scene.coloursPrefixes = byId("colour", HTMLInputElement).checked;

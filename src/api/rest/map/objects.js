@@ -91,6 +91,8 @@ export class ObjectLayer {
   bound = null;
   /** Only ids that begin with this are shown. */
   prefix = "";
+  /** Only objects whose values meet this condition are shown. */
+  where = "";
   /** @type {number | null} */
   #watch = null;
   /** @type {number | null} The watch on the centre of the bound, which a watch around it leaves out. */
@@ -114,16 +116,20 @@ export class ObjectLayer {
     this.#onChange = onChange;
   }
 
+  get isFiltered() {
+    return this.prefix + this.where !== "";
+  }
+
   /** Refreshes the density, unless a watch makes it unnecessary. */
   async poll() {
     if (this.#watch !== null && this.density) return;
-    const { prefix } = this, density = await this.#readDensity(), box = this.#view.box();
-    // The density knows no prefixes, and on Earth a whole city is one of its squares.
-    const needsSample = (isEarth(this.#view.world) || prefix !== "") && totalOf(density) > ESTIMATE_MAX;
+    const { prefix, where } = this, density = await this.#readDensity(), box = this.#view.box();
+    // The density knows no filters, and on Earth a whole city is one of its squares.
+    const needsSample = (isEarth(this.#view.world) || this.isFiltered) && totalOf(density) > ESTIMATE_MAX;
     const sample = needsSample ? await this.#readSample(box, density) : null;
     // A page has the lowest ids, which may all be of one kind or in one place.
     if (sample?.next) sample.items = await this.#readSpread(box, density);
-    if (prefix !== this.prefix) return;
+    if (prefix !== this.prefix || where !== this.where) return;
     this.#sample = sample;
     this.density = density;
     this.sync();
@@ -149,7 +155,7 @@ export class ObjectLayer {
   /** @param {Box} box @param {Density} density @returns {Promise<Sample | null>} */
   #readSample({ minX, minY, maxX, maxY }, { pageSize }) {
     const query = `bbox=${[minX, minY, maxX, maxY].join()}&limit=${Math.min(pageSize, SAMPLE_MAX)}&partial=allow`;
-    return this.#query(`within?${query}`);
+    return this.query(`within?${query}`);
   }
 
   /** Returns objects from all over a box. @param {Box} box @param {Density} density */
@@ -158,21 +164,21 @@ export class ObjectLayer {
     const pages = await Promise.all(Array.from({ length: GRID_SIDE ** 2 }, (_, index) => {
       const x = wrapX(world, minX + (index % GRID_SIDE + 0.5) / GRID_SIDE * width);
       const y = minY + (Math.floor(index / GRID_SIDE) + 0.5) / GRID_SIDE * (maxY - minY);
-      return this.#query(`nearby?x=${x}&y=${y}&limit=${Math.min(pageSize, NEAREST_MAX)}&partial=allow`);
+      return this.query(`nearby?x=${x}&y=${y}&limit=${Math.min(pageSize, NEAREST_MAX)}&partial=allow`);
     }));
     return pages.flatMap((page) => page?.items ?? []);
   }
 
-  /** @param {string} target @returns {Promise<Sample | null>} */
-  #query(target) {
-    return this.#connection.request(`/nomad/v1/${target}&prefix=${encodeURIComponent(this.prefix)}`).catch(() => null);
+  /** Sends a query with the filter. @template [T=Sample] @param {string} target @returns {Promise<T | null>} */
+  query(target) {
+    return this.#connection.request(`/nomad/v1/${target}&${new URLSearchParams({ prefix: this.prefix, where: this.where })}`).catch(() => null);
   }
 
-  /** Shows only the objects whose ids begin with `prefix`, from the next poll. @param {string} prefix */
-  filter(prefix) {
+  /** Shows only the objects that match, from the next poll. @param {string} prefix @param {string} where */
+  filter(prefix, where) {
     this.#stop();
     this.markers.clear();
-    this.prefix = prefix;
+    Object.assign(this, { prefix, where });
     this.density = this.#sample = this.#refusal = null;
   }
 
@@ -194,13 +200,13 @@ export class ObjectLayer {
       for (const { id, position } of this.#sample.items) this.markers.set(id, new Marker(position, 0));
     } else if (isRefused) {
       // The next try is not due yet.
-    } else if (!isEarth(this.#view.world) && !this.prefix && estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
+    } else if (!isEarth(this.#view.world) && !this.isFiltered && estimate(density, box, this.#view.world) > ESTIMATE_MAX) {
       this.#fallBack("Too many objects to follow: zoom in.");
     } else if (!connection.isOpen) {
       if (connection.failures >= FAILURES_MAX) this.#fallBack("The WebSocket does not connect.");
     } else if (this.#watch === null) {
       this.#unconfirmed = new Set(this.markers.keys());
-      this.#watch = connection.start({ area: bound ? { around: bound } : { box }, filter: { prefix: this.prefix }, maxHz: RATE_HZ }, (event) => this.#apply(event));
+      this.#watch = connection.start({ area: bound ? { around: bound } : { box }, filter: { prefix: this.prefix, where: this.where }, maxHz: RATE_HZ }, (event) => this.#apply(event));
       if (bound) this.#centreWatch = connection.start({ ids: [bound.objectId], maxHz: RATE_HZ }, (event) => this.#applyCentre(event));
     } else if (!bound && JSON.stringify(box) !== this.#watchedBox) {
       connection.update(this.#watch, box);

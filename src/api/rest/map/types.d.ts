@@ -50,7 +50,14 @@ interface Density {
 }
 
 /** `GET /nomad/v1/within`. */
-interface Sample { items: { id: string; position: Point }[]; next: string | null }
+interface Sample { items: { id: string; version: string; position: Point }[]; next: string | null }
+
+/** `GET /nomad/v1/intersects?format=geojson`. */
+interface ShapePage { features: { id: string; geometry: GeoJsonGeometry; properties: { radius?: number } }[] }
+interface GeoJsonGeometry { type: string; coordinates?: Coordinates; geometries?: GeoJsonGeometry[]; longSides?: string }
+type Coordinates = unknown[];
+/** The rings of polygons, or lines and points. */
+interface Outline { isArea: boolean; lines: Point[][] }
 
 /** `GET /nomad/v1/objects/{id}/location`. */
 interface ObjectLocation {

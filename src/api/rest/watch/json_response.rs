@@ -40,7 +40,7 @@ pub struct EventJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<ObjectJson>)]
     object: Option<SharedOrOwn<'a>>,
-    /// For `exit`: `moved`, `area`, `deleted` or `expired`. For `move`: `rewound`, if live moves
+    /// For `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. For `move`: `rewound`, if live moves
     /// were lost in a crash.
     #[serde(skip_serializing_if = "str::is_empty")]
     cause: &'static str,
@@ -237,5 +237,6 @@ fn cause_name(cause: Cause) -> &'static str {
         Cause::Deleted => "deleted",
         Cause::Expired => "expired",
         Cause::Rewound => "rewound",
+        Cause::Filter => "filter",
     }
 }

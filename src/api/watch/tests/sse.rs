@@ -174,3 +174,25 @@ async fn event_source_gets_a_temporary_refusal_as_an_event() {
     assert!(events.retry.is_some() && events.last_id.is_none());
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn objects_enter_and_exit_a_filter() {
+    for selector in ["prefix=", "bbox=0,0,9,9"] {
+        let fixture = Fixture::start().await;
+        fixture.put("strong", "1,1", r#"{"hp":90}"#).await;
+        fixture.put("weak", "2,1", r#"{"hp":10}"#).await;
+        let mut sse = fixture.sse(&format!("{selector}&where=hp%3C20"), &[]).await;
+        let weak = sse.expect("enter").await;
+        assert!(weak["id"] == "weak" && weak["object"]["value"].is_null(), "{weak}");
+        sse.expect("snapshotEnd").await;
+        fixture.put("strong", "1,1", r#"{"hp":5}"#).await;
+        assert_eq!(sse.expect("enter").await["id"], "strong");
+        fixture.put("weak", "2,1", r#"{"hp":50}"#).await;
+        let exit = sse.expect("exit").await;
+        assert!(exit["id"] == "weak" && exit["cause"] == "filter", "{exit}");
+        let (status, field, detail) = fixture.refusal(&format!("{selector}&where=hp"), &[]).await;
+        assert!((status, &*field) == (400, "where") && detail.contains("column 3"), "{detail}");
+        drop(sse);
+        fixture.stop().await;
+    }
+}

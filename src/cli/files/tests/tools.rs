@@ -179,7 +179,10 @@ fn shapes_that_fail_or_mislead_as_geofences_are_reported() {
         let feature = format!(r#"{{"type":"Feature","id":"a","geometry":{}}}"#, polygon(east));
         check_flags(&feature, flags, &["a - "])
     };
-    assert!(warnings("181", "").contains("1 shape cannot be used as a geofence, first on line 1"));
+    assert!(
+        warnings("181", "")
+            .contains("1 shape cannot be searched or used as a geofence, first on line 1")
+    );
     assert!(warnings("170", "").contains("--long-sides"));
     let chosen = warnings("180.0000004", "--long-sides direct");
     assert!(chosen.starts_with("1 feature with a geometry other than Point"), "{chosen}");

@@ -58,6 +58,8 @@ impl World {
             spec.prefix = "a".into();
         }
         spec.with_values = self.rng.random_bool(0.5);
+        let filter = ["kind = 0", "kind <> 0"].get(self.rng.random_range(0..6));
+        spec.filter = filter.map(|text| text.parse().unwrap());
         spec.max_hz = self.rng.random_bool(0.2).then_some(2.0);
         let mut options = spec.clone();
         match self.rng.random_range(0..8) {
@@ -168,15 +170,15 @@ impl World {
 
     fn apply(&mut self, c: usize, event: WatchEvent) {
         let client = &mut self.clients[c];
-        let is_spatial =
-            matches!(client.spec.selector, Selector::Area(_) | Selector::Around { .. });
+        let has_entries = client.spec.filter.is_some()
+            || matches!(client.spec.selector, Selector::Area(_) | Selector::Around { .. });
         match event {
             WatchEvent::Enter { object, .. } => {
                 client.check_membership(&object.id, false);
                 self.store(c, object, true);
             }
             WatchEvent::Put { object, .. } => {
-                if is_spatial {
+                if has_entries {
                     client.check_membership(&object.id, true);
                 }
                 self.store(c, object, true);
@@ -207,6 +209,11 @@ impl World {
                 client.check_membership(&id, true);
                 client.remove(&id);
                 self.count("exits");
+            }
+            WatchEvent::Mismatch { id } => {
+                client.check_membership(&id, true);
+                client.remove(&id);
+                self.count("mismatches");
             }
             WatchEvent::Exit { id, .. } | WatchEvent::Delete { id } | WatchEvent::Expire { id } => {
                 let may_repeat = client.may_repeat(&id);
@@ -255,7 +262,8 @@ impl World {
             is_positionless || spot == Some(&object.spot),
             "{object:?} has a position that was not chosen"
         );
-        assert_eq!(object.value.is_some(), client.spec.with_values);
+        let is_small = object.size_bytes <= crate::feed::WATCH_VALUE_BYTES_MAX as u64;
+        assert_eq!(object.value.is_some(), client.spec.with_values && is_small);
         if let Some(old) =
             client.objects.get(&id).filter(|_| client.snapshot.is_none() && !client.may_repeat(&id))
         {
@@ -280,6 +288,7 @@ impl World {
 
     /// Checks that each client has exactly those of the `stored` objects that its watch selects.
     pub(super) fn check_clients(&self, stored: &[Object]) {
+        let values: BTreeMap<_, _> = stored.iter().map(|it| (&it.id, &it.value)).collect();
         let stored: BTreeMap<_, _> =
             stored.iter().map(|it| (it.id.clone(), WatchedObject::of(it.clone(), true))).collect();
         let at = |id: &ObjectId| Some(stored.get(id)?.spot.as_ref()?.at);
@@ -295,6 +304,10 @@ impl World {
                 // An object within the margin may be on either side.
                 let margin = if client.objects.contains_key(id) { spec.margin } else { 0.0 };
                 let is_selected = id.as_str().starts_with(&spec.prefix)
+                    && spec
+                        .filter
+                        .as_ref()
+                        .is_none_or(|it| values.get(id).is_some_and(|value| it.matches(value)))
                     && match &spec.selector {
                         Selector::Ids(ids) => ids.contains(id),
                         Selector::All => true,

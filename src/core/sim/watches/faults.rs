@@ -5,6 +5,7 @@ use rand::Rng as _;
 
 use super::{MS, S, SimEvent, World, requests::Purpose};
 use crate::{
+    feed::WATCH_VALUE_BYTES_MAX,
     home::OwnershipChange,
     live::{KnownObject, LiveEnv, LiveEvent},
     model::{
@@ -95,7 +96,12 @@ impl World {
         let operation = match self.rng.random_range(0..20) {
             0..6 => {
                 let expires_at = self.rng.random_bool(0.1).then(|| Expiry::after(self.wall(), 2));
-                let value = Bytes::from(self.queue.number().to_string());
+                // Some are too large for a report.
+                let number = self.queue.number();
+                let padding =
+                    " ".repeat(if number.is_multiple_of(7) { WATCH_VALUE_BYTES_MAX } else { 0 });
+                let value =
+                    Bytes::from(format!(r#"{{"n":{number},"kind":{}}}{padding}"#, number % 3));
                 let spot = spot.filter(|_| self.rng.random_bool(0.7));
                 let content = Content { expires_at, spot, ..Content::of(value) };
                 RegisterOp::Change(Change::Write { content, condition: Condition::Any })

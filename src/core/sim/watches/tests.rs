@@ -31,6 +31,7 @@ fn assert_seeds_pass(part: u64) {
         "moves",
         "rewinds",
         "exits",
+        "mismatches",
         "deletes",
         "gaps",
         "resumptions",

@@ -1,0 +1,289 @@
+//! Parses filters and orders by recursive descent.
+//!
+//! ```text
+//! filter    = and { OR and }
+//! and       = factor { AND factor }
+//! factor    = NOT factor | "(" filter ")" | TRUE | FALSE | operand predicate
+//! predicate = comparison operand | IS [NOT] NULL
+//!           | [NOT] ( IN "(" literal { "," literal } ")" | BETWEEN operand AND operand | LIKE text )
+//! operand   = literal | name { "." name }
+//! ```
+
+use std::cmp::Ordering;
+
+use super::{
+    FILTER_BYTES_MAX, FilterError,
+    expression::{Condition, Expression, Operand},
+    json::Path,
+    lexer::{Kind, Token, token_at},
+    like::Pattern,
+    scalar::Scalar,
+};
+use crate::model::truncate::truncate;
+
+/// Maximum nesting of parentheses and `NOT`.
+const DEPTH_MAX: usize = 32;
+const PREDICATES_MAX: usize = 64;
+/// Maximum number of names in a path.
+const NAMES_MAX: usize = 8;
+const KEYWORDS: [&str; 10] =
+    ["AND", "OR", "NOT", "IN", "BETWEEN", "LIKE", "IS", "NULL", "TRUE", "FALSE"];
+
+type Parsed<T> = Result<T, FilterError>;
+
+pub(super) fn filter(text: &str) -> Parsed<Expression> {
+    let mut parser = Parser::new(text)?;
+    let root = parser.or(0)?;
+    parser.end("AND, OR or the end")?;
+    Ok(Expression { paths: parser.paths, root, predicate_count: parser.predicate_count })
+}
+
+/// Returns the path of an order, and whether it is descending.
+pub(super) fn order(text: &str) -> Parsed<(Path, bool)> {
+    let mut parser = Parser::new(text)?;
+    let has_minus = parser.take("-");
+    let path = parser.path("the name of a member")?;
+    let is_descending = has_minus || !parser.take("ASC") && parser.take("DESC");
+    parser.end("the end of an order, such as score or score DESC")?;
+    Ok((path, is_descending))
+}
+
+struct Parser<'a> {
+    text: &'a str,
+    next: Token<'a>,
+    paths: Vec<Path>,
+    predicate_count: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn new(text: &'a str) -> Parsed<Self> {
+        let start = text.get(..text.floor_char_boundary(FILTER_BYTES_MAX)).unwrap_or_default();
+        let parser = Self { text, next: token_at(start, 0), paths: Vec::new(), predicate_count: 0 };
+        if start.len() < text.len() {
+            let reason =
+                format!("it has {} bytes, but the limit is {FILTER_BYTES_MAX}", text.len());
+            return Err(parser.error_at(start.len(), reason));
+        }
+        Ok(parser)
+    }
+
+    fn advance(&mut self) {
+        self.next = token_at(self.text, self.next.at + self.next.text.len());
+    }
+
+    /// Consumes a keyword or a symbol, if that comes next.
+    fn take(&mut self, wanted: &str) -> bool {
+        let is_next = self.next.text.eq_ignore_ascii_case(wanted);
+        if is_next {
+            self.advance();
+        }
+        is_next
+    }
+
+    fn require(&mut self, wanted: &str, expected: &str) -> Parsed<()> {
+        if self.take(wanted) { Ok(()) } else { Err(self.unexpected(expected)) }
+    }
+
+    fn end(&self, expected: &str) -> Parsed<()> {
+        if self.next.kind == Kind::End { Ok(()) } else { Err(self.unexpected(expected)) }
+    }
+
+    fn or(&mut self, depth: usize) -> Parsed<Condition> {
+        let and = |parser: &mut Self| parser.joined("AND", Condition::And, |it| it.factor(depth));
+        self.joined("OR", Condition::Or, and)
+    }
+
+    fn joined(
+        &mut self,
+        keyword: &str,
+        join: fn(Vec<Condition>) -> Condition,
+        part: impl Fn(&mut Self) -> Parsed<Condition>,
+    ) -> Parsed<Condition> {
+        let mut parts = vec![part(self)?];
+        while self.take(keyword) {
+            parts.push(part(self)?);
+        }
+        Ok(<[_; 1]>::try_from(parts).map_or_else(join, |[only]| only))
+    }
+
+    fn factor(&mut self, depth: usize) -> Parsed<Condition> {
+        if depth > DEPTH_MAX {
+            return Err(self.error(format!("it is nested more than {DEPTH_MAX} deep")));
+        }
+        if self.take("NOT") {
+            return Ok(Condition::Not(Box::new(self.factor(depth + 1)?)));
+        }
+        if self.take("(") {
+            let inner = self.or(depth + 1)?;
+            return self.require(")", "AND, OR or a closing parenthesis").map(|()| inner);
+        }
+        self.predicate_count += 1;
+        if self.predicate_count > PREDICATES_MAX {
+            let reason = format!(
+                "it has more than {PREDICATES_MAX} conditions; IN tests many values in one"
+            );
+            return Err(self.error(reason));
+        }
+        let left = self.operand("a condition, such as state = 'free'")?;
+        self.predicate(left)
+    }
+
+    fn predicate(&mut self, left: Operand) -> Parsed<Condition> {
+        if let Some(holds) = comparison(self.next.text) {
+            return self.comparison(left, holds);
+        }
+        let is_null_test = self.take("IS");
+        let is_negated = self.take("NOT");
+        let condition = if is_null_test {
+            self.require("NULL", "NULL or NOT NULL").map(|()| Condition::IsNull(left))?
+        } else if self.take("IN") {
+            Condition::In(left, self.list()?)
+        } else if self.take("BETWEEN") {
+            let low = Condition::Compare(left.clone(), Ordering::is_ge, self.operand("a value")?);
+            self.require("AND", "the AND of BETWEEN")?;
+            Condition::And(vec![
+                low,
+                Condition::Compare(left, Ordering::is_le, self.operand("a value")?),
+            ])
+        } else if self.take("LIKE") {
+            Condition::Like(left, self.pattern()?)
+        } else if is_negated {
+            return Err(self.unexpected("IN, BETWEEN or LIKE"));
+        } else if let Operand::Literal(Scalar::Bool(truth)) = left {
+            Condition::Constant(truth)
+        } else {
+            return Err(self.unexpected("=, <>, <, <=, >, >=, IN, BETWEEN, LIKE or IS"));
+        };
+        Ok(if is_negated { Condition::Not(Box::new(condition)) } else { condition })
+    }
+
+    fn comparison(&mut self, left: Operand, holds: fn(Ordering) -> bool) -> Parsed<Condition> {
+        self.advance();
+        let (at, right) = (self.next.at, self.operand("a value")?);
+        // Nearly always a text that lacks its quotes, which would silently match nothing.
+        if let (Operand::Member(_), Operand::Member(index)) = (&left, &right)
+            && holds(Ordering::Less) == holds(Ordering::Greater)
+        {
+            let name = self.paths.get(*index).map(|path| path.join(".")).unwrap_or_default();
+            let name = truncate(&name, 40);
+            let reason = format!(
+                "{name:?} names a member; put a text in single quotes, and compare two members with <, <=, > or >="
+            );
+            return Err(self.error_at(at, reason));
+        }
+        Ok(Condition::Compare(left, holds, right))
+    }
+
+    fn list(&mut self) -> Parsed<Vec<Scalar<'static>>> {
+        self.require("(", "a list in parentheses, such as ('van', 'truck')")?;
+        let mut list = Vec::new();
+        while list.is_empty() || self.take(",") {
+            let item = self.literal();
+            list.push(item.ok_or_else(|| self.unexpected("a number, or a text in single quotes"))?);
+        }
+        self.require(")", "a comma or a closing parenthesis").map(|()| list)
+    }
+
+    fn pattern(&mut self) -> Parsed<Pattern> {
+        let Kind::Text(text) = &self.next.kind else {
+            return Err(self.unexpected("a pattern in single quotes, such as 'van%'"));
+        };
+        let pattern = Pattern::parse(text).map_err(|reason| self.error(reason))?;
+        self.advance();
+        Ok(pattern)
+    }
+
+    fn operand(&mut self, expected: &str) -> Parsed<Operand> {
+        if let Some(literal) = self.literal() {
+            return Ok(Operand::Literal(literal));
+        }
+        let path = self.path(expected)?;
+        let index = self.paths.iter().position(|known| *known == path);
+        Ok(Operand::Member(index.unwrap_or_else(|| {
+            self.paths.push(path);
+            self.paths.len() - 1
+        })))
+    }
+
+    fn literal(&mut self) -> Option<Scalar<'static>> {
+        let literal = match &self.next.kind {
+            Kind::Text(text) => Scalar::Text(text.clone().into()),
+            Kind::Number => Scalar::of_number(self.next.text),
+            _ if self.next.text.eq_ignore_ascii_case("TRUE") => Scalar::Bool(true),
+            _ if self.next.text.eq_ignore_ascii_case("FALSE") => Scalar::Bool(false),
+            _ => return None,
+        };
+        self.advance();
+        Some(literal)
+    }
+
+    fn path(&mut self, expected: &str) -> Parsed<Path> {
+        let mut path = Path::new();
+        while path.is_empty() || self.take(".") {
+            let Token { kind, text, .. } = &self.next;
+            let is_keyword =
+                path.is_empty() && KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(text));
+            path.push(match kind {
+                _ if path.len() == NAMES_MAX => {
+                    return Err(self.error(format!("the path has more than {NAMES_MAX} names")));
+                }
+                Kind::Name(name) => name.clone(),
+                Kind::Word if !is_keyword => (*text).to_owned(),
+                _ => {
+                    return Err(self.unexpected(if path.is_empty() { expected } else { "a name" }));
+                }
+            });
+            self.advance();
+        }
+        Ok(path)
+    }
+
+    fn unexpected(&self, expected: &str) -> FilterError {
+        let found = match self.next.kind {
+            Kind::End => "the end".to_owned(),
+            _ => format!("{:?}", truncate(self.next.text, 40)),
+        };
+        let hint = hint(self.next.text).map(|hint| format!("; {hint}")).unwrap_or_default();
+        self.error(format!("expected {expected}, but found {found}{hint}"))
+    }
+
+    fn error(&self, reason: String) -> FilterError {
+        self.error_at(self.next.at, reason)
+    }
+
+    fn error_at(&self, at: usize, reason: String) -> FilterError {
+        FilterError { column: self.text.get(..at).unwrap_or_default().chars().count() + 1, reason }
+    }
+}
+
+fn comparison(symbol: &str) -> Option<fn(Ordering) -> bool> {
+    Some(match symbol {
+        "=" => Ordering::is_eq,
+        "<>" | "!=" => Ordering::is_ne,
+        "<" => Ordering::is_lt,
+        "<=" => Ordering::is_le,
+        ">" => Ordering::is_gt,
+        ">=" => Ordering::is_ge,
+        _ => return None,
+    })
+}
+
+/// Returns what the author of an unexpected token has probably meant.
+fn hint(token: &str) -> Option<&'static str> {
+    Some(match &*token.to_ascii_uppercase() {
+        "==" => "write =",
+        "&" | "&&" => "write AND",
+        "|" | "||" => "write OR",
+        "!" => "write NOT",
+        "NULL" => "test for it with IS NULL or IS NOT NULL",
+        "'" | "\"" => "this quote is not closed; to have one inside, double it",
+        "‘" | "’" | "“" | "”" | "`" => "a text needs straight single quotes",
+        "(" => "functions are not supported",
+        "[" => "lists have parentheses, and elements of arrays cannot be tested",
+        "+" | "-" | "*" | "/" | "$" | "@" => {
+            "arithmetic is not supported; put a name with this character in double quotes"
+        }
+        "?" => "a client replaces this placeholder with a value",
+        _ => return None,
+    })
+}

@@ -1,0 +1,61 @@
+//! The values that a filter compares.
+
+use std::{borrow::Cow, cmp::Ordering};
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Scalar<'a> {
+    /// JSON's null, or a missing member.
+    Null,
+    Bool(bool),
+    /// A number without a fraction or an exponent, of up to 38 digits.
+    Integer(i128),
+    /// Any other number. Never NaN.
+    Float(f64),
+    Text(Cow<'a, str>),
+    /// An array, an object, or a string that is not Unicode.
+    Other,
+}
+
+impl<'a> Scalar<'a> {
+    /// Reads a valid JSON text.
+    pub fn of_json(json: &'a str) -> Self {
+        match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(text) if !text.contains('\\') => Self::Text(text.into()),
+            Some(_) => serde_json::from_str(json).map_or(Self::Other, Self::Text),
+            None if json == "null" => Self::Null,
+            None if json == "true" || json == "false" => Self::Bool(json == "true"),
+            None => Self::of_number(json),
+        }
+    }
+
+    pub fn of_number(text: &str) -> Self {
+        let float = || text.parse().ok().filter(|it: &f64| !it.is_nan()).map(Self::Float);
+        text.parse().ok().map(Self::Integer).or_else(float).unwrap_or(Self::Other)
+    }
+
+    pub fn is_number(&self) -> bool {
+        matches!(self, Self::Integer(_) | Self::Float(_))
+    }
+
+    /// Compares numbers exactly, and texts by their code points. `None` if the types differ.
+    pub fn compare(&self, other: &Self) -> Option<Ordering> {
+        match (self, other) {
+            (Self::Text(a), Self::Text(b)) => Some(a.cmp(b)),
+            (Self::Bool(a), Self::Bool(b)) => Some(a.cmp(b)),
+            (Self::Integer(a), Self::Integer(b)) => Some(a.cmp(b)),
+            (Self::Float(a), Self::Float(b)) => a.partial_cmp(b),
+            (Self::Integer(a), Self::Float(b)) => compare_mixed(*a, *b),
+            (Self::Float(a), Self::Integer(b)) => compare_mixed(*b, *a).map(Ordering::reverse),
+            _ => None,
+        }
+    }
+}
+
+/// Rounding retains the order, so only an integer that rounds to the float needs a second look.
+fn compare_mixed(integer: i128, float: f64) -> Option<Ordering> {
+    let exact = || match float >= i128::MAX as f64 {
+        true => Ordering::Less,
+        false => integer.cmp(&(float as i128)),
+    };
+    Some((integer as f64).partial_cmp(&float)?.then_with(exact))
+}

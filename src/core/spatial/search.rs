@@ -1,0 +1,116 @@
+//! Searches: spatial queries that also look at the objects' values.
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{IndexedShape, PlacedObject, SpatialQuery, query::SHORT_LIMIT_MAX};
+use crate::{
+    filter::{Criteria, Filter},
+    model::{object::Object, time::UnixMs},
+    world::{Area, PreparedArea},
+};
+
+/// What a search compares with its area.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// The objects' positions.
+    Positions,
+    /// The shapes in their values.
+    Shapes,
+}
+
+/// A query for objects by position or for shapes, optionally with a filter on their values.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SpatialSearch {
+    /// The area, the prefix and the page.
+    pub query: SpatialQuery,
+    #[doc(hidden)]
+    pub target: Target,
+    #[doc(hidden)]
+    pub criteria: Criteria,
+}
+
+impl From<SpatialQuery> for SpatialSearch {
+    fn from(query: SpatialQuery) -> Self {
+        Self { query, target: Target::Positions, criteria: Criteria::default() }
+    }
+}
+
+impl SpatialSearch {
+    /// Creates a search for the shapes that have a point in common with an area, ordered by id. For those
+    /// that contain a point, give a circle with the radius 0.
+    ///
+    /// A shape is an object with the content type `application/geo+json` and a valid geometry.
+    pub fn intersects(area: Area, limit: usize) -> Self {
+        Self { target: Target::Shapes, ..SpatialQuery::within(area, limit).into() }
+    }
+
+    /// Restricts the search to the objects whose values match a filter.
+    #[must_use]
+    pub fn matching(self, filter: Filter) -> Self {
+        Self { criteria: Some(filter).into(), ..self }
+    }
+}
+
+#[doc(hidden)]
+impl SpatialSearch {
+    /// Returns the same search with another query.
+    #[must_use]
+    pub fn with_query(&self, query: SpatialQuery) -> Self {
+        Self { query, target: self.target, criteria: self.criteria.clone() }
+    }
+
+    /// Returns whether the index of the positions decides alone.
+    pub fn is_plain(&self) -> bool {
+        self.target == Target::Positions && self.criteria.is_empty()
+    }
+
+    /// Returns whether release 28ebe2e5 can run it.
+    pub fn is_released(&self) -> bool {
+        self.is_plain() && !self.query.area.as_ref().is_some_and(Area::has_corridors)
+    }
+
+    /// Returns whether a [brief](super::Effort::Brief) attempt is likely to succeed.
+    pub fn is_short(&self) -> bool {
+        let SpatialQuery { area, after, limit, .. } = &self.query;
+        *limit <= SHORT_LIMIT_MAX
+            && after.is_none()
+            && area.as_ref().and_then(Area::large_polygons).is_none()
+    }
+
+    /// Returns a hash that identifies the search, independent of its cursor and limit.
+    pub fn fingerprint(&self) -> u64 {
+        let Self { query, target, criteria } = self;
+        let own =
+            (!self.is_plain()).then(|| xxh3_64(format!("{target:?} {criteria:?}").as_bytes()));
+        query.fingerprint() ^ own.unwrap_or(0)
+    }
+
+    /// Returns the part of the search that can be decided by a hit alone.
+    pub fn query_of_hits(&self) -> SpatialQuery {
+        let area = self.query.area.clone().filter(|_| self.target == Target::Positions);
+        SpatialQuery { area, ..self.query.clone() }
+    }
+
+    /// Decides the other part: returns an object's hit, unless its value or its shape does not match.
+    pub fn hit(&self, object: &Object) -> Option<PlacedObject> {
+        if !self.criteria.accepts(&object.value) {
+            return None;
+        }
+        if self.target == Target::Positions {
+            return PlacedObject::of(object);
+        }
+        let area = self.query.area.as_ref()?;
+        let (shape, own) = IndexedShape::of(object, area.geometry())?;
+        PreparedArea::from(own).intersects(&area.clone().into()).then_some(shape.hit)
+    }
+
+    /// Returns whether an object matches, ignoring the cursor.
+    pub fn wants(&self, object: &Object, now: UnixMs) -> bool {
+        self.hit(object).is_some_and(|hit| match self.target {
+            Target::Positions => self.query.wants(&hit, now),
+            Target::Shapes => self.query.wants_anywhere(&hit, now),
+        })
+    }
+}
