@@ -158,8 +158,9 @@ pub async fn find(
     let mut search =
         SpatialSearch::from(query.in_geometry(world.geometry).map_err(ServiceError::from)?);
     (search.target, search.criteria) = (target, condition.into());
-    let fingerprint = cursor::fingerprint(&search, around.as_ref());
-    if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint) {
+    let origin_id = around.clone();
+    let fingerprint = |search: &SpatialSearch| cursor::fingerprint(search, origin_id.as_ref());
+    if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint(&search)) {
         return Err(cursor::foreign(&cursor));
     }
     search.query.after = resumed.map(|resumed| resumed.after);
@@ -176,7 +177,10 @@ pub async fn find(
         found.is_complete &= !is_ordered;
         found.next = (!is_ordered).then(|| search.query.rank(&last));
     }
-    let next = found.next.take().map(|after| Cursor { fingerprint, origin, after }.encode());
+    let next = found
+        .next
+        .take()
+        .map(|after| Cursor { fingerprint: fingerprint(&search), origin, after }.encode());
     let SpatialResult { is_complete, mut groups, directory_age_ms, .. } = found;
     if call.access().is_some_and(|access| !access.sees_everything()) {
         // A group is queried because it has objects in the area, whether readable or not.

@@ -39,6 +39,7 @@ mod reader;
 mod records;
 mod recovery;
 mod search;
+mod search_cache;
 mod sequence;
 mod shapes;
 mod spatial_index;

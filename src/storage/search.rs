@@ -1,37 +1,26 @@
-//! Runs searches over this node's objects: tests the candidates of an index against their values, which a
-//! bounded cache retains in the form that the tests need.
+//! Runs searches over this node's objects: tests the candidates of an index against their values.
 
-use std::{
-    fmt,
-    hash::{BuildHasher as _, RandomState},
-    sync::Arc,
-    thread,
+use std::{sync::Arc, thread};
+
+use crate::{
+    search_cache::{SearchCache, Tested},
+    shapes::Shapes,
+    spatial_index::SpatialIndex,
 };
-
-use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::{shapes::Shapes, spatial_index::SpatialIndex};
 use nomad_core::{
     filter::document,
     model::{
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Tier},
         time::UnixMs,
     },
     spatial::{
         CandidateSource, Effort, IndexedShape, PlacedObject, Positions, SpatialPage, SpatialQuery,
         SpatialResponse, SpatialSearch, Target, filtered_page,
     },
-    world::PreparedArea,
+    world::{PreparedArea, SMALL_VERTICES_MAX},
 };
 use nomad_ports::ObjectStore;
 
-/// Few, because an entry must fit into one, and the largest shape takes about 20 MB.
-const CACHE_SHARDS: usize = 8;
-/// The memory of an entry beside its text, of a shape beside its vertices, and of a vertex with its indexes.
-const ENTRY_BYTES: usize = 112;
-const SHAPE_BYTES: usize = 640;
-const VERTEX_BYTES: usize = 200;
 /// The work of a read from the store.
 const READ_WORK: usize = 32;
 /// The bytes of JSON that are scanned in one unit of work, and the bytes of GeoJSON that are parsed.
@@ -39,52 +28,6 @@ const SCANNED_BYTES: usize = 256;
 const PARSED_BYTES: usize = 16;
 /// A long search lets other threads run after this much work.
 const YIELD_WORK: usize = 64;
-
-/// What a test needs of one version of an object.
-#[derive(Clone)]
-struct Tested {
-    version: Version,
-    /// `None` if the value is not JSON.
-    document: Option<Arc<str>>,
-    /// Set once a search for shapes has tested it.
-    shape: Option<Arc<PreparedArea>>,
-}
-
-#[derive(Clone)]
-struct ByBytes;
-
-impl Weighter<u64, Tested> for ByBytes {
-    fn weight(&self, _: &u64, Tested { document, shape, .. }: &Tested) -> u64 {
-        let shape =
-            shape.as_ref().map_or(0, |it| SHAPE_BYTES + VERTEX_BYTES * it.area().vertices());
-        (ENTRY_BYTES + document.as_deref().map_or(0, str::len) + shape) as u64
-    }
-}
-
-/// A version names one value for ever, so writes need not invalidate entries.
-pub struct SearchCache {
-    /// Keyed by the hash of the id.
-    entries: Cache<u64, Tested, ByBytes>,
-    /// Random, so that no client can choose ids that collide.
-    seed: u64,
-}
-
-impl fmt::Debug for SearchCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SearchCache({} bytes)", self.entries.weight())
-    }
-}
-
-impl SearchCache {
-    pub fn new(bytes: u64) -> Self {
-        let mut options = OptionsBuilder::new();
-        options.shards(CACHE_SHARDS).weight_capacity(bytes);
-        let options = options.estimated_items_capacity(bytes as usize / (2 * ENTRY_BYTES)).build();
-        let options = options.unwrap_or_else(|_| unreachable!("both capacities are set"));
-        let entries = Cache::with_options(options, ByBytes, Default::default(), Default::default());
-        Self { entries, seed: RandomState::new().hash_one(0) }
-    }
-}
 
 /// The parts of a store that a search uses.
 pub struct Searcher<'a> {
@@ -138,18 +81,18 @@ impl CandidateSource for Run<'_> {
         }
     }
 
+    fn prefetch(&self, candidates: &[PlacedObject]) {
+        self.searcher.cache.prefetch(candidates);
+    }
+
     fn test(&mut self, candidate: &PlacedObject, work_max: usize) -> (usize, Option<PlacedObject>) {
-        let SearchCache { entries, seed } = self.searcher.cache;
-        let key = xxh3_64_with_seed(candidate.id.as_str().as_bytes(), *seed);
-        let is_usable = |it: &Tested| {
-            it.version == candidate.version && (it.shape.is_some() || self.area.is_none())
-        };
-        let (work, hit) = match entries.get(&key).filter(is_usable) {
+        let cached = self.searcher.cache.get(&candidate.id, candidate.version);
+        let (work, hit) = match cached.filter(|it| it.shape.is_some() || self.area.is_none()) {
             Some(tested) => {
                 let work = self.work_of(&tested);
                 (work, (work <= work_max && self.matches(&tested)).then(|| candidate.clone()))
             }
-            None => self.read_and_test(candidate, key, work_max),
+            None => self.read_and_test(candidate, work_max),
         };
         if let Some(unyielded) = &mut self.unyielded_work {
             *unyielded += work;
@@ -170,17 +113,22 @@ impl Run<'_> {
     }
 
     fn matches(&self, Tested { document, shape, .. }: &Tested) -> bool {
+        let meets = |area: &PreparedArea| match shape {
+            // A copy, so that the cache does not retain an index of the sides.
+            Some(shape)
+                if area.point().is_none() && shape.area().vertices() <= SMALL_VERTICES_MAX =>
+            {
+                PreparedArea::from(shape.area().clone()).intersects(area)
+            }
+            _ => shape.as_ref().is_some_and(|shape| shape.intersects(area)),
+        };
         self.search.criteria.accepts_document(document.as_deref())
-            && self
-                .area
-                .as_ref()
-                .is_none_or(|area| shape.as_ref().is_some_and(|it| it.intersects(area)))
+            && self.area.as_ref().is_none_or(meets)
     }
 
     fn read_and_test(
         &mut self,
         candidate: &PlacedObject,
-        key: u64,
         work_max: usize,
     ) -> (usize, Option<PlacedObject>) {
         let read = self.searcher.store.get(Tier::Group, &candidate.id, self.now);
@@ -195,7 +143,7 @@ impl Run<'_> {
         };
         let work = work + self.work_of(&tested);
         let is_match = work <= work_max && self.matches(&tested);
-        self.searcher.cache.entries.insert(key, tested);
+        self.searcher.cache.insert(&candidate.id, tested);
         (work, is_match.then_some(hit))
     }
 

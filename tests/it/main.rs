@@ -88,6 +88,7 @@ mod restore_gzip;
 mod restore_options;
 mod restore_progress;
 mod rolling_upgrade;
+mod searches;
 mod secure_network;
 mod secure_network_changes;
 mod secure_network_relay;

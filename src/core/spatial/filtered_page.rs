@@ -3,9 +3,10 @@
 //! The index is locked only while it lists candidates, never during a test. If they do not fill the page, it
 //! lists more of them from the start, so that the page shows the positions of one moment.
 
-use rustc_hash::FxHashSet;
-
 use super::{PlacedObject, SpatialPage, SpatialQuery};
+
+/// The number of candidates that are announced to their source at once.
+pub const PREFETCHED_MAX: usize = 32;
 
 /// How much a page may cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,9 @@ pub trait CandidateSource {
     /// Lists the first candidates of a query; `None` while the index is loading.
     fn candidates(&mut self, query: &SpatialQuery) -> Option<SpatialPage>;
 
+    /// Announces the candidates that are tested next.
+    fn prefetch(&self, _candidates: &[PlacedObject]) {}
+
     /// Tests a candidate. Returns the work that this took, and the hit if it matches, which is newer than the
     /// candidate if the object has changed. May skip the test if its work exceeds `work_max`.
     fn test(&mut self, candidate: &PlacedObject, work_max: usize) -> (usize, Option<PlacedObject>);
@@ -44,33 +48,34 @@ pub fn filtered_page(
     let (candidates_max, mut work_left) = effort.budget();
     let mut listed =
         SpatialQuery { limit: candidates_max.min(2 * query.limit + 8), ..query.clone() };
-    let mut rejected = FxHashSet::default();
+    // The candidates of the last round, and their hits. The next round usually begins with the same.
+    let (mut tested, mut hits) = (Vec::new(), Vec::new());
     loop {
         let SpatialPage { items: candidates, mut next } = source.candidates(&listed)?;
-        let (mut items, mut candidates) = (Vec::new(), candidates.into_iter().peekable());
-        while let Some(candidate) = candidates.next() {
-            let key = (candidate.id.clone(), candidate.version);
-            if rejected.contains(&key) {
-                continue;
+        let known = candidates.iter().zip(&tested).take_while(|(new, old)| new == old).count();
+        hits.retain(|(index, _)| *index < known);
+        for (index, candidate) in candidates.iter().enumerate().skip(known) {
+            if (index - known) % PREFETCHED_MAX == 0 {
+                source
+                    .prefetch(candidates.get(index..candidates.len().min(index + PREFETCHED_MAX))?);
             }
             let work_max = if effort == Effort::Brief { work_left } else { usize::MAX };
-            let (work, hit) = source.test(&candidate, work_max);
+            let (work, hit) = source.test(candidate, work_max);
             work_left = work_left.saturating_sub(work);
-            match hit {
-                Some(hit) => items.extend(query.is_after_cursor(&hit).then_some(hit)),
-                None => drop(rejected.insert(key)),
-            }
+            hits.extend(hit.filter(|hit| query.is_after_cursor(hit)).map(|hit| (index, hit)));
             if work > work_max {
                 return None;
             }
-            if items.len() >= query.limit || work_left == 0 {
+            if hits.len() >= query.limit || work_left == 0 {
                 next =
-                    (next.is_some() || candidates.peek().is_some()).then(|| query.rank(&candidate));
+                    (next.is_some() || index + 1 < candidates.len()).then(|| query.rank(candidate));
                 break;
             }
         }
+        tested = candidates;
         let is_spent = work_left == 0 || listed.limit == candidates_max;
-        if next.is_none() || items.len() >= query.limit || is_spent && effort == Effort::Full {
+        if next.is_none() || hits.len() >= query.limit || is_spent && effort == Effort::Full {
+            let mut items: Vec<_> = hits.into_iter().map(|(_, hit)| hit).collect();
             items.retain(|hit| next.as_ref().is_none_or(|end| !query.is_after(hit, end)));
             items.sort_by_cached_key(|hit| query.rank(hit));
             return Some(SpatialPage { items, next });
@@ -79,7 +84,7 @@ pub fn filtered_page(
             return None;
         }
         // A third more than the rate of the matches so far would need.
-        let needed = listed.limit * query.limit * 8 / (6 * items.len() + 3);
+        let needed = listed.limit * query.limit * 8 / (6 * hits.len() + 3);
         listed.limit = needed.max(listed.limit * 3 / 2).min(candidates_max);
     }
 }

@@ -21,7 +21,7 @@ mod unplaced;
 
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
-pub use filtered_page::{CandidateSource, Effort, filtered_page};
+pub use filtered_page::{CandidateSource, Effort, PREFETCHED_MAX, filtered_page};
 pub use index::{LIVE_TTL_MS, PositionIndex, Positions};
 pub use merge::{SpatialMerge, covers_all_writes};
 pub use query::{

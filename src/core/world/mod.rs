@@ -21,7 +21,7 @@ pub use extent::{Extent, Overlap, RecentExtent};
 pub use geojson::is_geojson_type;
 pub use geometry::{EARTH_RADIUS_M, Geometry, Origin};
 pub use intersection::PreparedArea;
-pub use polygons::VERTICES_MAX;
+pub use polygons::{SMALL_VERTICES_MAX, VERTICES_MAX};
 pub use shape::{Bounds, Circle, Shape};
 
 use std::fmt;

@@ -8,8 +8,9 @@
 use std::{fmt, sync::Arc};
 
 use geo::{
-    Area as _, Coord, Intersects as _, LineString, MultiPolygon, Polygon,
+    Area as _, Coord, Intersects as _, Line, LineString, MultiPolygon, Orientation, Polygon,
     indexed::IntervalTreeMultiPolygon,
+    kernels::{Kernel as _, RobustKernel},
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -17,6 +18,9 @@ use super::{AreaError, Bounds, Geometry, Position, sides::Side};
 
 /// Maximum number of vertices of an area. The repetition of a ring's first vertex does not count.
 pub const VERTICES_MAX: usize = 100_000;
+
+/// Up to this many vertices, testing every side is quicker than an index, and takes a fifth of the memory.
+pub const SMALL_VERTICES_MAX: usize = 64;
 
 /// A polygon: its outer ring, then its holes.
 pub(super) type Rings = Vec<Vec<Position>>;
@@ -32,9 +36,35 @@ pub(super) struct Polygons {
     digest: u64,
     /// Outer rings run anticlockwise and holes clockwise, so that exactly the points of the union
     /// have a winding number other than 0.
-    index: IntervalTreeMultiPolygon<f64>,
+    index: Index,
     /// On Earth, the latitudes of the poles that are inside.
     pub poles: Vec<f64>,
+}
+
+enum Index {
+    None(Box<[Polygon]>),
+    Tree(IntervalTreeMultiPolygon<f64>),
+}
+
+impl Index {
+    fn contains(&self, point: Coord) -> bool {
+        let outlines = match self {
+            Self::None(outlines) => outlines,
+            Self::Tree(tree) => return tree.intersects(&point),
+        };
+        let is_between = |value, a: f64, b: f64| (a.min(b)..=a.max(b)).contains(&value);
+        let sides = outlines.iter().flat_map(|it| it.exterior().lines());
+        let mut winding = 0;
+        for Line { start, end } in sides.filter(|it| is_between(point.y, it.start.y, it.end.y)) {
+            match RobustKernel::orient2d(start, end, point) {
+                Orientation::Collinear if is_between(point.x, start.x, end.x) => return true,
+                Orientation::CounterClockwise if point.y < end.y => winding += 1,
+                Orientation::Clockwise if point.y < start.y => winding -= 1,
+                _ => {}
+            }
+        }
+        winding != 0
+    }
 }
 
 impl PartialEq for Polygons {
@@ -75,10 +105,13 @@ impl Polygons {
             }
         }
         let bounds = bounding_box(geometry, &boxes).ok_or(AreaError::Vertices { given: 0 })?;
-        let index = IntervalTreeMultiPolygon::new(&MultiPolygon(outlines));
+        let index = match vertices {
+            ..=SMALL_VERTICES_MAX => Index::None(outlines.into()),
+            _ => Index::Tree(IntervalTreeMultiPolygon::new(&MultiPolygon(outlines))),
+        };
         let is_inside = |pole: &f64| {
             let at_pole = rings.iter().flatten().flatten().find(|at| at.y == *pole);
-            index.intersects(&coord(*at_pole.unwrap_or(&Position { x: 0.0, y: *pole })))
+            index.contains(coord(*at_pole.unwrap_or(&Position { x: 0.0, y: *pole })))
         };
         let poles = [-90.0, 90.0].into_iter().filter(is_inside).collect();
         let digest = digest.digest();
@@ -87,7 +120,7 @@ impl Polygons {
 
     /// The border counts as inside.
     pub fn contains(&self, point: Position) -> bool {
-        self.index.intersects(&coord(point))
+        self.index.contains(coord(point))
     }
 }
 
@@ -105,7 +138,8 @@ fn open(ring: &[Position]) -> &[Position] {
 }
 
 fn oriented(ring: &[Position], is_anticlockwise: bool) -> Polygon {
-    let mut polygon = Polygon::new(LineString::from_iter(ring.iter().copied().map(coord)), vec![]);
+    let closed = open(ring).iter().chain(ring.first()).copied().map(coord);
+    let mut polygon = Polygon::new(LineString::from_iter(closed), vec![]);
     if (polygon.signed_area() > 0.0) != is_anticlockwise {
         polygon.exterior_mut(|ring| ring.0.reverse());
     }
@@ -284,6 +318,34 @@ mod tests {
         let found = test(ring(vertices));
         assert_eq!(found, test(ring(vertices).into_iter().rev().collect()));
         found
+    }
+
+    #[test]
+    fn test_of_every_side_agrees_with_the_index() {
+        use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+        let rng = &mut SmallRng::seed_from_u64(1);
+        for _ in 0..500 {
+            // On a small grid, sides cross and overlap, and many points lie on them.
+            let outline = |index| {
+                let mut vertex = || Position {
+                    x: rng.random_range(0..7).into(),
+                    y: rng.random_range(0..7).into(),
+                };
+                oriented(&[(); 5].map(|()| vertex()), index != 1)
+            };
+            let outlines: Vec<_> = (0..3).map(outline).collect();
+            let tree = Index::Tree(IntervalTreeMultiPolygon::new(&MultiPolygon(outlines.clone())));
+            let plain = Index::None(outlines.clone().into());
+            for point in (0..169)
+                .map(|at| Coord { x: f64::from(at % 13) / 2.0, y: f64::from(at / 13) / 2.0 })
+            {
+                assert_eq!(
+                    plain.contains(point),
+                    tree.contains(point),
+                    "{point:?} in {outlines:?}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -125,8 +125,15 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     assert_zones_apply_and_balancing_is_off(&network.cluster).await;
 }
 
+/// Requests that need messages which the previous release lacks.
+const SEARCHES: [&str; 3] = [
+    "/nomad/v1/intersects?x=1&y=1",
+    "/nomad/v1/nearby?x=1&y=1&limit=1&where=true",
+    "/nomad/v1/objects?orderBy=a",
+];
+
 #[tokio::test]
-async fn long_adoption_report_is_refused_until_all_nodes_are_upgraded() {
+async fn long_adoption_report_and_searches_are_refused_until_all_nodes_are_upgraded() {
     if crate::support::skip_long() {
         return;
     }
@@ -159,8 +166,18 @@ async fn long_adoption_report_is_refused_until_all_nodes_are_upgraded() {
             (response.status == 503 && response.text().contains("finish the upgrade")).then_some(())
         };
         cluster.eventually("a refusal with the reason", CONVERGE_TIMEOUT, is_refused).await;
+        for search in SEARCHES {
+            assert!(
+                http.get(search).await.problem(503, "UNAVAILABLE").contains("finish the upgrade"),
+                "{search}"
+            );
+        }
     }
     let http = cluster.node(members.start).http();
     let report = async || (http.get(&format!("{path}/adoption")).await.status == 200).then_some(());
     cluster.eventually("the report", CONVERGE_TIMEOUT, report).await;
+    for search in SEARCHES {
+        let is_served = async || (http.get(search).await.status == 200).then_some(());
+        cluster.eventually(search, CONVERGE_TIMEOUT, is_served).await;
+    }
 }
