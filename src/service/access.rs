@@ -9,7 +9,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use tokio::sync::MutexGuard;
 
-use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError, SpatialResult};
+use crate::{
+    DurabilityScope, ListingScope, ServiceCall, ServiceError, SpatialResult,
+    spatial::group_query::hit_of,
+};
 use nomad_core::{
     access::{Access, Denied, IdRange, Verb},
     group::RetrievalMode,
@@ -186,7 +189,7 @@ impl ServiceCall {
                 return Ok((merge(query, []), DurabilityScope::Local));
             };
             let (object, home, scope) = self.read_current(&id, mode).await?;
-            let hit = object.and_then(|object| search.hit(&object)).filter(|hit| {
+            let hit = hit_of(search, object).await.filter(|hit| {
                 query.wants(hit, now)
                     && bound.is_none_or(|bound| bound.contains(hit.at))
                     && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)

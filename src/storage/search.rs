@@ -26,6 +26,8 @@ const READ_WORK: usize = 32;
 /// The bytes of JSON that are scanned in one unit of work, and the bytes of GeoJSON that are parsed.
 const SCANNED_BYTES: usize = 256;
 const PARSED_BYTES: usize = 16;
+/// The parts of a query's area that are compared with a shape in one unit of work.
+const TESTED_PARTS: usize = 16;
 /// A long search lets other threads run after this much work.
 const YIELD_WORK: usize = 64;
 
@@ -107,8 +109,11 @@ impl CandidateSource for Run<'_> {
 
 impl Run<'_> {
     fn work_of(&self, Tested { document, shape, .. }: &Tested) -> usize {
-        let needs_sides = self.area.as_ref().is_some_and(|area| area.point().is_none());
-        let sides = shape.as_ref().filter(|_| needs_sides).map_or(0, |it| it.area().vertices());
+        let area = self.area.as_ref().filter(|area| area.point().is_none());
+        let work = |(shape, area): (&PreparedArea, &PreparedArea)| {
+            shape.area().vertices() + area.parts() / TESTED_PARTS
+        };
+        let sides = shape.as_deref().zip(area).map_or(0, work);
         1 + document.as_deref().map_or(0, str::len) * self.passes / SCANNED_BYTES + sides
     }
 
@@ -132,7 +137,9 @@ impl Run<'_> {
         work_max: usize,
     ) -> (usize, Option<PlacedObject>) {
         let read = self.searcher.store.get(Tier::Group, &candidate.id, self.now);
-        self.unreadable.extend(read.is_err().then(|| candidate.id.clone()));
+        // The store is ahead of the index, and of the time of the last departure: the object may have moved away.
+        let is_gone = self.positions == Positions::Persisted && matches!(read, Ok(None));
+        self.unreadable.extend((read.is_err() || is_gone).then(|| candidate.id.clone()));
         let Ok(Some(object)) = read else { return (READ_WORK, None) };
         let bytes_per_work = if self.area.is_some() { PARSED_BYTES } else { SCANNED_BYTES };
         let work = READ_WORK + object.value.len() / bytes_per_work;

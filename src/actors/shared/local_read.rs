@@ -1,5 +1,7 @@
 //! Local reads: an object's replica on this node, merged with its fast writes in the outbox.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,8 @@ use nomad_ports::{ObjectStore, object_store::StoreError};
 
 /// Maximum number of locked objects that a spatial query examines.
 const LOCKED_MAX: usize = 10_000;
+/// The bytes of locked values that a brief search tests.
+const BRIEF_BYTES_MAX: usize = 16 << 10;
 
 /// One node's state of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,7 +198,14 @@ pub fn query(
     let limit = if positions == Positions::Persisted { LOCKED_MAX } else { 0 };
     let locks = locks(store, &ListingQuery { prefix: query.prefix.clone(), after: None, limit });
     let is_complete = locks.len() < LOCKED_MAX;
-    let is_match = |value: &Value| value.object().is_some_and(|object| search.wants(object, now));
+    let (tested_bytes, is_brief) = (Cell::new(0), effort == Effort::Brief && !search.is_plain());
+    let is_too_much = || is_brief && tested_bytes.get() > BRIEF_BYTES_MAX;
+    let is_match = |value: &Value| {
+        value.object().is_some_and(|object| {
+            tested_bytes.update(|bytes| bytes + object.value.len());
+            is_too_much() || search.wants(object, now)
+        })
+    };
     let matters = |(id, lock): &(ObjectId, Version)| {
         let Ok(Some(register)) = store.register(id) else { return true };
         let phase = register.history.ownership().map(|ownership| &ownership.phase);
@@ -210,6 +221,7 @@ pub fn query(
     let mut locked: Vec<_> = locks.into_iter().filter(matters).map(|(id, _)| id).collect();
     let (page, unreadable) = match search.is_plain() {
         true => (store.spatial_query(query, now, positions), Vec::new()),
+        false if is_too_much() => (None, Vec::new()),
         false => store.search(search, now, positions, effort),
     };
     locked.extend(unreadable);

@@ -1,6 +1,6 @@
 //! In-memory index of a node's shapes: an R-tree of their bounding boxes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use rstar::{AABB, RTree, RTreeObject};
 
@@ -12,6 +12,9 @@ use crate::{
     },
     world::{Area, Bounds, Extent, Geometry, Overlap, Position, World, is_geojson_type},
 };
+
+/// A page visits at most this many shapes per requested one.
+const STEPS_MAX: usize = 16;
 
 #[derive(Debug, PartialEq)]
 pub struct IndexedShape {
@@ -94,28 +97,119 @@ impl ShapeIndex {
         })
     }
 
-    /// Returns the next page of the shapes whose bounding boxes touch that of the query's area.
+    /// Returns the next page of the shapes whose bounding boxes touch that of the query's area. It may be short.
     pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialPage {
+        let (rectangles, steps) =
+            (Vec::from_iter(query.area.iter().flat_map(Area::rectangles)), query.limit * STEPS_MAX);
+        let leaves = rectangles
+            .iter()
+            .flat_map(|it| self.tree.locate_in_envelope_intersecting(envelope(it)));
         // One extra item shows whether another page follows.
         let mut lowest = BTreeMap::new();
-        for rectangle in query.area.iter().flat_map(Area::rectangles) {
-            for Leaf(_, shape) in self.tree.locate_in_envelope_intersecting(envelope(&rectangle)) {
-                let hit = &shape.hit;
-                let is_low = lowest.len() <= query.limit
-                    || lowest.last_key_value().is_some_and(|(id, _)| &hit.id < *id);
-                if is_low
-                    && query.after.as_ref().is_none_or(|it| hit.id > it.id)
-                    && query.wants_anywhere(hit, now)
-                {
-                    lowest.insert(&hit.id, hit);
-                    if lowest.len() > query.limit + 1 {
-                        lowest.pop_last();
-                    }
+        for (step, Leaf(_, shape)) in leaves.enumerate() {
+            if step == steps {
+                return self.scan_by_id(query, &rectangles, now, steps);
+            }
+            let hit = &shape.hit;
+            let is_low = lowest.len() <= query.limit
+                || lowest.last_key_value().is_some_and(|(id, _)| &hit.id < *id);
+            if is_low
+                && query.after.as_ref().is_none_or(|it| hit.id > it.id)
+                && query.wants_anywhere(hit, now)
+            {
+                lowest.insert(&hit.id, hit);
+                if lowest.len() > query.limit + 1 {
+                    lowest.pop_last();
                 }
             }
         }
         let has_more = lowest.len() > query.limit;
         let items: Vec<_> = lowest.into_values().take(query.limit).cloned().collect();
         SpatialPage { next: items.last().filter(|_| has_more).map(|last| query.rank(last)), items }
+    }
+
+    /// Fills a page quickly if the area has many of the shapes.
+    fn scan_by_id(
+        &self,
+        query: &SpatialQuery,
+        rectangles: &[Bounds],
+        now: UnixMs,
+        steps: usize,
+    ) -> SpatialPage {
+        let (prefix, after) =
+            (query.prefix.as_str(), query.after.as_ref().map(|it| it.id.as_str()));
+        let start =
+            after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let shapes = self.by_id.range::<str, _>((start, Bound::Unbounded));
+        let mut shapes = shapes.take_while(|(id, _)| id.as_str().starts_with(prefix)).peekable();
+        let mut page = SpatialPage::default();
+        for step in 1.. {
+            let Some((_, shape)) = shapes.next() else { break };
+            let own = self.geometry.rectangles(shape.bounds);
+            let touches = own.iter().any(|own| rectangles.iter().any(|it| it.touches(own)));
+            page.items.extend(
+                (touches && query.wants_anywhere(&shape.hit, now)).then(|| shape.hit.clone()),
+            );
+            if step == steps || page.items.len() == query.limit {
+                page.next = shapes.peek().map(|_| query.rank(&shape.hit));
+                break;
+            }
+        }
+        page
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+
+    use super::*;
+    use crate::{model::object::Version, world::Shape};
+
+    #[test]
+    fn pages_have_each_touching_shape_once_however_many_the_area_has() {
+        let rng = &mut SmallRng::seed_from_u64(1);
+        let mut square = |side: f64| {
+            let min = Position { x: rng.random_range(0.0..100.0), y: rng.random_range(0.0..100.0) };
+            Bounds { min, max: Position { x: min.x + side, y: min.y + side } }
+        };
+        let all: Vec<(ObjectId, _)> = (0..2_000)
+            .map(|number| (format!("{number:04}").parse().unwrap(), square(2.0)))
+            .collect();
+        let shape = |(id, bounds): &(ObjectId, Bounds)| {
+            let version = Version { time: 1, node: 1 };
+            let hit = PlacedObject {
+                id: id.clone(),
+                at: bounds.min,
+                z: None,
+                moved: version,
+                version,
+                expires_at: None,
+            };
+            IndexedShape { hit, bounds: *bounds }
+        };
+        let (index, mut short_pages) =
+            (ShapeIndex::load(Geometry::Plane, all.iter().map(shape)), 0);
+        for side in [1.0, 20.0, 100.0].repeat(10) {
+            for (prefix, limit) in [("", 1), ("1", 3), ("05", 2), ("", 500)] {
+                let area = square(side);
+                let within = SpatialQuery::within(Area::new(Shape::Box(area)).unwrap(), limit);
+                let (mut query, mut found) =
+                    (SpatialQuery { prefix: prefix.into(), ..within }, Vec::new());
+                loop {
+                    let SpatialPage { items, next } = index.page(&query, UnixMs(0));
+                    assert!(items.len() <= limit);
+                    short_pages += usize::from(items.len() < limit && next.is_some());
+                    found.extend(items.into_iter().map(|hit| hit.id));
+                    let Some(next) = next else { break };
+                    assert!(query.after.replace(next) < query.after);
+                }
+                let expected = all.iter().filter(|(id, bounds)| {
+                    id.as_str().starts_with(prefix) && bounds.touches(&area)
+                });
+                assert!(found.iter().eq(expected.map(|(id, _)| id)), "{query:?}");
+            }
+        }
+        assert!(short_pages > 0, "no page has spent its steps");
     }
 }

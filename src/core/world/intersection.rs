@@ -52,6 +52,11 @@ impl PreparedArea {
         }
     }
 
+    /// Returns the number of rings, lines and points. A test compares each of them with the other area.
+    pub fn parts(&self) -> usize {
+        self.outline().1.len()
+    }
+
     fn has_part_in(&self, other: &Self) -> bool {
         self.outline().1.iter().any(|point| {
             other.rectangles.iter().any(|it| it.contains(*point)) && other.area.contains(*point)

@@ -16,7 +16,7 @@ use nomad_actors::{
 use nomad_core::{
     group::RetrievalMode,
     model::{
-        object::{ObjectId, Tier},
+        object::{Object, ObjectId, Tier},
         time::MonotonicUs,
     },
     read::listing::{
@@ -28,6 +28,7 @@ use nomad_core::{
         Density, Effort, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX,
         SpatialMerge, SpatialPage, SpatialSearch, Target, covers_all_writes,
     },
+    world::Area,
 };
 use nomad_runtime::RequestContext;
 
@@ -37,7 +38,10 @@ const READS_MAX: usize = 32;
 /// moved, or a filter may match few. Then the page ends with a cursor.
 const PARTS_MAX: usize = 8;
 /// How long a fast query waits for the members that cover every object before it asks all.
-const COVER_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const COVER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The size of a value and an area, whose vertices count as this many bytes, that is tested on an async thread.
+const INLINE_BYTES_MAX: usize = 4 << 10;
+const VERTEX_BYTES: usize = 16;
 /// The delay between attempts while the local spatial index is not yet loaded.
 const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -205,7 +209,7 @@ impl ReadPath {
         unresolved.extend(disputed.map(|newest| (Some(newest.clone()), newest.id)));
         let mut reads = stream::iter(unresolved)
             .map(async |(newest, id)| match self.read_safe(from, cx, &id).await {
-                Ok((object, _)) => match (object.and_then(|object| search.hit(&object)), newest) {
+                Ok((object, _)) => match (hit_of(search, object).await, newest) {
                     (Some(read), Some(newest)) if !is_safe => {
                         (Some(read.with_live_position(newest)), None)
                     }
@@ -300,6 +304,24 @@ impl ReadPath {
             }
             tokio::time::sleep(INDEX_RETRY_DELAY).await;
         }
+    }
+}
+
+/// Tests an object, on a blocking thread if its value or the area is large.
+pub(crate) async fn hit_of(search: &SpatialSearch, object: Option<Object>) -> Option<PlacedObject> {
+    let object = object?;
+    let is_small = object.value.len()
+        + VERTEX_BYTES * search.query.area.as_ref().map_or(0, Area::vertices)
+        <= INLINE_BYTES_MAX;
+    if search.is_plain() || is_small {
+        return search.hit(&object);
+    }
+    let search = search.clone();
+    match nomad_ports::spawn_blocking(move || search.hit(&object)).await {
+        Ok(hit) => hit,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The node is stopping, and no response may lack the object.
+        Err(_) => std::future::pending().await,
     }
 }
 

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 
+use super::group_query::COVER_TIMEOUT;
 use crate::{ReadPath, ServiceCall, ServiceError};
 use nomad_actors::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
@@ -85,6 +86,9 @@ impl ReadPath {
             true
         };
         let request = ListingRequest::ShapeExtent { group: table.name.clone() };
+        // A search waits for this, so a slow member is left out.
+        let end = self.deadline_after_us(COVER_TIMEOUT.as_micros() as u64);
+        let cx = RequestContext { deadline: Some(cx.deadline.map_or(end, |at| at.min(end))), ..cx };
         self.ask_members(cx, (&view, table), &request, take).await;
         let is_complete =
             covers_all_writes(table.configuration(), &extents.keys().copied().collect());
