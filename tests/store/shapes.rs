@@ -21,6 +21,7 @@ fn circle(name: &str, counter: u64, radius: f64) -> Register {
 }
 
 /// Returns the shapes that contain (1, 1), once they are indexed.
+#[allow(clippy::disallowed_methods, reason = "the store indexes on a thread of its own")]
 fn found(store: &TestStore) -> String {
     let point = Circle { centre: Position { x: 1.0, y: 1.0 }, radius: 0.0 };
     let search = SpatialSearch::intersects(Area::new(Shape::Circle(point)).unwrap(), 10);

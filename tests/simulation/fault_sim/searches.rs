@@ -21,6 +21,8 @@ use nomad_service::{ReadOptions, ServiceError, WriteOptions};
 const OBJECTS: usize = 18;
 const PAGE: usize = 4;
 
+type Predicate<'a> = &'a dyn Fn(&Van) -> bool;
+
 /// An object with a position and a circle, which lie apart.
 #[derive(Clone, Copy)]
 struct Van {
@@ -89,7 +91,7 @@ async fn compare(world: &World, vans: &[Van], written: usize) -> usize {
     let within = SpatialSearch::from(SpatialQuery::within(circle(point, 5.0), PAGE));
     let nearest = SpatialSearch::from(SpatialQuery::near(point, OBJECTS));
     let shapes = SpatialSearch::intersects(circle(point, 0.0), PAGE);
-    let cases: [(_, &dyn Fn(&Van) -> bool); 4] = [
+    let cases: [(_, Predicate); 4] = [
         (within.matching(free.clone()), &|van| van.is_free && is_within(5.0, van.at, point)),
         (nearest.matching(free.clone()), &|van| van.is_free),
         (shapes.clone(), &|van| is_within(Van::RADIUS, van.zone, point)),
