@@ -137,6 +137,7 @@ impl Watcher {
                 }
                 WatchEvent::Delete { id }
                 | WatchEvent::Expire { id }
+                | WatchEvent::Mismatch { id }
                 | WatchEvent::Exit { id, .. } => {
                     view.remove(id.as_str());
                 }

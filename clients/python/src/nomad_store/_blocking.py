@@ -134,7 +134,13 @@ class Watch(_BlockingStream[AsyncWatch]):
     def __next__(self) -> Event:
         if self._loop.is_stopped:
             raise StopIteration
-        event = self._loop.run(lambda: anext(self._stream, None))
+        try:
+            event = self._loop.run(lambda: anext(self._stream, None))
+        except Invalid:
+            # Another thread may have closed the client since the check above.
+            if not self._loop.is_stopped:
+                raise
+            event = None
         if event is None:
             raise StopIteration
         return event
