@@ -169,6 +169,10 @@ impl Worker for SettlerActor {
 impl SettlerActor {
     fn step(&mut self, cx: &SettlerCx<'_>, event: SettlerEvent) {
         let view = self.args.view.load();
+        if view.group().is_some() {
+            // The group decides the world.
+            self.args.store.index_shapes(view.world.geometry);
+        }
         let group = view.group().filter(|table| table.configuration().is_federated());
         let group = group.map(|table| GroupName::from(table.name.as_str()));
         // This also keeps the meter's periods short.
@@ -199,7 +203,6 @@ impl SettlerActor {
             }
             SettlerEffect::Measure => {
                 let (store, world) = (Arc::clone(&self.args.store), self.args.view.load().world);
-                store.index_shapes(world.geometry);
                 let measure = move || Ok(store.extent(world));
                 self.driver.spawn_blocking(cx, measure, |measured| {
                     SettlerEvent::Measured(measured.unwrap_or_default())

@@ -146,3 +146,17 @@ fn safe_searches_are_exact_while_objects_move_and_a_node_is_killed() {
         },
     );
 }
+
+#[test]
+fn members_of_a_single_group_index_shapes_before_they_are_queried() {
+    run(
+        |_| {},
+        async |world, [group]: [Group; 1]| {
+            let van = Van::random(&world);
+            van.store(&group.members[0], 0).await;
+            let search = SpatialSearch::intersects(circle(van.zone, 0.0), PAGE);
+            let found = group.members[0].call(|node| find_all(node, search)).await.unwrap();
+            assert_eq!(found.unwrap(), [id_of(0)]);
+        },
+    );
+}
