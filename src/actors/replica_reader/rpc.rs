@@ -149,6 +149,11 @@ impl PeerHandler for ListingRpcHandler {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let request = self.decode_request(from, &body);
+        if matches!(&request, Ok(ListingRequest::Search { search, .. }) if search.target == Target::Shapes)
+        {
+            // A new member may not have begun yet.
+            self.store.index_shapes(self.view.load().world.geometry);
+        }
         if let Ok(ListingRequest::Search {
             search,
             positions: Positions::Live,

@@ -148,7 +148,7 @@ fn safe_searches_are_exact_while_objects_move_and_a_node_is_killed() {
 }
 
 #[test]
-fn members_of_a_single_group_index_shapes_before_they_are_queried() {
+fn first_search_for_shapes_in_a_single_group_is_complete() {
     run(
         |_| {},
         async |world, [group]: [Group; 1]| {
