@@ -51,6 +51,8 @@ struct Harness {
     is_writable: bool,
     /// Whether loads of geofences succeed.
     can_load: bool,
+    /// If set, the responses to reads collect here, and are not delivered.
+    held_reads: Option<Vec<(Ticket, FoundObject)>>,
     /// The events as text, without bookmarks.
     events: Vec<String>,
     token: Option<ResumeToken>,
@@ -86,6 +88,7 @@ impl Harness {
             last_version: 0,
             is_writable: true,
             can_load: true,
+            held_reads: None,
             events: Vec::new(),
             token: None,
             largest_batch: 0,
@@ -148,10 +151,11 @@ impl Harness {
             }
             WatcherEffect::Read { ticket, id } => {
                 let object = self.store.get(&id).and_then(|value| value.live(wall)).cloned();
-                return vec![WatcherEvent::Read {
-                    ticket,
-                    found: Some(FoundObject { object, home: Some("g".into()) }),
-                }];
+                let found = FoundObject { object, home: Some("g".into()) };
+                match &mut self.held_reads {
+                    Some(held) => held.push((ticket, found)),
+                    None => return vec![WatcherEvent::Read { ticket, found: Some(found) }],
+                }
             }
             WatcherEffect::LoadGeofence { ticket, id } => {
                 let object = self.store.get(&id).and_then(|value| value.live(wall));
@@ -281,6 +285,28 @@ fn area_reports_each_cause_of_an_exit() {
     h.wait(100);
     h.command((0, 0), WatchCommand::Update(circle(12.0, 5.0))).unwrap();
     assert_eq!(h.wait(200), ["exit c Area"]);
+}
+
+#[test]
+fn failed_read_after_an_outdated_one_is_retried() {
+    let changes: [fn(&mut Harness); 2] = [|h| h.delete("a"), |h| h.move_to("a", 90.0)];
+    for (change, cause) in changes.into_iter().zip(["Deleted", "Moved"]) {
+        let mut h = Harness::new();
+        h.start(WatchSpec::new(circle(10.0, 5.0)));
+        h.held_reads = Some(Vec::new());
+        h.put("a", 10.0);
+        h.wait(100);
+        change(&mut h);
+        h.wait(100);
+        let (ticket, outdated) = h.held_reads.as_mut().unwrap().remove(0);
+        h.step([WatcherEvent::Read { ticket, found: Some(outdated) }]);
+        assert_eq!(h.wait(100), ["enter a 10"]);
+
+        let (ticket, _) = h.held_reads.take().unwrap().remove(0);
+        h.step([WatcherEvent::Read { ticket, found: None }]);
+        let events = h.wait(3_000);
+        assert!(events.contains(&format!("exit a {cause}")), "{events:?}");
+    }
 }
 
 #[test]

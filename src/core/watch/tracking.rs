@@ -208,8 +208,14 @@ impl Watcher {
         let must_repeat =
             found.is_some_and(|found| !object.apply_read(now, (ticket, rewinds), found));
         if is_needed {
-            let home = object.home.clone();
+            let (id, home, positions) =
+                (object.id.clone(), object.home.clone(), object.positions());
             self.objects.unread.push(home, slot);
+            // The result may be outdated, and may have put the object into scopes. They must wait
+            // for the next read: one that no scope waits for is not retried.
+            let scopes = self.scopes.index.of_object(&id, &positions);
+            let scopes: Vec<_> = scopes.map(|found| Waiter::Change(found.scope)).collect();
+            self.read(slot, scopes);
         }
         if must_repeat {
             self.read(slot, waiters.iter().copied());
