@@ -43,6 +43,7 @@ mod tests {
                 incarnation,
                 group: Some("group-x".into()),
                 since: UnixSecs(incarnation),
+                left: (incarnation > 1).then(|| "group-y".into()),
             };
             file.save(&hard_state).unwrap();
             assert_eq!(file.load().unwrap(), Some(hard_state));

@@ -149,7 +149,16 @@ impl MergeSink for ConflictResolver {
                         false => Box::pin(resolver.merge_write(cx, &id, value)).await,
                     }
                 }
-                Ok(version_vector) => {
+                Ok(mut version_vector) => {
+                    let commit = version_vector.take_unconfirmed_commit();
+                    if commit.is_some()
+                        && commit == value.version()
+                        && let Some(group) = version_vector.last()
+                        && let Some(outcome) =
+                            Box::pin(resolver.check_commit(cx, &id, (group, &value))).await
+                    {
+                        return outcome;
+                    }
                     let from_lost_group =
                         version_vector.last().is_some_and(|group| resolver.homes.is_lost(group));
                     let salvaged = SalvagedValue {
@@ -230,6 +239,41 @@ impl ConflictResolver {
         }
     }
 
+    /// Handles a transaction's value from a former group that is live, and so has decided the
+    /// transaction itself (transaction rule 14). Returns `None` if the value must be merged instead.
+    async fn check_commit(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        (group, value): (&Arc<str>, &Value),
+    ) -> Option<MergeOutcome> {
+        if !self.homes.is_live(group) {
+            return None;
+        }
+        let (found, home) = match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
+            Ok((RegisterOutcome::Read(found), provenance)) => (found, provenance?.home),
+            Ok((RegisterOutcome::Unrecoverable, _)) => return None,
+            Ok(_) => return Some(MergeOutcome::NoQuorum),
+            Err(error) => return Some(failed_merge(&error)),
+        };
+        // It may have been declared lost meanwhile, and the read may have adopted an older copy.
+        if !self.homes.is_live(group) {
+            return None;
+        }
+        let found = match found {
+            Some(object) if Some(object.version) >= value.version() => {
+                return Some(MergeOutcome::Done);
+            }
+            Some(object) => Value::Live(object),
+            None if value.object().is_none() => return Some(MergeOutcome::Done),
+            None => Value::Tombstone(Tombstone { version: Version::default() }),
+        };
+        let home = home.unwrap_or_else(|| Arc::clone(group));
+        let sides = ((Arc::clone(group), value), (home, &found));
+        let recorded = self.record_conflict(cx, id, sides, ConflictCause::RolledBack).await;
+        Some(recorded.map_or(MergeOutcome::NoQuorum, |()| MergeOutcome::Done))
+    }
+
     /// Merges a former group's value into the object's home. In a conflict, the loser is retained
     /// first.
     async fn salvage(
@@ -243,6 +287,12 @@ impl ConflictResolver {
             let (found, provenance) = match self.homes.run(&self.from, cx, id, operation).await {
                 Ok((RegisterOutcome::Concurrent(found), provenance)) => (found, provenance),
                 Ok((ended, provenance)) => return merge_outcome(ended, remote_home(provenance)),
+                // Neither side has a value, so none is lost.
+                Err(ServiceError::Home(HomeError::Outdated))
+                    if salvaged.value.object().is_none() =>
+                {
+                    return MergeOutcome::Done;
+                }
                 Err(ServiceError::Home(HomeError::Outdated)) => {
                     return self.record_outdated(cx, id, &salvaged.value).await;
                 }

@@ -29,6 +29,7 @@ use nomad_core::{
     },
     network::table::NetworkTable,
     read::listing::ListingQuery,
+    register::intent::Intent,
 };
 use nomad_network::link::Frames;
 use nomad_node::{
@@ -268,6 +269,21 @@ impl Machine {
     pub fn has_intent(&self) -> bool {
         let any = ListingQuery { prefix: String::new(), after: None, limit: 1 };
         self.store().is_some_and(|store| !store.intents(&any).is_empty())
+    }
+
+    /// Returns whether the node's replica of an object has an intent.
+    pub fn is_locked(&self, id: &str) -> bool {
+        self.intent(id).is_some()
+    }
+
+    /// Returns whether the node's replica of a primary has the commit.
+    pub fn has_commit(&self, id: &str) -> bool {
+        self.intent(id).is_some_and(|intent| intent.committed.is_some())
+    }
+
+    fn intent(&self, id: &str) -> Option<Intent> {
+        let register = self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap()?;
+        register.history.intent().cloned()
     }
 
     /// Returns the ids with this prefix whose replicas on the node are sealed for a transfer.

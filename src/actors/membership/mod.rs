@@ -222,6 +222,7 @@ impl Worker for MembershipActor {
     fn start(args: &MembershipArgs, cx: &MembershipCx<'_>) -> Result<Self, String> {
         let hard_state: MembershipHardState =
             args.store.load().map_err(|error| error.to_string())?.unwrap_or_default();
+        hard_state.left.iter().for_each(|group| args.former_groups.mark_member(group));
         let (this, permanent) = {
             let view = args.view.load();
             (view.this.clone(), view.permanent)

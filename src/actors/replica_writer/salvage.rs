@@ -28,7 +28,7 @@ pub struct FormerGroups(Mutex<BTreeMap<String, GroupFate>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GroupFate {
-    /// This process was a member; nothing else is known.
+    /// This node was a member, and has not seen the group end.
     Unknown,
     /// Dissolved, or has permanently lost its majority.
     Ended,
@@ -168,7 +168,8 @@ type SalvagePage = Vec<(ObjectId, Value, GroupVersionVector)>;
 
 /// Returns the new values of the transaction that has locked a register, if this node's replica of
 /// its primary has the commit. The values of other shards are included, since the shard of the primary
-/// may be cleared before theirs are salvaged.
+/// may be cleared before theirs are salvaged. They are marked, because no quorum may have accepted the
+/// commit (transaction rule 14).
 fn committed_values(store: &dyn ObjectStore, locked: &Register) -> Result<SalvagePage, StoreError> {
     let Some(Intent { transaction, .. }) = locked.history.intent() else { return Ok(Vec::new()) };
     let primary = store.register(&transaction.primary)?.unwrap_or_default();
@@ -181,7 +182,9 @@ fn committed_values(store: &dyn ObjectStore, locked: &Register) -> Result<Salvag
     for (id, lock) in locks {
         let Register { value, history, .. } = store.register(&id)?.unwrap_or_default();
         if let Some(intent) = history.intent().filter(|it| it.lock == lock && it.next.is_some()) {
-            values.push((id, intent.applied_to(&value), history.version_vector().clone()));
+            let mut version_vector = history.version_vector().clone();
+            version_vector.observe_unconfirmed_commit(lock);
+            values.push((id, intent.applied_to(&value), version_vector));
         }
     }
     Ok(values)

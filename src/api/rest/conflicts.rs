@@ -65,7 +65,8 @@ pub struct ConflictItem {
     /// `merged` (two groups that merged had both changed the object), `returned` (a group declared
     /// lost came back after the object had changed elsewhere), `outdated` (a fast write arrived
     /// too late to tell whether the object was deleted after it), `forked` (the object had two homes,
-    /// and this value's home yielded) or `rolled-back` (a transaction's value, when the group that decides on its commit was lost).
+    /// and this value's home yielded) or `rolled-back` (a transaction's value, when the group that decides on its commit was lost, or
+    /// did not have the commit that a former member brought).
     cause: &'static str,
 }
 

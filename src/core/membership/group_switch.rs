@@ -142,6 +142,11 @@ impl Membership {
         }));
     }
 
+    /// Records that the group continues without this node. The first step of the switch persists it.
+    pub(super) fn record_left(&mut self) {
+        self.hard_state.left.clone_from(&self.hard_state.group);
+    }
+
     /// Returns the entry with which this node joins or founds a group.
     pub(super) fn own_entry(&self) -> MemberEntry {
         let Self { this, hard_state, permanent, .. } = self;
@@ -187,7 +192,8 @@ impl Membership {
             (Some(_), _) => {
                 let increment = u64::from(!self.config.faults().incarnation_is_reused);
                 let incarnation = self.hard_state.incarnation.saturating_add(increment);
-                self.persist(MembershipHardState { incarnation, group: None, since: self.wall });
+                let (since, left) = (self.wall, self.hard_state.left.clone());
+                self.persist(MembershipHardState { incarnation, group: None, since, left });
             }
             (None, _) if self.has_log => {
                 let ticket = self.wait_for(SwitchStep::LeaveLog);
@@ -204,8 +210,9 @@ impl Membership {
     }
 
     fn bind(&mut self, group: String) {
-        let incarnation = self.hard_state.incarnation;
-        self.persist(MembershipHardState { incarnation, group: Some(group), since: self.wall });
+        let (incarnation, since) = (self.hard_state.incarnation, self.wall);
+        let left = self.hard_state.left.clone().filter(|left| *left != group);
+        self.persist(MembershipHardState { incarnation, group: Some(group), since, left });
     }
 
     fn persist(&mut self, hard_state: MembershipHardState) {

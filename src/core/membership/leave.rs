@@ -191,6 +191,9 @@ impl Membership {
             Ok(MembershipResponse::NoMember { .. } | MembershipResponse::Dissolved { .. })
         );
         if let Some(goal) = is_out.then(|| self.complete_leave()).flatten() {
+            if matches!(response, Ok(MembershipResponse::NoMember { .. })) {
+                self.record_left();
+            }
             self.switch_group(goal);
         }
     }

@@ -230,6 +230,7 @@ impl Membership {
 
     /// Handles this node's removal from the group.
     pub(super) fn on_removed(&mut self) {
+        self.record_left();
         let goal = self.complete_leave();
         if goal.is_none() {
             let group = self.hard_state.group.clone().unwrap_or_default();

@@ -44,7 +44,7 @@ pub enum ConflictCause {
     Outdated,
     /// The object had two homes, and this value's home yielded.
     Forked,
-    /// The value is that of a transaction whose deciding group was lost.
+    /// The value is that of a transaction whose deciding group was lost, or did not have its commit.
     RolledBack,
 }
 
@@ -76,7 +76,7 @@ impl ConflictCause {
             }
             Self::RolledBack => {
                 "a transaction was rolled back, because the group that knew whether it had \
-                 committed is lost"
+                 committed is lost, or did not have the commit that a former member brought"
             }
             Self::Forked => {
                 "two groups that did not know of each other both had an object: the other \

@@ -15,6 +15,7 @@ mod operations;
 mod registers;
 mod resends;
 mod restarts;
+mod salvage;
 mod scenario;
 mod searches;
 mod setup;
@@ -214,5 +215,5 @@ fn restarted_node_that_forgets_groups_is_caught() {
 
 #[test]
 fn dead_peer_that_is_never_evicted_is_caught() {
-    check_is_caught(PlantedBug::DeadPeersStay, 24, &["has not evicted"]);
+    check_is_caught(PlantedBug::DeadPeersStay, 23, &["has not evicted"]);
 }

@@ -1,0 +1,104 @@
+//! A former member joins another group while its own continues, and still has its replicas.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{
+    SETTLE_TIMEOUT,
+    clients::number_in,
+    scenario::{Group, add_one, heal, ids, isolate, keyed_call, run, seconds},
+};
+use crate::{Machine, World, until};
+use nomad_core::group::control::ControlRequest;
+use nomad_node::Node;
+
+async fn wait_until(what: &str, is_true: impl Fn() -> bool) {
+    until(SETTLE_TIMEOUT, || is_true().then_some(()).ok_or_else(|| what.to_owned())).await.unwrap();
+}
+
+async fn numbers(group: &Group, ids: &[String]) -> Vec<i64> {
+    group.get(ids).await.into_iter().map(|object| number_in(&object.unwrap().value)).collect()
+}
+
+#[test]
+fn commit_that_only_a_former_member_has_takes_no_effect() {
+    run(
+        |config| config.group.quorum_loss_grace = Duration::from_secs(60),
+        async |world: World, [home, other]: [Group; 2]| {
+            let (primaries, secondaries) = (ids("a", 60), ids("b", 60));
+            home.put(&primaries, "0", None).await;
+            other.put(&secondaries, "0", None).await;
+            seconds(2).await;
+
+            // The transactions start one after another, so that the cut meets some in their commit.
+            let coordinator = &home.members[2];
+            let pay = async |n: usize| {
+                sleep(Duration::from_millis(n as u64)).await;
+                let operations = vec![add_one(&primaries[n]), add_one(&secondaries[n])];
+                let pay = |node: Arc<Node>| async move {
+                    keyed_call(&node, n as u128 + 1, None).transaction(operations).await
+                };
+                coordinator.call(pay).await
+            };
+            let is_alone = |id: &&String| {
+                coordinator.has_commit(id)
+                    && home.members[..2].iter().all(|it| it.is_locked(id) && !it.has_commit(id))
+            };
+            let cut = async {
+                for _ in 0..1_000 {
+                    if primaries.iter().any(|id| is_alone(&id)) {
+                        return isolate(&world, std::slice::from_ref(coordinator));
+                    }
+                    sleep(Duration::from_millis(1)).await;
+                }
+            };
+            tokio::join!(join_all((0..primaries.len()).map(pay)), cut);
+            seconds(20).await;
+            let decided = numbers(&home, &primaries).await;
+            let is_aborted = |(id, n): &(&String, &i64)| **n == 0 && coordinator.has_commit(id);
+            let aborted = primaries.iter().zip(&decided).filter(is_aborted).count();
+            assert!(aborted > 0, "no commit was accepted by one replica alone");
+
+            wait_until("it stays", || is_in_another_group(coordinator, &home)).await;
+            heal(&world);
+            seconds(120).await;
+            assert!(!primaries.iter().any(|id| coordinator.has_fast_write(id)));
+            assert_eq!(numbers(&home, &primaries).await, decided);
+            assert_eq!(numbers(&other, &secondaries).await, decided);
+            assert_eq!(conflicts(coordinator), aborted as u64);
+        },
+    );
+}
+
+#[test]
+fn node_that_has_left_salvages_nothing_after_a_restart() {
+    run(
+        |_| {},
+        async |world: World, [home, _]: [Group; 2]| {
+            let (leaver, ids) = (&home.members[2], ids("note", 20));
+            home.put(&ids, "0", None).await;
+            assert!(leaver.control(ControlRequest::Leave).await);
+            wait_until("it stays", || leaver.group().is_none()).await;
+            seconds(1).await;
+            assert!(ids.iter().all(|id| leaver.has_value(id)));
+            leaver.kill();
+
+            // Alone, it founds a group, and could merge nothing that it has salvaged.
+            isolate(&world, std::slice::from_ref(leaver));
+            leaver.start().await;
+            wait_until("it has no group", || is_in_another_group(leaver, &home)).await;
+            seconds(10).await;
+            assert!(!ids.iter().any(|id| leaver.has_value(id) || leaver.has_fast_write(id)));
+        },
+    );
+}
+
+fn is_in_another_group(machine: &Machine, former: &Group) -> bool {
+    machine.group().is_some_and(|group| group.name != former.name)
+}
+
+fn conflicts(machine: &Machine) -> u64 {
+    machine.read(|node| node.backend().storage_stats.conflicts.found()).unwrap()
+}
