@@ -326,6 +326,6 @@ cases! {
     fn catches_merge_without_ranking: assert_bug_is_caught(2_712, 5_000, "merge into each other", |bugs| bugs.merge_without_ranking = true);
     fn catches_acknowledging_for_other_members: assert_bug_is_caught(0, 200, "left joint without", |bugs| bugs.acknowledge_for_others = true);
     fn catches_removal_without_member_reports: assert_bug_is_caught(407, 3_000, "though others reached it", |bugs| bugs.remove_without_reports = true);
-    fn catches_incarnation_voided_before_durable: assert_bug_is_caught(300, 2_000, "still bound on disk", |bugs| bugs.void_at_once = true);
+    fn catches_incarnation_voided_before_durable: assert_bug_is_caught(868, 2_000, "still bound on disk", |bugs| bugs.void_at_once = true);
     fn catches_even_voter_count: assert_bug_is_caught(0, 50, "voters", |bugs| bugs.even_voters = true);
 }

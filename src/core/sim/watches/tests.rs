@@ -53,12 +53,12 @@ cases! {
     /// A scope was added while a feed was failing, and its next session polled before it had the scope.
     fn scope_added_during_a_failure_gets_its_changes: run(6_783_338_901_057_233_791, PlantedBugs::default());
     fn detects_report_on_accept: assert_detected(0, "was not chosen", |bugs| bugs.reports_on_accept = true);
-    fn detects_unresolved_round: assert_detected(2_283, DIFFERS, |bugs| bugs.ignores_unknown = true);
-    fn detects_snapshot_before_subscription: assert_detected(3_883, DIFFERS, |bugs| bugs.watcher.queries_first = true);
+    fn detects_unresolved_round: assert_detected(2_683, DIFFERS, |bugs| bugs.ignores_unknown = true);
+    fn detects_snapshot_before_subscription: assert_detected(1_950, DIFFERS, |bugs| bugs.watcher.queries_first = true);
     fn detects_object_shown_without_read: assert_detected(19, "is older than", |bugs| bugs.watcher.trusts_reports = true);
     fn detects_missing_resynchronisation_after_proposer_dies: assert_detected(40, DIFFERS, |bugs| bugs.watcher.ignores_lost_members = true);
     fn detects_eviction_without_gap: assert_detected(202, DIFFERS, |bugs| bugs.evicts_silently = true);
     fn detects_exit_on_change_of_home: assert_detected(7, "is reported as gone", |bugs| bugs.watcher.exits_on_transfer = true);
-    fn detects_lost_live_position_that_stays: assert_detected(8, DIFFERS, |bugs| bugs.watcher.never_rewinds = true);
+    fn detects_lost_live_position_that_stays: assert_detected(188, DIFFERS, |bugs| bugs.watcher.never_rewinds = true);
     fn detects_resumption_without_history: assert_detected(11, DIFFERS, |bugs| bugs.watcher.resumes_blindly = true);
 }
