@@ -15,7 +15,7 @@ use nomad_core::{
     spatial::{SpatialQuery, SpatialSearch},
     world::{Area, Circle, Position, Shape},
 };
-use nomad_node::Node;
+use nomad_node::{Node, Transaction};
 use nomad_service::{ReadOptions, ServiceError, WriteOptions};
 
 const OBJECTS: usize = 18;
@@ -43,7 +43,7 @@ impl Van {
         }
     }
 
-    async fn store(self, machine: &Machine, index: usize) {
+    fn content(self) -> (String, WriteOptions) {
         let (Position { x, y }, radius, is_free) = (self.zone, Self::RADIUS, self.is_free);
         let geometry = format!(r#"{{"type":"Point","coordinates":[{x},{y}]}}"#);
         let properties = format!(r#"{{"radius":{radius},"free":{is_free}}}"#);
@@ -54,6 +54,11 @@ impl Van {
             content_type: Some("application/geo+json".into()),
             ..WriteOptions::safe().when(Condition::Any)
         };
+        (value, options)
+    }
+
+    async fn store(self, machine: &Machine, index: usize) {
+        let (value, options) = self.content();
         retry(machine, async |node| node.put(&id_of(index), value.clone(), options.clone()).await)
             .await;
     }
@@ -112,17 +117,22 @@ async fn compare(world: &World, vans: &[Van], written: usize) -> usize {
     hits
 }
 
+async fn store_vans(world: &World, groups: &[Group; 3]) -> Vec<Van> {
+    let vans: Vec<_> = (0..OBJECTS).map(|_| Van::random(world)).collect();
+    for (index, van) in vans.iter().enumerate() {
+        van.store(&groups[index % 3].members[0], index).await;
+    }
+    // The groups learn that all can run searches, and publish the objects.
+    seconds(5).await;
+    vans
+}
+
 #[test]
 fn safe_searches_are_exact_while_objects_move_and_a_node_is_killed() {
     run(
         |_| {},
         async |world, groups: [Group; 3]| {
-            let mut vans: Vec<_> = (0..OBJECTS).map(|_| Van::random(&world)).collect();
-            for (index, van) in vans.iter().enumerate() {
-                van.store(&groups[index % 3].members[0], index).await;
-            }
-            // The groups learn that all can run searches.
-            seconds(5).await;
+            let mut vans = store_vans(&world, &groups).await;
             let mut hits = 0;
             for round in 0..45 {
                 // The first member of a group writes.
@@ -157,6 +167,52 @@ fn first_search_for_shapes_in_a_single_group_is_complete() {
             let search = SpatialSearch::intersects(circle(van.zone, 0.0), PAGE);
             let found = group.members[0].call(|node| find_all(node, search)).await.unwrap();
             assert_eq!(found.unwrap(), [id_of(0)]);
+        },
+    );
+}
+
+#[test]
+fn safe_searches_see_a_transaction_whose_coordinator_dies_after_the_commit() {
+    run(
+        |_| {},
+        async |world, groups: [Group; 3]| {
+            let (mut vans, mut hits) = (store_vans(&world, &groups).await, 0);
+            for round in 0..9 {
+                let written = (round % 3..OBJECTS).step_by(4);
+                written.clone().for_each(|index| vans[index] = Van::random(&world));
+                let transaction = written.fold(Transaction::new(), |all, index| {
+                    let (value, options) = vans[index].content();
+                    all.put_with(&id_of(index), value, options)
+                });
+                let coordinator = &groups[round % 3].members[1];
+                retry(coordinator, async |node| node.transaction(transaction.clone()).await).await;
+                coordinator.kill();
+                assert!(world.running().iter().any(|machine| machine.has_intent()));
+                hits += compare(&world, &vans, OBJECTS).await;
+                coordinator.start().await;
+                seconds(10).await;
+                hits += compare(&world, &vans, OBJECTS).await;
+            }
+            assert!(hits > 200, "{hits}");
+        },
+    );
+}
+
+#[test]
+fn safe_searches_find_adopted_objects_and_shapes() {
+    run(
+        |_| {},
+        async |world, groups: [Group; 3]| {
+            let vans = store_vans(&world, &groups).await;
+            // Positions are published later than values.
+            seconds(30).await;
+            groups[2].power_off();
+            groups[0].declare_lost(&groups[2]).await;
+            let mut hits = 0;
+            for _ in 0..10 {
+                hits += compare(&world, &vans, OBJECTS).await;
+            }
+            assert!(hits > 100, "{hits}");
         },
     );
 }
