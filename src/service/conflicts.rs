@@ -139,6 +139,10 @@ impl MergeSink for ConflictResolver {
                 return MergeOutcome::NotReady;
             }
             match resolver.store.outbox_version_vector(&id) {
+                Ok(version_vector) if let Some(id) = id.committed() => {
+                    let value = value.renamed(id.clone());
+                    Box::pin(resolver.salvage_commit(cx, &id, value, version_vector)).await
+                }
                 Ok(version_vector) if version_vector.is_empty() || id.is_hidden() => {
                     resolver.merge_write(cx, &id, value).await
                 }
@@ -149,25 +153,8 @@ impl MergeSink for ConflictResolver {
                         false => Box::pin(resolver.merge_write(cx, &id, value)).await,
                     }
                 }
-                Ok(mut version_vector) => {
-                    let commit = version_vector.take_unconfirmed_commit();
-                    if commit.is_some()
-                        && commit == value.version()
-                        && let Some(group) = version_vector.last()
-                        && let Some(outcome) =
-                            Box::pin(resolver.check_commit(cx, &id, (group, &value))).await
-                    {
-                        return outcome;
-                    }
-                    let from_lost_group =
-                        version_vector.last().is_some_and(|group| resolver.homes.is_lost(group));
-                    let salvaged = SalvagedValue {
-                        value,
-                        version_vector,
-                        recorded_conflict: None,
-                        from_lost_group,
-                    };
-                    Box::pin(resolver.salvage(cx, &id, salvaged)).await
+                Ok(version_vector) => {
+                    Box::pin(resolver.salvage(cx, &id, value, version_vector)).await
                 }
                 Err(_) => MergeOutcome::NoQuorum,
             }
@@ -239,39 +226,41 @@ impl ConflictResolver {
         }
     }
 
-    /// Handles a transaction's value from a former group that is live, and so has decided the
-    /// transaction itself (transaction rule 14). Returns `None` if the value must be merged instead.
-    async fn check_commit(
+    /// Merges a transaction's value from a former group, unless that is live and so has decided the
+    /// transaction itself (transaction rule 14).
+    async fn salvage_commit(
         &self,
         cx: RequestContext,
         id: &ObjectId,
-        (group, value): (&Arc<str>, &Value),
-    ) -> Option<MergeOutcome> {
-        if !self.homes.is_live(group) {
-            return None;
-        }
-        let (found, home) = match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
-            Ok((RegisterOutcome::Read(found), provenance)) => (found, provenance?.home),
-            Ok((RegisterOutcome::Unrecoverable, _)) => return None,
-            Ok(_) => return Some(MergeOutcome::NoQuorum),
-            Err(error) => return Some(failed_merge(&error)),
+        value: Value,
+        version_vector: GroupVersionVector,
+    ) -> MergeOutcome {
+        let Some(group) = version_vector.last().filter(|group| self.homes.is_live(group)) else {
+            return self.salvage(cx, id, value, version_vector).await;
         };
-        // It may have been declared lost meanwhile, and the read may have adopted an older copy.
-        if !self.homes.is_live(group) {
-            return None;
-        }
-        let found = match found {
-            Some(object) if Some(object.version) >= value.version() => {
-                return Some(MergeOutcome::Done);
+        let (found, home) = match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
+            // If the group was declared lost meanwhile, the read may have adopted an older copy.
+            Ok((RegisterOutcome::Read(found), Some(provenance))) if self.homes.is_live(group) => {
+                (found, provenance.home.unwrap_or_else(|| Arc::clone(group)))
             }
+            Ok((RegisterOutcome::Read(_) | RegisterOutcome::Unrecoverable, _)) => {
+                return self.salvage(cx, id, value, version_vector).await;
+            }
+            Ok((_, provenance)) => {
+                return remote_home(provenance)
+                    .map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled);
+            }
+            Err(error) => return failed_merge(&error),
+        };
+        let found = match found {
+            Some(object) if Some(object.version) >= value.version() => return MergeOutcome::Done,
             Some(object) => Value::Live(object),
-            None if value.object().is_none() => return Some(MergeOutcome::Done),
+            None if value.live(self.system.clock.wall()).is_none() => return MergeOutcome::Done,
             None => Value::Tombstone(Tombstone { version: Version::default() }),
         };
-        let home = home.unwrap_or_else(|| Arc::clone(group));
-        let sides = ((Arc::clone(group), value), (home, &found));
+        let sides = ((Arc::clone(group), &value), (home, &found));
         let recorded = self.record_conflict(cx, id, sides, ConflictCause::RolledBack).await;
-        Some(recorded.map_or(MergeOutcome::NoQuorum, |()| MergeOutcome::Done))
+        recorded.map_or(MergeOutcome::NoQuorum, |()| MergeOutcome::Done)
     }
 
     /// Merges a former group's value into the object's home. In a conflict, the loser is retained
@@ -280,8 +269,12 @@ impl ConflictResolver {
         &self,
         cx: RequestContext,
         id: &ObjectId,
-        mut salvaged: SalvagedValue,
+        value: Value,
+        version_vector: GroupVersionVector,
     ) -> MergeOutcome {
+        let from_lost_group = version_vector.last().is_some_and(|group| self.homes.is_lost(group));
+        let mut salvaged =
+            SalvagedValue { value, version_vector, recorded_conflict: None, from_lost_group };
         for _ in 0..TRIES_MAX {
             let operation = ObjectOp::Salvage(Box::new(salvaged.clone()));
             let (found, provenance) = match self.homes.run(&self.from, cx, id, operation).await {

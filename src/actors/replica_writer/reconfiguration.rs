@@ -186,12 +186,12 @@ impl Shard {
         let (store, shard) = (Arc::clone(&self.args.store), self.number);
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
         let (outbox, guard) = (self.args.outbox.clone(), self.completion_guard(cx, "Salvaged"));
-        let group = group.clone();
+        let former = state.clone();
         cx.tasks.spawn_to_completion(async move {
             let clear = async {
                 let should_salvage =
                     |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
-                let (of, source) = ((shard, &*group, !has_ended), Arc::clone(&store));
+                let (of, source) = ((shard, &former, !has_ended), Arc::clone(&store));
                 let count = match is_salvaged {
                     true => salvage(source, of, &outbox, &from, trace, should_salvage).await?,
                     false => 0,

@@ -11,7 +11,7 @@ use nomad_core::{
     group::table::{Configuration, GroupTable},
     home::{Ownership, OwnershipPhase},
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-    register::{Ballot, GroupVersionVector, Register, Value, shard_of},
+    register::{Ballot, GroupVersionVector, Register, ShardState, Value, shard_of},
     transaction::Intent,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -80,7 +80,7 @@ pub fn forced_configurations(this: NodeId, epoch: u64, table: &GroupTable) -> Ve
 }
 
 /// Puts the shard's objects and tombstones that match `should_salvage` into the outbox, each with a
-/// version vector that covers all it had in `group`. Fast writes already in the outbox get such a
+/// version vector that covers all it had in the `former` group. Fast writes already in the outbox get such a
 /// vector too. `is_lost` means that the group continued without this node by a forced change.
 /// Returns the number of entries.
 ///
@@ -88,16 +88,17 @@ pub fn forced_configurations(this: NodeId, epoch: u64, table: &GroupTable) -> Ve
 /// If any entry could not be queued. The whole salvage is then repeated.
 pub async fn salvage(
     store: Arc<dyn ObjectStore>,
-    (shard, group, is_lost): (u8, &str, bool),
+    (shard, former, is_lost): (u8, &ShardState, bool),
     outbox: &Address<OutboxMsg>,
     from: &Arc<str>,
     trace: TraceContext,
     should_salvage: impl Fn(&ObjectId) -> bool,
 ) -> Result<usize, StoreError> {
+    let (group, may_be_live) = (&former.group, former.configuration.is_federated() && !is_lost);
     // Start with the outbox, while it is still small.
     let (mut next, mut count) = (Some(Cursor::Queued(None)), 0);
     while let Some(cursor) = next {
-        let (page, next_cursor) = read_page(&store, shard, cursor).await?;
+        let (page, next_cursor) = read_page(&store, shard, may_be_live, cursor).await?;
         let mut page: SalvagePage =
             page.into_iter().filter(|(id, ..)| should_salvage(id)).collect();
         for (_, value, version_vector) in &mut page {
@@ -124,7 +125,7 @@ pub async fn mark_removed(
 ) -> Result<(), StoreError> {
     let mut next = Some(Cursor::Queued(None));
     while let Some(cursor @ Cursor::Queued(_)) = next {
-        let (mut page, next_cursor) = read_page(&store, shard, cursor).await?;
+        let (mut page, next_cursor) = read_page(&store, shard, false, cursor).await?;
         page.retain(|(id, ..)| !id.is_hidden());
         for (_, value, version_vector) in &mut page {
             version_vector.observe_removed_member(value.version().unwrap_or_default());
@@ -168,8 +169,7 @@ type SalvagePage = Vec<(ObjectId, Value, GroupVersionVector)>;
 
 /// Returns the new values of the transaction that has locked a register, if this node's replica of
 /// its primary has the commit. The values of other shards are included, since the shard of the primary
-/// may be cleared before theirs are salvaged. They are marked, because no quorum may have accepted the
-/// commit (transaction rule 14).
+/// may be cleared before theirs are salvaged.
 fn committed_values(store: &dyn ObjectStore, locked: &Register) -> Result<SalvagePage, StoreError> {
     let Some(Intent { transaction, .. }) = locked.history.intent() else { return Ok(Vec::new()) };
     let primary = store.register(&transaction.primary)?.unwrap_or_default();
@@ -182,18 +182,18 @@ fn committed_values(store: &dyn ObjectStore, locked: &Register) -> Result<Salvag
     for (id, lock) in locks {
         let Register { value, history, .. } = store.register(&id)?.unwrap_or_default();
         if let Some(intent) = history.intent().filter(|it| it.lock == lock && it.next.is_some()) {
-            let mut version_vector = history.version_vector().clone();
-            version_vector.observe_unconfirmed_commit(lock);
-            values.push((id, intent.applied_to(&value), version_vector));
+            values.push((id, intent.applied_to(&value), history.version_vector().clone()));
         }
     }
     Ok(values)
 }
 
-/// Reads the page at `cursor`, and returns it with the next cursor.
+/// Reads the page at `cursor`, and returns it with the next cursor. If the former group may be a live
+/// one of the network, the values of transactions get entries of their own (transaction rule 14).
 async fn read_page(
     store: &Arc<dyn ObjectStore>,
     shard: u8,
+    may_be_live: bool,
     cursor: Cursor,
 ) -> Result<(SalvagePage, Option<Cursor>), StoreError> {
     let store = Arc::clone(store);
@@ -214,7 +214,10 @@ async fn read_page(
                 };
                 let is_salvageable = register.history.ownership().is_none_or(is_mine)
                     && matches!(register.value, Value::Live(_) | Value::Tombstone(_));
-                page.extend(committed_values(&*store, &register)?);
+                for (id, value, version_vector) in committed_values(&*store, &register)? {
+                    let key = if may_be_live { id.of_commit() } else { id };
+                    page.push((key.clone(), value.renamed(key), version_vector));
+                }
                 if register.accepted != Ballot::NONE && is_salvageable {
                     page.push((head.id, register.value, register.history.version_vector().clone()));
                 }
@@ -284,12 +287,27 @@ mod tests {
             let store = MemoryStore::new(Arc::new(ManualClock::default()));
             let ids = persist_transaction(&store, is_committed);
             let store: Arc<dyn ObjectStore> = Arc::new(store);
-            let (page, _) =
-                read_page(&store, shard_of(&ids[from]), Cursor::Register(None)).await.unwrap();
+            let (page, _) = read_page(&store, shard_of(&ids[from]), false, Cursor::Register(None))
+                .await
+                .unwrap();
             let live = page.into_iter().filter(|(_, value, _)| value.object().is_some());
             let expected = BTreeSet::from_iter(ids.into_iter().filter(|_| is_committed));
             assert_eq!(live.map(|(id, ..)| id).collect::<BTreeSet<_>>(), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn unconfirmed_commit_replaces_no_entry_of_its_object() {
+        let store = MemoryStore::new(Arc::new(ManualClock::default()));
+        let [id, _] = persist_transaction(&store, true);
+        let store: Arc<dyn ObjectStore> = Arc::new(store);
+        let (page, _) =
+            read_page(&store, shard_of(&id), true, Cursor::Register(None)).await.unwrap();
+        let value_at = |key: &ObjectId| &page.iter().find(|(id, ..)| id == key).unwrap().1;
+        assert!(matches!(value_at(&id), Value::Tombstone(_)));
+        let key = ObjectId::read(id.of_commit().as_str().as_bytes()).unwrap();
+        assert!(value_at(&key).object().is_some_and(|it| it.id == key && it.is_intact()));
+        assert_eq!(key.committed(), Some(id));
     }
 
     #[test]

@@ -21,8 +21,8 @@ pub struct MembershipHardState {
     /// Wall-clock time of the last change; 0 in files written by earlier versions.
     #[serde(default)]
     pub since: UnixSecs,
-    /// The last group that has continued without this node, until the node asks to join it again. Its
-    /// members have its objects, so this node's replicas are not salvaged (rule 12).
+    /// The last group that has confirmed this node's leave, until the node asks to join it again. Its
+    /// members have the objects, so this node's replicas are not salvaged (rule 12).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<String>,
 }

@@ -142,11 +142,6 @@ impl Membership {
         }));
     }
 
-    /// Records that the group continues without this node. The first step of the switch persists it.
-    pub(super) fn record_left(&mut self) {
-        self.hard_state.left.clone_from(&self.hard_state.group);
-    }
-
     /// Returns the entry with which this node joins or founds a group.
     pub(super) fn own_entry(&self) -> MemberEntry {
         let Self { this, hard_state, permanent, .. } = self;

@@ -186,15 +186,13 @@ impl Membership {
     }
 
     pub(super) fn on_leave_response(&mut self, response: AskResult) {
-        let is_out = matches!(
-            response,
-            Ok(MembershipResponse::NoMember { .. } | MembershipResponse::Dissolved { .. })
-        );
-        if let Some(goal) = is_out.then(|| self.complete_leave()).flatten() {
-            if matches!(response, Ok(MembershipResponse::NoMember { .. })) {
-                self.record_left();
-            }
-            self.switch_group(goal);
+        if !self.is_leaving() {
+            return;
+        }
+        match response {
+            Ok(MembershipResponse::NoMember { .. }) => self.on_removed(),
+            Ok(MembershipResponse::Dissolved { into }) => self.on_missed_dissolution(into),
+            _ => {}
         }
     }
 

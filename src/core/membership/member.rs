@@ -74,6 +74,13 @@ struct FollowerVerdicts {
     denied: BTreeSet<NodeId>,
     /// Followers that do not know or did not respond.
     abstained: BTreeSet<NodeId>,
+    /// Set if one of the denials says that the group has ended.
+    dissolution: Option<Dissolved>,
+}
+
+#[derive(Debug)]
+struct Dissolved {
+    into: Option<String>,
 }
 
 /// Progress of this node's rescan for a joint epoch.
@@ -191,10 +198,7 @@ impl Membership {
         let is_lost = network.is_some_and(|network| network.lost_at(&table.name).is_some());
         if table.dissolved.is_none() && has_ended && !self.has_majority() {
             // The others have left; the dissolution may never reach this node's log.
-            self.remember_end(table.name.clone(), table.draining_into.clone());
-            let goal =
-                self.complete_leave().unwrap_or(SwitchGoal::Discover(table.draining_into.clone()));
-            return self.switch_group(goal);
+            return self.on_missed_dissolution(table.draining_into.clone());
         }
         if is_lost {
             self.on_declared_lost(table.name.clone());
@@ -230,9 +234,11 @@ impl Membership {
 
     /// Handles this node's removal from the group.
     pub(super) fn on_removed(&mut self) {
-        self.record_left();
         let goal = self.complete_leave();
-        if goal.is_none() {
+        if goal.is_some() {
+            // The first step of the switch persists it.
+            self.hard_state.left.clone_from(&self.hard_state.group);
+        } else {
             let group = self.hard_state.group.clone().unwrap_or_default();
             self.report(MembershipReport::Removed {
                 group,
@@ -240,6 +246,22 @@ impl Membership {
             });
         }
         self.switch_group(goal.unwrap_or(SwitchGoal::Discover(None)));
+    }
+
+    /// Leaves the group once enough members have denied this node's membership.
+    fn on_denied(&mut self) {
+        match self.member_state_mut().and_then(|it| it.follower_verdicts.dissolution.take()) {
+            Some(Dissolved { into }) => self.on_missed_dissolution(into),
+            None => self.on_removed(),
+        }
+    }
+
+    /// Leaves a group whose end this node's log does not show. Its replicas are salvaged.
+    pub(super) fn on_missed_dissolution(&mut self, into: Option<String>) {
+        let group = self.hard_state.group.clone().unwrap_or_default();
+        self.remember_end(group, into.clone());
+        let goal = self.complete_leave().unwrap_or(SwitchGoal::Discover(into));
+        self.switch_group(goal);
     }
 
     /// Leaves a group that was declared lost, since other groups adopt its objects (home rule 14).
@@ -519,20 +541,22 @@ impl Membership {
         match response {
             Ok(MembershipResponse::NoMember { epoch: theirs }) if theirs >= epoch => {
                 if self.record_verdict(to, true) {
-                    self.on_removed();
+                    self.on_denied();
                 }
                 return;
             }
             Ok(MembershipResponse::Dissolved { into }) => {
+                if let Some(member_state) = self.member_state_mut() {
+                    member_state.follower_verdicts.dissolution = Some(Dissolved { into });
+                }
                 if self.record_verdict(to, true) {
-                    let goal = self.complete_leave().unwrap_or(SwitchGoal::Discover(into));
-                    self.switch_group(goal);
+                    self.on_denied();
                 }
                 return;
             }
             Ok(MembershipResponse::Refused(_)) | Err(_) if leader != Some(to) => {
                 if self.record_verdict(to, false) {
-                    self.on_removed();
+                    self.on_denied();
                 }
                 return;
             }
@@ -572,7 +596,7 @@ impl Membership {
         let now = self.clock.now();
         let Some(table) = self.table().cloned() else { return false };
         let Some(member_state) = self.member_state_mut() else { return false };
-        let FollowerVerdicts { denied, abstained } = &mut member_state.follower_verdicts;
+        let FollowerVerdicts { denied, abstained, .. } = &mut member_state.follower_verdicts;
         match denies {
             true => denied.insert(by),
             // Abstentions matter only after a denial.
@@ -594,7 +618,7 @@ impl Membership {
 
     fn has_verdict_from(&self, node: &NodeId) -> bool {
         self.member_state().is_some_and(|member_state| {
-            let FollowerVerdicts { denied, abstained } = &member_state.follower_verdicts;
+            let FollowerVerdicts { denied, abstained, .. } = &member_state.follower_verdicts;
             denied.contains(node) || abstained.contains(node)
         })
     }

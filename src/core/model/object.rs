@@ -71,6 +71,8 @@ impl ObjectId {
     pub const HIDDEN: &str = "\u{1}";
     /// Prefix of the outbox key of a move.
     const MOVE: &str = "\u{1}@";
+    /// Prefix of the outbox key of an unconfirmed commit.
+    const COMMIT: &str = "\u{1}?";
     /// Prefix of the network table and of directory entries. A network's id follows it.
     const NETWORK: &str = "\u{1}#";
 
@@ -160,6 +162,20 @@ impl ObjectId {
         self.0.strip_prefix(Self::MOVE).map(|id| Self(id.into()))
     }
 
+    /// Returns the outbox key of a transaction's value for this object, whose commit a quorum may not
+    /// have accepted (transaction rule 14).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_commit(&self) -> Self {
+        Self([Self::COMMIT, &self.0].concat().into())
+    }
+
+    /// Returns the id of the object, if this is the outbox key of such a value.
+    #[doc(hidden)]
+    pub fn committed(&self) -> Option<Self> {
+        self.0.strip_prefix(Self::COMMIT).map(|id| Self(id.into()))
+    }
+
     /// Parses an id read from disk or received from another node. Hidden ids are accepted.
     ///
     /// # Errors
@@ -174,6 +190,9 @@ impl ObjectId {
     fn read_text(text: &str) -> Result<Self, ObjectIdError> {
         if let Some(moved) = text.strip_prefix(Self::MOVE) {
             return Self::parse(moved).map(|id| id.of_move());
+        }
+        if let Some(committed) = text.strip_prefix(Self::COMMIT) {
+            return Self::parse(committed).map(|id| id.of_commit());
         }
         // A directory entry's id is longer than its object's.
         let entry = text.strip_prefix(Self::NETWORK).and_then(|rest| rest.split_once('/'));

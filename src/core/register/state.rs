@@ -8,7 +8,7 @@ use crate::{
     group::table::Configuration,
     model::{
         checksum::Checksum,
-        object::{Object, Version},
+        object::{Object, ObjectId, Version},
         position::ObjectPosition,
         time::UnixMs,
     },
@@ -71,6 +71,15 @@ pub struct ShardState {
 }
 
 impl Value {
+    /// Returns the value as that of another id.
+    #[must_use]
+    pub fn renamed(self, id: ObjectId) -> Self {
+        match self {
+            Self::Live(object) if object.id != id => Self::Live(object.renamed(id).with_checksum()),
+            value => value,
+        }
+    }
+
     /// Returns the object, unless there is none or it has expired at `now`.
     pub fn live(&self, now: UnixMs) -> Option<&Object> {
         match self {

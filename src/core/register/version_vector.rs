@@ -18,8 +18,6 @@ const GROUPS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 255;
 /// Stands for a group in the mark of a removed member. No group name has a space.
 const REMOVED_MEMBER: &str = "a removed member";
-/// Stands for a group in the mark of a commit that may not have been chosen.
-const UNCONFIRMED_COMMIT: &str = "an unconfirmed commit";
 
 /// For each other group, the highest version that a value's lineage includes. Sorted by version;
 /// ties are in insertion order. Group names are never reused.
@@ -63,19 +61,6 @@ impl GroupVersionVector {
     /// Returns the newest version with that mark.
     pub fn removed_upto(&self) -> Option<Version> {
         self.upto(REMOVED_MEMBER)
-    }
-
-    /// Marks a transaction's value whose commit only this node's replica is known to have accepted
-    /// (transaction rule 14).
-    pub fn observe_unconfirmed_commit(&mut self, version: Version) {
-        self.observe(UNCONFIRMED_COMMIT, version);
-    }
-
-    /// Removes that mark, which is no part of the lineage, and returns its version.
-    pub fn take_unconfirmed_commit(&mut self) -> Option<Version> {
-        let version = self.upto(UNCONFIRMED_COMMIT);
-        self.0.retain(|(group, _)| **group != *UNCONFIRMED_COMMIT);
-        version
     }
 
     fn upto(&self, group: &str) -> Option<Version> {

@@ -151,8 +151,8 @@ impl Watcher {
 
     /// Requests a read that starts from now on.
     pub(super) fn read(&mut self, slot: Slot, waiters: impl IntoIterator<Item = Waiter>) {
+        let own = self.own_waiters(slot);
         let Some(object) = self.objects.get_mut(slot) else { return };
-        let own = object.scopes.iter().copied().map(Waiter::Change);
         for waiter in waiters.into_iter().chain(own) {
             let Some(state) = self.scopes.states.get_mut(&waiter.scope()) else { continue };
             if object.read.waiters.insert(waiter) {
@@ -166,6 +166,20 @@ impl Watcher {
             let home = object.home.clone();
             self.objects.unread.push(home, slot);
         }
+    }
+
+    /// Returns the scopes that contain an object, including those that it has entered in this tick.
+    fn own_waiters(&self, slot: Slot) -> BTreeSet<Waiter> {
+        let Some(object) = self.objects.get(slot) else { return BTreeSet::new() };
+        let (positions, index) = (object.positions(), &self.scopes.index);
+        let current = object.chosen.iter().flat_map(|_| index.of_object(&object.id, &positions));
+        object
+            .scopes
+            .iter()
+            .copied()
+            .chain(current.map(|it| it.scope))
+            .map(Waiter::Change)
+            .collect()
     }
 
     pub(super) fn start_reads(&mut self, now: MonotonicUs) {
@@ -208,19 +222,17 @@ impl Watcher {
         let must_repeat =
             found.is_some_and(|found| !object.apply_read(now, (ticket, rewinds), found));
         if is_needed {
-            let (id, home, positions) =
-                (object.id.clone(), object.home.clone(), object.positions());
+            let home = object.home.clone();
             self.objects.unread.push(home, slot);
-            // The result may be outdated, and may have put the object into scopes. They must wait
-            // for the next read: one that no scope waits for is not retried.
-            let scopes = self.scopes.index.of_object(&id, &positions);
-            let scopes: Vec<_> = scopes.map(|found| Waiter::Change(found.scope)).collect();
-            self.read(slot, scopes);
+            // The result may be outdated, so the scopes that it is in wait for the next read.
+            self.read(slot, []);
         }
         if must_repeat {
             self.read(slot, waiters.iter().copied());
         }
         if has_failed {
+            // Only a read that a scope needs is retried. The object may have entered one since.
+            self.set_unreadable(slot, Some(&self.own_waiters(slot)));
             self.objects.wake_at(slot, now.monotonic.plus_us(RETRY_DELAY_US));
         } else {
             self.update_homes(slot);

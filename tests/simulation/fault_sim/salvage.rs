@@ -1,4 +1,4 @@
-//! A former member joins another group while its own continues, and still has its replicas.
+//! A former member joins another group, and still has the replicas of its own.
 
 use std::{sync::Arc, time::Duration};
 
@@ -64,10 +64,36 @@ fn commit_that_only_a_former_member_has_takes_no_effect() {
             wait_until("it stays", || is_in_another_group(coordinator, &home)).await;
             heal(&world);
             seconds(120).await;
-            assert!(!primaries.iter().any(|id| coordinator.has_fast_write(id)));
             assert_eq!(numbers(&home, &primaries).await, decided);
             assert_eq!(numbers(&other, &secondaries).await, decided);
             assert_eq!(conflicts(coordinator), aborted as u64);
+        },
+    );
+}
+
+#[test]
+fn commit_of_a_lost_group_takes_effect_from_its_last_replica() {
+    run(
+        |config| config.group.quorum_loss_grace = Duration::from_secs(60),
+        async |_, [adopter, lost]: [Group; 2]| {
+            let ids = ids("a", 2);
+            lost.put(&ids, "0", None).await;
+            seconds(3).await;
+            let survivor = &lost.members[2];
+            let operations = ids.iter().map(|id| add_one(id)).collect();
+            let pay = |node: Arc<Node>| async move {
+                keyed_call(&node, 1, None).transaction(operations).await
+            };
+            survivor.call(pay).await.unwrap().unwrap();
+            lost.members[..2].iter().for_each(|machine| machine.power_off());
+            assert!(survivor.has_commit(&ids[0]));
+
+            wait_until("it stays", || is_in_another_group(survivor, &lost)).await;
+            seconds(30).await;
+            adopter.adopt(&lost).await;
+            seconds(120).await;
+            assert_eq!(numbers(&adopter, &ids).await, [1, 1]);
+            assert_eq!(conflicts(survivor), 0);
         },
     );
 }

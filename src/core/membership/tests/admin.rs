@@ -417,6 +417,30 @@ fn member_invited_while_leaving_rejoins_afterwards() {
 }
 
 #[test]
+fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
+    let (harness, _) = removed_member(true);
+    assert_eq!(harness.membership.hard_state().left.as_deref(), Some(GROUP));
+
+    let mut harness = Harness::new(2, &[1, 2, 3]);
+    let asked = harness.receive(1, remove_request(2, true));
+    let out = harness.respond(&asked, 1, MembershipResponse::Dissolved { into: None });
+    let ended = crate::membership::MembershipReport::Dissolved { group: GROUP.into(), into: None };
+    assert!(out.contains(&MembershipEffect::Report(ended)), "{out:?}");
+    harness.complete_switch(out);
+    assert_eq!(harness.membership.hard_state().left, None);
+}
+
+#[test]
+fn rejoining_member_forgets_that_it_has_left() {
+    let mut harness = Harness::new(2, &[1, 2, 3]);
+    let asked = harness.receive(1, remove_request(2, true));
+    harness.receive(1, invite(1, GROUP));
+    let out = harness.respond(&asked, 1, MembershipResponse::NoMember { epoch: 3 });
+    assert_eq!(join_target(&harness.complete_switch(out)), Some(GROUP));
+    assert_eq!(harness.membership.hard_state().left, None);
+}
+
+#[test]
 fn only_member_cannot_be_removed() {
     let mut harness = Harness::new(1, &[1]);
     assert_eq!(

@@ -502,7 +502,7 @@ fn outdated_member_rejoins_with_new_incarnation() {
     harness.step(MembershipEvent::LeftBehind);
     assert_eq!(
         *harness.membership.hard_state(),
-        MembershipHardState { incarnation: 2, left: Some(GROUP.into()), ..Default::default() }
+        MembershipHardState { incarnation: 2, ..MembershipHardState::default() }
     );
     assert_eq!(harness.membership.state(), RoleState::Discovering);
     let removed =
