@@ -210,10 +210,10 @@ fn dropped_waiter_reported_as_unavailable_is_caught() {
 
 #[test]
 fn restarted_node_that_forgets_groups_is_caught() {
-    check_is_caught(PlantedBug::RestartForgetsGroups, 1, &["is called complete, but"]);
+    check_is_caught(PlantedBug::RestartForgetsGroups, 3, &["is called complete, but"]);
 }
 
 #[test]
 fn dead_peer_that_is_never_evicted_is_caught() {
-    check_is_caught(PlantedBug::DeadPeersStay, 23, &["has not evicted"]);
+    check_is_caught(PlantedBug::DeadPeersStay, 24, &["has not evicted"]);
 }
