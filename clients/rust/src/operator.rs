@@ -182,7 +182,7 @@ pub struct ConflictItem {
     /// lost came back after the object had changed elsewhere), `outdated` (a fast write arrived too
     /// late to tell whether the object was deleted after it), `forked` (the object had two homes,
     /// and this value's home yielded) or `rolled-back` (a transaction's value, when the group that
-    /// decides on its commit was lost).
+    /// decides on its commit was lost, or did not have the commit that a former member brought).
     pub cause: String,
     /// When the conflict was detected, in Unix seconds. It is retained for seven days.
     pub found_at: u64,
