@@ -51,6 +51,18 @@ fn entry_holds_newest_version_and_removal_must_match() {
 }
 
 #[test]
+fn unconfirmed_commit_of_the_longest_id_survives_a_restart() {
+    for mut test_store in TestStore::both() {
+        let key = id(&"a".repeat(ObjectId::BYTES_MAX)).of_commit();
+        test_store.outbox(put(&key, 5)).unwrap();
+        test_store.restart();
+        let entries = test_store.store.outbox(None, 10).unwrap();
+        let entries: Vec<_> = entries.iter().map(|(id, value)| (id, value.version())).collect();
+        assert_eq!(entries, [(&key, Some(version(5)))], "{}", test_store.name);
+    }
+}
+
+#[test]
 fn change_applies_puts_before_removes() {
     for test_store in TestStore::both() {
         let (a, b, c) = (id("a"), id("b"), id("c"));
