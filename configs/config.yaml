@@ -86,6 +86,9 @@ spatial:                        # migration and rebalancing by position, watches
   persistEvery: 5s              # interval at which an object that keeps moving in mode live is persisted
   watchActors: 1                # actors that serve watches; each uses at most one core
 
+triggers:
+  webhookHosts: []              # hosts to which this node sends webhooks: host or host:port
+
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
   inlineBytes: 64KiB            # largest value that is published within a batch

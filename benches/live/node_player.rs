@@ -60,7 +60,7 @@ impl Player for NodePlayer {
     fn queue_move(&mut self, (x, y): Point, sent_us: u64) {
         let position = Some(Position { x, y, z: None });
         let detail = Bytes::copy_from_slice(&sent_us.to_le_bytes());
-        let moves = vec![Move { id: self.id.clone(), position, detail }];
+        let moves = vec![Move { recorded_at: 0, id: self.id.clone(), position, detail }];
         let request =
             Some(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() }));
         self.stream.queue(&WatchRequest { request });

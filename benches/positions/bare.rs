@@ -12,7 +12,8 @@ use nomad::proto::{
     models::Position,
     spatial::{
         GetWorldRequest, Item, NearbyRequest, PositionAck, PositionBatch, QueryResponse,
-        SetPositionRequest, SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World,
+        SetPositionRequest, SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse,
+        WatchRequest, WatchResponse, WithinRequest, World,
         spatial_service_server::{SpatialService, SpatialServiceServer},
     },
 };
@@ -35,6 +36,14 @@ struct Bare(RTree<GeomWithData<[f64; 2], u64>>);
 impl SpatialService for Bare {
     type StreamPositionsStream = Empty<Result<PositionAck, Status>>;
     type WatchStream = Empty<Result<WatchResponse, Status>>;
+    type TriggerEventsStream = Empty<Result<TriggerEventsResponse, Status>>;
+
+    async fn trigger_events(
+        &self,
+        _: Request<Streaming<TriggerEventsRequest>>,
+    ) -> Result<Response<Self::TriggerEventsStream>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
 
     async fn nearby(
         &self,

@@ -31,7 +31,8 @@ def empty_node(tmp_path):
 
 @pytest.fixture(scope="session")
 def earth(tmp_path_factory):
-    yield from single_node(tmp_path_factory.mktemp("earth"), {"NODE_WORLD_KIND": "earth"})
+    settings = {"NODE_WORLD_KIND": "earth", "TRIGGERS_WEBHOOKHOSTS": "127.0.0.1"}
+    yield from single_node(tmp_path_factory.mktemp("earth"), settings)
 
 
 @pytest.fixture(scope="session")

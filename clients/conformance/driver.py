@@ -130,6 +130,19 @@ class Driver:
                     self.changes = changes = []
                     given["on_change"] = lambda event: changes.append((event.kind, event.id))
                 streams[op] = await self.call(getattr(client, op), selector, **given)
+            case "putTrigger":
+                return {"fenceCount": (await self.call(client.put_trigger, **given)).fence_count}
+            case "deleteTrigger":
+                return await self.call(client.delete_trigger, **given)
+            case "events":
+                streams[op] = client.events(given.pop("name"), **given)
+            case "nextEvents":
+                step = next if self.is_sync else anext
+                taken = [await self.call(step, streams["events"]) for _ in range(given["count"])]
+                return [
+                    [it.id, it.kind, it.subject, it.fence, round(it.time * 1000), it.sequence]
+                    for it in taken
+                ]
             case "views":
                 views = [self.call(client.view, **given) for _ in range(given.pop("count"))]
                 streams[op] = await asyncio.gather(*views)

@@ -25,8 +25,11 @@ ROOTS = [
     "NewIncrement",
     "NewPosition",
     "NewTransaction",
+    "NewTrigger",
     "ObjectPage",
     "PlacePage",
+    "TriggerEvents",
+    "TriggerList",
     "WatchEvent",
 ]
 # The documents that the command line shows.
@@ -50,6 +53,8 @@ STRICT = {"ActorTree", "LogLevel", "RepairBegun", "RevocationReceipt"}
 # The second has all members of the first.
 SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
+# A further field would break the programs that construct these released types.
+OMITTED = {"NewPosition": "recordedAt", "ShownResult": "ignored"}
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
 SCALARS = {"boolean": "bool", "number": "f64", "string": "String"}
@@ -164,6 +169,7 @@ class Generator:
         else:
             head, derived = f"struct {title}", "Default, "
             properties, required = self.members(schema)
+            properties.pop(OMITTED.get(name, ""), None)
             if not properties:
                 raise ValueError(f"{name} is neither an object with properties nor a choice")
             fields = sorted(properties.items())

@@ -1,16 +1,19 @@
-"""Vehicles drive laps through London, and a geofence reports who enters and exits its zone."""
+"""Vehicles drive laps through London, and a trigger posts their visits of a zone to a webhook."""
 
 import argparse
-import asyncio
 import contextlib
 import math
 import sys
+import threading
 import time
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from nomad_store import AsyncClient, Fence, NomadError, OutcomeUnknown, Position
+from standardwebhooks import Webhook, WebhookVerificationError
 
-ZONE = "zone:centre"
+from nomad_store import Client, NomadError, OutcomeUnknown, Position
+
+TRIGGER = "fleet"
 REPORTS_PER_LAP = 20
 
 
@@ -20,43 +23,47 @@ def on_route(laps: float) -> Position:
     return Position.earth(lon=-0.17 + 0.04 * math.cos(angle), lat=51.51 + 0.01 * math.sin(angle))
 
 
-async def drive(store: AsyncClient, id: str, head_start: float, lap_s: float) -> None:
+class Receiver(BaseHTTPRequestHandler):
+    webhook: Webhook
+    seen: set[str]
+    """An event may be delivered twice. A real receiver stores these ids with its records."""
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        try:
+            event = self.webhook.verify(body, dict(self.headers))
+        except WebhookVerificationError:
+            return self.send_error(401)
+        if event["id"] not in self.seen:
+            self.seen.add(event["id"])
+            verb = {"enter": "enters", "exit": "exits"}.get(event["kind"], event["kind"])
+            print(event["subject"], verb, event.get("fence", event["cause"]), flush=True)
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, format: str, *args: object) -> None:
+        """Prints no line per request."""
+
+
+def drive(store: Client, vehicles: int, lap_s: float) -> None:
     started = time.monotonic()
     while True:
-        position = on_route(head_start + (time.monotonic() - started) / lap_s)
-        # The first report creates the vehicle. The next one makes up for a report that is lost.
-        with contextlib.suppress(OutcomeUnknown):
-            await store.move(id, position, upsert=True, mode="fast")
-        await asyncio.sleep(lap_s / REPORTS_PER_LAP)
+        for number in range(vehicles):
+            position = on_route(number / vehicles + (time.monotonic() - started) / lap_s)
+            # The first report creates the vehicle. The next one makes up for a report that is lost.
+            with contextlib.suppress(OutcomeUnknown):
+                store.move(f"vehicle:{number}", position, upsert=True, recorded_at=time.time())
+        time.sleep(lap_s / REPORTS_PER_LAP)
 
 
-async def report(store: AsyncClient) -> None:
-    inside: set[str] = set()
-    reported: set[str] = set()
-    is_current = False
-    # After a reconnect, a watch may repeat an event, or send a gap and then a new snapshot.
-    async with store.watch(Fence(ZONE), prefix="vehicle:", kinds=["enter", "exit"]) as events:
-        async for event in events:
-            match event.kind:
-                case "enter":
-                    inside.add(event.id)
-                case "exit":
-                    inside.discard(event.id)
-                case "gap":
-                    inside, is_current = set(), False
-                case "snapshotEnd":
-                    is_current = True
-            if is_current:
-                for id in sorted(inside ^ reported):
-                    print(id, "enters" if id in inside else "exits", ZONE, flush=True)
-                reported = set(inside)
-
-
-async def main(address: str, vehicles: int, lap_s: float, zone: bytes) -> None:
-    async with AsyncClient(address) as store:
-        await store.put(ZONE, zone, content_type="application/geo+json")
-        drivers = [drive(store, f"vehicle:{n}", n / vehicles, lap_s) for n in range(vehicles)]
-        await asyncio.gather(report(store), *drivers)
+def main(address: str, vehicles: int, lap_s: float, zone: bytes) -> None:
+    with Client(address) as store, HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        store.put("zone:centre", zone, content_type="application/geo+json")
+        url = f"http://127.0.0.1:{server.server_port}/visits"
+        trigger = store.put_trigger(TRIGGER, subjects="vehicle:", fences="zone:", webhook=url)
+        Receiver.webhook, Receiver.seen = Webhook(trigger.secret or ""), set()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        drive(store, vehicles, lap_s)
 
 
 if __name__ == "__main__":
@@ -69,8 +76,8 @@ if __name__ == "__main__":
         parser.error("--vehicles and --lap must be above 0")
     shape = Path(__file__).with_name("zone.geojson").read_bytes()
     try:
-        asyncio.run(main(options.address, options.vehicles, options.lap, shape))
+        main(options.address, options.vehicles, options.lap, shape)
     except NomadError as error:
-        sys.exit(f"{error}\nThe fleet needs a node on Earth, such as `nomad dev --earth`.")
+        sys.exit(f"{error}\nThe fleet needs `TRIGGERS_WEBHOOKHOSTS=127.0.0.1 nomad dev --earth`.")
     except KeyboardInterrupt:
         pass

@@ -43,6 +43,7 @@ mod test_group;
 #[cfg(test)]
 mod test_tree;
 pub mod transactions;
+pub mod triggers;
 pub mod watcher;
 
 #[cfg(test)]

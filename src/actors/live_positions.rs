@@ -3,6 +3,8 @@
 //! Drives [`LivePositions`]. Its moves are in memory only: a killed actor loses those that are not
 //! persisted, and has the feed's subscribers resynchronise.
 
+use crate::triggers::SharedCatalog;
+use nomad_core::trigger::Catalog;
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
@@ -117,6 +119,7 @@ pub struct LivePositionsArgs {
     pub transport: Arc<dyn PeerTransport>,
     pub view: GroupView,
     pub feed: ChangeFeed,
+    pub catalog: SharedCatalog,
     pub homes: Arc<dyn LiveHomes>,
     pub status_cell: Arc<StatusCell<LiveStats>>,
 }
@@ -142,7 +145,7 @@ fn apply(store: &dyn ObjectStore, moves: &[LiveMove], now: UnixMs) {
     store.work().record(moves.iter().map(|it| &it.id));
 }
 
-struct StoreEnv<'a>(&'a dyn ObjectStore, UnixMs);
+struct StoreEnv<'a>(&'a dyn ObjectStore, UnixMs, Option<&'a Catalog>);
 
 impl LiveEnv for StoreEnv<'_> {
     fn replica(&self, id: &ObjectId) -> Option<KnownObject> {
@@ -151,6 +154,10 @@ impl LiveEnv for StoreEnv<'_> {
 
     fn queued_move(&self, id: &ObjectId) -> Option<nomad_core::model::position::ObjectPosition> {
         self.0.outbox_move(id).ok().flatten()
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        self.2
     }
 }
 
@@ -196,9 +203,9 @@ impl Worker for LivePositionsActor {
 
 impl LivePositionsActor {
     fn take(&mut self, cx: &LiveCx<'_>, moves: Vec<MoveRequest>) -> MoveResults {
-        let store = &*self.args.store;
+        let (store, catalog) = (&*self.args.store, self.args.catalog.read());
         self.driver.with_machine(cx, |machine, now| {
-            let env = StoreEnv(store, now.wall);
+            let env = StoreEnv(store, now.wall, catalog.as_deref());
             let take = |(id, spot, found): MoveRequest| {
                 let taken = machine.take(now, (&id, &spot), found, &env);
                 taken.map_err(|refusal| Box::new(((id, spot, None), refusal)))

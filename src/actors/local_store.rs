@@ -34,7 +34,10 @@ pub enum LocalStoreMsg {
 impl Traceable for LocalStoreMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Write { change: Change::Write { .. } | Change::Edit(_), .. } => "Write",
+            Self::Write {
+                change: Change::Write { .. } | Change::Edit(_) | Change::CreateAt { .. },
+                ..
+            } => "Write",
             Self::Write { change: Change::Delete { .. }, .. } => "Delete",
             Self::Write { change: Change::Move { .. }, .. } => "Move",
             Self::Sweep { .. } => "Sweep",

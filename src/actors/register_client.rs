@@ -1,5 +1,6 @@
 //! The register operations of background work: repair, garbage collection and publication.
 
+use nomad_core::trigger::TriggerStep;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
@@ -53,6 +54,11 @@ async fn purge_in_network(
     else {
         return RegisterOutcome::Busy;
     };
+    if state.tracking.has_events() {
+        // It stays for them (trigger rule 6). The evaluation removes those of a deleted trigger.
+        router.run_to_outcome(from, cx, &id, RegisterOp::Trigger(TriggerStep::Evaluate)).await;
+        return RegisterOutcome::Busy;
+    }
     // A sealed tombstone stays in any case, and a later write makes the purge a no-op.
     let is_current =
         state.ownership.is_home(&state.value) && state.value.version() == Some(version);

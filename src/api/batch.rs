@@ -4,6 +4,9 @@
 //! operation. Each result has the status that the resource API returns for the same call.
 
 use http::StatusCode;
+use nomad_core::model::position::Spot;
+use nomad_core::model::time::{Expiry, UnixMs};
+use nomad_service::RecordedMove;
 
 use super::{
     backend::Call,
@@ -55,6 +58,8 @@ pub struct OperationResult {
     pub home: Option<GroupName>,
     /// See [`ClaimedShape::warning`].
     pub warning: Option<String>,
+    /// Whether a move has changed nothing, because the object has a newer position.
+    pub is_ignored: bool,
 }
 
 /// Builds a conditional put: `version` replaces only that version, `is_new` only creates. The two
@@ -83,6 +88,23 @@ pub fn put(
 pub fn delete(id: ObjectId, version: Option<Version>) -> WriteItem {
     let condition = version.map_or(Condition::Any, Condition::Version);
     (id, Change::Delete { condition })
+}
+
+/// Builds a move to a position.
+pub fn move_to(
+    spot: Spot,
+    recorded_at: Option<UnixMs>,
+    expiry: Option<Option<Expiry>>,
+    is_upsert: bool,
+) -> BatchOperation {
+    match (recorded_at, expiry) {
+        (Some(at), _) => {
+            BatchOperation::Recorded(RecordedMove { spot, at, expiry, creates: is_upsert })
+        }
+        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
+        (None, Some(expires_at)) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
+        (None, None) => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
+    }
 }
 
 pub fn write((id, change): WriteItem) -> BatchItem {
@@ -200,6 +222,7 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
         BatchOutput::Written(Written::Incremented { number, .. }) => Some(number),
         _ => None,
     };
+    let is_ignored = matches!(done, BatchOutput::Ignored(_));
     let (status, version, object) = match done {
         BatchOutput::Read(Some(object)) => (StatusCode::OK, Some(object.version), Some(object)),
         BatchOutput::Read(None) => {
@@ -210,15 +233,14 @@ pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> Operatio
             Written::Stored { version, created: true }
             | Written::Incremented { version, created: true, .. },
         ) => (StatusCode::CREATED, Some(version), None),
-        BatchOutput::Written(Written::Stored { version, created: false }) => {
-            (StatusCode::NO_CONTENT, Some(version), None)
-        }
+        BatchOutput::Written(Written::Stored { version, created: false })
+        | BatchOutput::Ignored(version) => (StatusCode::NO_CONTENT, Some(version), None),
         BatchOutput::Written(Written::Incremented { version, .. }) => {
             (StatusCode::OK, Some(version), None)
         }
         BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
     };
-    OperationResult { version, object, number, ..bare(status, durability) }
+    OperationResult { version, object, number, is_ignored, ..bare(status, durability) }
 }
 
 pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
@@ -237,5 +259,6 @@ pub fn bare(status: StatusCode, durability: DurabilityGuarantee) -> OperationRes
         durability,
         home: None,
         warning: None,
+        is_ignored: false,
     }
 }

@@ -35,5 +35,7 @@ pub mod status;
 #[cfg(test)]
 pub mod test_backend;
 mod transaction;
+mod trigger;
 mod watch;
+pub mod webhook;
 mod world;

@@ -1,6 +1,9 @@
 //! Moves in mode `live`, shared by REST, gRPC and the streams.
 
+use crate::batch;
 use http::{HeaderMap, HeaderValue};
+use nomad_core::group::StorageMode;
+use nomad_core::model::time::UnixMs;
 
 use crate::{
     backend::Call,
@@ -30,6 +33,33 @@ pub type LiveMove = (ObjectId, Spot);
 /// Returns whether a request has the mode `live`, and no other.
 pub fn is_requested(headers: &HeaderMap) -> bool {
     headers.get_all("nomad-mode").iter().map(HeaderValue::as_bytes).eq([MODE.as_bytes()])
+}
+
+/// Converts the protobuf field `recordedAt`.
+pub fn recorded_at(field: u64) -> Option<UnixMs> {
+    (field > 0).then_some(UnixMs(field))
+}
+
+/// Like [`move_all`], for moves of which some have `recordedAt`: those must be compared with the stored positions,
+/// so all are fast writes.
+pub async fn move_all_recorded(
+    call: &mut Call,
+    items: impl Iterator<Item = Result<(LiveMove, Option<UnixMs>), ApiError>>,
+    is_upsert: bool,
+) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
+    let item = |((id, spot), at)| (id, batch::move_to(spot, at, None, is_upsert));
+    let results =
+        batch::run_all(call, items.map(|it| it.map(item)).collect(), Some(StorageMode::Fast));
+    let convert = |result: batch::OperationResult| match result.error {
+        Some(error) => Err(error),
+        None if result.is_ignored => {
+            let detail =
+                "the move was ignored, because the object's position is newer than recordedAt";
+            Err(ApiError::new(ErrorCode::FailedPrecondition, detail))
+        }
+        None => Ok(result.version.unwrap_or_default()),
+    };
+    Ok(results.await?.into_iter().map(convert).collect())
 }
 
 /// Returns the error for a request in mode `live` that would do `what`.

@@ -246,6 +246,7 @@ impl TestNode {
         let mut storage = Storage::new(&StorageArgs {
             system: system.clone(),
             supervisor: "node",
+            triggers_supervisor: "node",
             store: port.clone(),
             transport: links.clone(),
             view: view.clone(),
@@ -276,6 +277,10 @@ impl TestNode {
         let options = crate::backend::realtime_options(&config);
         let (realtime, specs) = nomad_service::Realtime::new("node", &storage, &map, options);
         storage.children.extend(specs);
+        let webhooks =
+            Arc::new(crate::webhook::WebhookSender::new(&config.triggers, clock.clone()));
+        let (triggers, specs) = nomad_service::Triggers::new("node", &storage, &map, webhooks);
+        storage.children.extend(specs);
         let list = nomad_ports::RevocationSender::default();
         let peers = RevocationPeers {
             system: system.clone(),
@@ -290,6 +295,7 @@ impl TestNode {
             filtered_scan: Default::default(),
             realtime,
             revocations,
+            triggers,
             system: system.clone(),
             store: storage.writer,
             reads: storage.reads,

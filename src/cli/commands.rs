@@ -14,7 +14,7 @@ use super::{
     error::CliError,
     files, get, groups, leave, list, location, log_level, lost, manual, move_to, nearby,
     node_address, output, put, remove, repair, runtime, security, snapshot, start, status, trace,
-    transaction, watch, world,
+    transaction, trigger, watch, world,
 };
 
 /// A geo-spatial peer-to-peer object store.
@@ -117,6 +117,9 @@ commands! {
         /// Print the changes of objects as they happen: by id, by prefix or in an area
         #[command(after_help = watch::args::WATCH_HELP)]
         Watch(Box<watch::args::WatchArgs>) => call(watch::run),
+        /// Create, list, follow and delete triggers, whose events report entries into fences and exits
+        #[command(subcommand, after_help = trigger::TRIGGER_HELP)]
+        Trigger(Box<trigger::TriggerCommand>) => call(trigger::run),
         /// Show an object's home group, replicas and holders
         #[command(after_help = location::LOCATE_HELP)]
         Locate(location::LocateArgs) => stream(location::locate, show.connection),

@@ -54,6 +54,7 @@ mod systemd;
 mod trace;
 mod transaction;
 mod transaction_operation;
+mod trigger;
 mod watch;
 mod world;
 

@@ -22,6 +22,7 @@ Examples:
   nomad move bird:1 0.1,0.2,35 --mode safe
   nomad move player:3 0.5,0.4 --mode live
   nomad move bus:7 --lon -0.12 --lat 51.5 --upsert
+  nomad move bus:7 --lon -0.13 --lat 51.5 --recorded-at 2026-05-17T09:30:00Z
 
 nomad world shows the world's bounds. On Earth, X,Y is longitude,latitude. The third number is the height.
 A move changes neither the value nor its version.";
@@ -43,6 +44,9 @@ pub(super) struct MoveArgs {
     /// The payload of the position: up to 64 bytes, in base64
     #[arg(long, value_name = "BASE64")]
     pub detail: Option<String>,
+    /// When the position was recorded, in RFC 3339 or Unix milliseconds; a newer position stays
+    #[arg(long, value_name = "TIME")]
+    pub recorded_at: Option<String>,
     /// When the move is acknowledged [default: the node's setting]
     #[arg(long, value_parser = move_mode())]
     pub mode: Option<HeaderValue>,
@@ -63,28 +67,33 @@ fn move_mode() -> impl TypedValueParser<Value = HeaderValue> {
 pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
     let MoveArgs { id, mode, output, upsert, .. } = args;
     let to = args.lon_lat.required_spot(args.to.as_ref())?;
-    let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z, "detail": args.detail }).to_string();
+    let mut body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z, "detail": args.detail });
+    if let (Some(time), Some(members)) = (&args.recorded_at, body.as_object_mut()) {
+        members.insert("recordedAt".to_owned(), time.as_str().into());
+    }
     let path = format!("{}/position", path(id));
     let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
         .query([("upsert", upsert.then(|| "true".to_owned()))])
-        .json(body);
+        .json(body.to_string());
     if let Some(mode) = mode {
         request = request.header(MODE, mode.clone());
     }
     let response = client.send(request).await?;
     let is_created = response.headers.contains_key(header::LOCATION);
+    let is_ignored = response.header("nomad-ignored").is_some();
     let (result, preposition) = if is_created { ("created", "at") } else { ("moved", "to") };
     let (moved, durability) =
         (response.header("nomad-position-version"), response.header("nomad-durability"));
     Ok(match output {
         Output::Json => pretty(&json!({
             "id": id,
-            "result": result,
+            "result": if is_ignored { "ignored" } else { result },
             "position": { "x": to.at.x, "y": to.at.y, "z": to.z },
             "positionVersion": moved,
             "durability": durability,
             "requestId": response.header("nomad-request-id"),
         })),
+        Output::Text if is_ignored => format!("ignored: {id} has a newer position\n").into_bytes(),
         Output::Text => {
             let durability = durability.unwrap_or("unknown");
             format!("{result} {id} {preposition} {to}, durable: {durability}\n").into_bytes()

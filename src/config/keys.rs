@@ -223,6 +223,7 @@ const KEYS: &[ConfigKey] = &[
     key("spatial.tick", ValueType::Duration { min: Duration::from_millis(5), max: Duration::from_secs(1) }, "interval at which watches get their events and replicas get live moves"),
     key("spatial.persistEvery", up_to(60), "interval at which an object that keeps moving in mode live is persisted; a crash rewinds it by up to this much, or more on overloaded nodes"),
     key("spatial.watchActors", count(1, 16), "number of actors among which this node divides its streams of watches; each uses at most one core, follows objects by itself, and has limits.watchObjects for itself"),
+    key("triggers.webhookHosts", ValueType::List(Syntax::Host), "hosts to which this node sends webhooks; without a port, any port. Give all nodes the same list"),
     key("overlay.mode", ValueType::Choice(&["full", "pointer", "off"]), "what this group publishes of its objects once there are other groups: copies, only their locations, or nothing, so that other nodes query this group for every object"),
     key("overlay.inlineBytes", size(0, MIB), "largest value that is published within a batch; a larger one follows by itself, in chunks, with the bandwidth that the batches leave"),
     key("overlay.maxBytes", size(MIB, 1024 * GIB), "maximum bytes that this node stores for other groups"),

@@ -26,6 +26,8 @@ sections! {
         pub group: GroupConfig,
         /// Node migration and rebalancing of objects by position.
         pub spatial: SpatialConfig,
+        /// Delivery of the events of triggers.
+        pub triggers: TriggersConfig,
         /// Publication of objects to nodes of other groups.
         pub overlay: OverlayConfig,
         /// Tolerated clock skew.
@@ -155,6 +157,13 @@ sections! {
         pub persist_every: Duration = Duration::from_secs(5),
         /// The number of actors among which this node divides its streams of watches, 1 to 16.
         pub watch_actors: usize = 1,
+    }
+
+    /// Section `triggers`.
+    #[derive(Eq)]
+    pub struct TriggersConfig {
+        /// The hosts to which this node sends webhooks: `host` for any port, or `host:port`; at most 64.
+        pub webhook_hosts: Vec<String>,
     }
 
     /// Section `overlay`.

@@ -8,6 +8,10 @@ use crate::{
     },
     read::listing::ListingQuery,
 };
+use crate::{
+    trigger::{Catalog, Fence, RuleSet, TriggerSpec},
+    world::Geometry,
+};
 
 pub fn node(key: u8) -> NodeId {
     NodeId::from_key([key; 32])
@@ -31,4 +35,22 @@ pub fn meta(id: &ObjectId, version: u64) -> ObjectMeta {
 
 pub fn wanted(limit: usize) -> ListingQuery {
     ListingQuery { prefix: String::new(), after: None, limit }
+}
+
+/// Returns a fence from (0, 0) to (`size`, `size`).
+pub fn square(name: &str, time: u64, size: f64) -> Fence {
+    let ring = [[0.0, 0.0], [size, 0.0], [size, size], [0.0, size], [0.0, 0.0]];
+    let value = format!(r#"{{"type":"Polygon","coordinates":[{ring:?}]}}"#);
+    Fence::parse((id(name), Version { time, node: 1 }), Geometry::Plane, None, value.as_bytes())
+}
+
+/// Returns a catalog with the trigger `t`, whose only fence is the [`square`] `f1` of size 10.
+pub fn catalog(spec: TriggerSpec) -> Catalog {
+    let (mut catalog, prefix) = (Catalog::default(), spec.fences.clone());
+    let rule = RuleSet::default().put("t", spec, Version { time: 1, node: 1 }).unwrap();
+    catalog.merge(vec![rule.into()], None);
+    let fences = catalog.fences_mut(&prefix).unwrap();
+    fences.insert(square("f1", 1, 10.0));
+    fences.finish_loading(fences.index(Geometry::Plane));
+    catalog
 }

@@ -32,6 +32,7 @@ mod sim;
 pub mod spatial;
 pub mod state_machine;
 pub mod transaction;
+pub mod trigger;
 pub mod watch;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod world;

@@ -3,6 +3,7 @@
 //! Writes are *submitted*: the store evaluates each against the current state, makes the batch
 //! durable, and only then responds. Reads do not wait for writes.
 
+use bytes::Bytes;
 use std::fmt;
 
 use thiserror::Error;
@@ -95,6 +96,8 @@ pub enum StoreJob {
     /// Write a batch even if it is otherwise empty, to make piggybacked changes durable: see
     /// [`BootChangeSource`].
     Flush(JobDone),
+    /// Write or remove local records: see [`ObjectStore::local_records`].
+    Local(Vec<(String, Option<Bytes>)>, JobDone),
 }
 
 /// Completion callback, called once a job is durable or has failed.
@@ -207,6 +210,7 @@ impl fmt::Debug for StoreJob {
             Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
             Self::Checkpoint(_) => f.write_str("Checkpoint"),
             Self::Flush(_) => f.write_str("Flush"),
+            Self::Local(changes, _) => write!(f, "Local({})", changes.len()),
         }
     }
 }
@@ -227,6 +231,7 @@ impl StoreJob {
             Self::Outbox(OutboxJob { done, .. })
             | Self::Cleanup(CleanupJob { done, .. })
             | Self::Checkpoint(CheckpointJob { done, .. })
+            | Self::Local(_, done)
             | Self::Flush(done) => done(Err(error)),
         }
     }
@@ -483,6 +488,14 @@ pub trait ObjectStore: Send + Sync + 'static {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, Value)>, StoreError>;
+
+    /// Returns a page of the local records whose keys have a prefix, sorted by key; none at the end. They are this
+    /// node's copies of what the network can send again, so corrupt ones are skipped and logged.
+    fn local_records(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, Bytes)>, StoreError>;
 
     /// Runs a spatial query over the locally stored objects of the group. Returns `None` while the
     /// index is still loading after the store was opened.

@@ -54,6 +54,10 @@ pub enum Service {
     RemoteRevocations = 17,
     /// Restarts of the members' publishers.
     Publisher = 18,
+    /// The rules and events of triggers, within a group.
+    Triggers = 19,
+    /// The same between groups. Open to all nodes of the network.
+    RemoteTriggers = 20,
 }
 
 impl Service {
@@ -68,6 +72,7 @@ impl Service {
                 | Self::RemoteFeed
                 | Self::RemoteLive
                 | Self::RemoteRevocations
+                | Self::RemoteTriggers
         )
     }
 }

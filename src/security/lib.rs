@@ -22,6 +22,7 @@ mod tests;
 mod tls;
 pub mod token;
 mod trust;
+pub mod webhook;
 
 pub use certificate::{NODE_DNS_NAME, PeerCertificate, node_server_name};
 pub use error::SecurityError;

@@ -59,7 +59,9 @@ impl ServiceCall {
             Change::Edit(edit) if matches!(edit.value, ValueEdit::Increment(_)) => {
                 self.check(Verb::Write, id).and_then(|()| self.check(Verb::Read, id))
             }
-            Change::Write { .. } | Change::Edit(_) => self.check(Verb::Write, id),
+            Change::Write { .. } | Change::Edit(_) | Change::CreateAt { .. } => {
+                self.check(Verb::Write, id)
+            }
             Change::Delete { .. } => self.check(Verb::Delete, id),
             Change::Move { .. } => self.check(Verb::Move, id),
         }

@@ -3,6 +3,8 @@
 //! A batch is not a transaction: each operation succeeds or fails on its own, and other clients see
 //! the intermediate states. Operations on the same object run in order; all others in any order.
 
+use crate::RecordedMove;
+use nomad_core::model::object::Version;
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed},
@@ -48,6 +50,8 @@ pub enum BatchOperation {
     MoveAndExpire(Option<Spot>, Option<Expiry>),
     /// See [`ServiceCall::move_or_create`].
     MoveOrCreate(Spot, Option<Option<Expiry>>),
+    /// See [`ServiceCall::move_recorded`].
+    Recorded(RecordedMove),
 }
 
 /// The output of a successful operation.
@@ -56,6 +60,8 @@ pub enum BatchOutput {
     /// `None` if the object does not exist.
     Read(Option<Object>),
     Written(Written),
+    /// A recorded move has changed nothing, because the object's position has this newer version.
+    Ignored(Version),
 }
 
 /// The result of an operation, and its durability.
@@ -187,7 +193,10 @@ impl ServiceCall {
             BatchOperation::Get => self.check(Verb::Read, id),
             BatchOperation::Change(change) => self.check_change(id, change),
             BatchOperation::MoveAndExpire(..) => self.check_expiring_move(id),
-            BatchOperation::MoveOrCreate(_, expiry) => self.check_upsert(id, *expiry),
+            BatchOperation::MoveOrCreate(_, expiry)
+            | BatchOperation::Recorded(RecordedMove { expiry, .. }) => {
+                self.check_upsert(id, *expiry)
+            }
         };
         if let Err(denied) = checked {
             return (Err(denied), DurabilityScope::Local);
@@ -204,6 +213,16 @@ impl ServiceCall {
             }
             BatchOperation::MoveAndExpire(spot, expires_at) => {
                 Box::pin(self.move_and_expire(cx, id, spot, expires_at)).await.map(written)
+            }
+            BatchOperation::Recorded(recorded) => {
+                let own = Some(recorded.version());
+                let ended = Box::pin(self.record(cx, id, recorded, mode)).await.map(written);
+                ended.map(|ended| match ended {
+                    (Ok(BatchOutput::Written(it)), scope) if it.version() != own => {
+                        (Ok(BatchOutput::Ignored(it.version().unwrap_or_default())), scope)
+                    }
+                    ended => ended,
+                })
             }
             BatchOperation::MoveOrCreate(spot, expiry) => {
                 Box::pin(self.upsert(cx, id, spot, expiry, mode)).await.map(written)

@@ -413,6 +413,7 @@ impl ServiceCall {
                 edit.check()?;
                 ContentError::check_expiry(edit.expiry.flatten(), now)?;
             }
+            Change::CreateAt { expires_at, .. } => ContentError::check_expiry(*expires_at, now)?,
             Change::Delete { .. } | Change::Move { .. } => {}
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! The error type of all requests. It tells what failed, whether anything may have changed, and
 //! when to retry.
 
+use nomad_core::trigger::TriggerError;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use thiserror::Error;
@@ -168,6 +169,9 @@ pub enum ServiceError {
     /// Another node did not respond in time.
     #[error("{0} did not respond within the deadline")]
     Silent(SocketAddr),
+    /// A request about a trigger, or a recorded move, is refused.
+    #[error(transparent)]
+    Trigger(#[from] TriggerError),
 }
 
 /// The category of an error. The edges map each one to an HTTP status and a gRPC code.
@@ -269,7 +273,9 @@ impl ServiceError {
                 OutboxRefusal::NotLoaded
                 | OutboxRefusal::Clock
                 | OutboxRefusal::Closed
+                | OutboxRefusal::Unordered
                 | OutboxRefusal::Undrained(_) => Kind::Unavailable,
+                OutboxRefusal::Late(_) => Kind::Unmet,
                 OutboxRefusal::Unreadable(_) => Kind::Defect,
                 OutboxRefusal::NotPersisted => Kind::OutcomeUnknown,
             },
@@ -310,6 +316,14 @@ impl ServiceError {
                 RevocationError::Invalid(_) => Kind::Invalid,
                 RevocationError::Full => Kind::Unmet,
                 RevocationError::Unconfirmed { .. } => Kind::OutcomeUnknown,
+            },
+            Self::Trigger(error) => match error {
+                TriggerError::Invalid { .. } => Kind::Invalid,
+                TriggerError::Missing { .. } => Kind::Missing,
+                TriggerError::Full => Kind::Unmet,
+                TriggerError::OtherPrefixes { .. } => Kind::Exists,
+                TriggerError::NoMajority => Kind::Unavailable,
+                _ => Kind::OutcomeUnknown,
             },
             Self::Watch(error) => match error {
                 WatchError::Invalid { .. } | WatchError::Denied(_) => Kind::Invalid,
@@ -355,7 +369,8 @@ impl ServiceError {
             Self::Operation { cause, .. } => cause.field(),
             Self::Transaction(TransactionError::Count { .. }) => Some("operations"),
             Self::Edit(error) => Some(error.field),
-            Self::Watch(WatchError::Invalid { field, .. }) => Some(field),
+            Self::Watch(WatchError::Invalid { field, .. })
+            | Self::Trigger(TriggerError::Invalid { field, .. }) => Some(field),
             Self::Content(ContentError::TooLarge { .. }) => Some("value"),
             Self::Content(ContentError::ExpiryPassed { .. }) | Self::Clock(_) => Some("ttl"),
             Self::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => Some("nomad-request-id"),

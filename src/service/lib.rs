@@ -33,11 +33,13 @@ mod options;
 mod provenance;
 mod reads;
 mod realtime;
+mod recorded_move;
 mod revocations;
 mod spatial;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod triggers;
 mod upsert;
 mod wiring;
 mod writes;
@@ -59,21 +61,23 @@ pub use self::{
     provenance::{Provenance, Source},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl},
+    recorded_move::RecordedMove,
     revocations::RevocationsHandle,
     spatial::{
         group_reports::GroupReports,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
         world_map::{AdvertSource, KnownGroup, KnownWorld, NetworkSource, WorldMap},
     },
+    triggers::{EventPage, EventQuery, TriggerInfo, Triggers},
     wiring::{Storage, StorageArgs, StorageStats},
     writes::WritePath,
 };
 use latency::OperationLatencies;
-pub use nomad_actors::revocations::RevocationReceipt;
 use nomad_actors::{
     ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
     repair_sweeper::RepairSweeperMsg, shared::group_view::GroupView,
 };
+pub use nomad_actors::{revocations::RevocationReceipt, triggers::Webhooks};
 use nomad_core::model::durability::Durability;
 use nomad_ports::PeerProbe;
 use nomad_runtime::{ActorSystem, Address};
@@ -111,6 +115,7 @@ pub struct NodeService {
     /// Watches and live moves.
     pub realtime: Realtime,
     pub revocations: RevocationsHandle,
+    pub triggers: Triggers,
     /// Held while the ledger or the lost-and-found is scanned for what a caller may read.
     pub filtered_scan: tokio::sync::Mutex<()>,
     /// Checks whether another node is reachable.

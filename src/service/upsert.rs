@@ -25,11 +25,11 @@ use nomad_core::{
 use nomad_runtime::RequestContext;
 
 /// The attempts for an object that others create and delete meanwhile.
-const ATTEMPTS_MAX: usize = 4;
+pub(super) const ATTEMPTS_MAX: usize = 4;
 /// The number of objects that one request of live moves creates concurrently.
 const CREATES_MAX: usize = 64;
 
-type Ended = Result<(WriteOutcome, DurabilityScope), ServiceError>;
+pub(super) type Ended = Result<(WriteOutcome, DurabilityScope), ServiceError>;
 
 impl ServiceCall {
     /// Moves an object, or creates it there with an empty value. `expiry` replaces its expiry, as
@@ -123,6 +123,15 @@ impl ServiceCall {
         let (call, mut cx) = (&*self, self.cx);
         cx.trace.idempotency_key = None;
         let creates = absent.into_iter().map(|(id, moves)| async move {
+            let mut moves = moves;
+            // A trigger must see each of them.
+            let earlier =
+                if call.service.writes.catalog.is_subject(&id) { moves.len() - 1 } else { 0 };
+            for (spot, result) in moves.drain(..earlier) {
+                let ended = call.upsert(cx, &id, spot, None, Some(StorageMode::Safe)).await;
+                *result =
+                    ended.and_then(|((written, _), _)| Ok(written?.version().unwrap_or_default()));
+            }
             let Some((spot, _)) = moves.last() else { return };
             let ended = call.upsert(cx, &id, spot.clone(), None, Some(StorageMode::Safe)).await;
             let version =

@@ -1,6 +1,7 @@
 //! Creates and connects the storage actors (replication, transactions, expiry, ledger and repair) and the read
 //! and write paths. Nothing runs until a supervisor starts the children.
 
+use nomad_actors::triggers::{SharedCatalog, TriggersMsg, load_catalog};
 use std::{sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
@@ -47,6 +48,8 @@ pub struct StorageArgs {
     pub system: ActorSystem,
     /// The name of the actors' supervisor.
     pub supervisor: &'static str,
+    /// That of the `triggers` actor, without which changes wait for its rules.
+    pub triggers_supervisor: &'static str,
     pub store: Arc<dyn ObjectStore>,
     /// The transport to the other members.
     pub transport: Arc<dyn PeerTransport>,
@@ -80,6 +83,8 @@ pub struct Storage {
     pub sweeper: Address<RepairSweeperMsg>,
     /// Receives all changes, for the publisher and the watchers.
     pub feed: ChangeFeed,
+    /// The address at which the `triggers` actor is to run.
+    pub triggers: Address<TriggersMsg>,
     pub rescans: Arc<RescanProgress>,
     pub former_groups: Arc<FormerGroups>,
     pub stats: StorageStats,
@@ -139,6 +144,8 @@ impl Storage {
         let feed =
             ChangeFeed::new(Address::new(system, "feed", supervisor), args.publisher.clone());
         let sweeper = Address::new(system, "repair_sweeper", supervisor);
+        let triggers = Address::new(system, "triggers", args.triggers_supervisor);
+        let catalog = SharedCatalog::new(triggers.clone(), load_catalog(&**store));
         let hosts = host_count(Handle::try_current().map_or(1, |it| it.metrics().num_workers()));
         // The others are idle. Released commands name all of them.
         let shards = (0..usize::from(SHARDS)).map(|number| {
@@ -155,6 +162,7 @@ impl Storage {
                 membership: args.membership.clone(),
                 sweeper: sweeper.clone(),
                 feed: feed.clone(),
+                catalog: catalog.clone(),
                 last_version_times: Default::default(),
                 stats: Arc::clone(&stats.rounds),
             };
@@ -208,6 +216,7 @@ impl Storage {
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
             merge_sink: Arc::new(resolver.clone()),
+            catalog: catalog.clone(),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
             status_cell: Arc::clone(&stats.outbox),
@@ -260,6 +269,7 @@ impl Storage {
             outbox,
             reads: reads.clone(),
             conflicts: resolver,
+            catalog,
             idempotency: IdempotencyCache::default(),
         };
         Self {
@@ -270,6 +280,7 @@ impl Storage {
             ledger,
             sweeper,
             feed,
+            triggers,
             rescans,
             former_groups,
             stats,

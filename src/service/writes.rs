@@ -1,6 +1,7 @@
 //! The write path: safe writes go to a quorum of the object's replicas, and fast writes to this
 //! node's outbox, which replicates them in the background.
 
+use nomad_actors::triggers::SharedCatalog;
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
@@ -38,6 +39,8 @@ const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a safe write waits for this node's fast write of the same object, and how often it looks.
 const OWN_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 const OWN_WRITE_INTERVAL: Duration = Duration::from_millis(1);
+/// The same for any change of a subject. A move may stay in the outbox for half a second before its merge.
+const SUBJECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The result or refusal of a write, and its provenance if there are several groups.
 pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
@@ -52,6 +55,7 @@ pub struct WritePath {
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
     pub(super) conflicts: ConflictResolver,
+    pub(super) catalog: SharedCatalog,
     pub(super) idempotency: IdempotencyCache,
 }
 
@@ -79,7 +83,9 @@ impl WritePath {
         };
         let is_move = change.is_move();
         let outcome = if mode == StorageMode::Safe || is_standalone {
-            if change.reads_value() && !is_move && self.has_fast_write(id) {
+            if self.catalog.is_subject(id) {
+                Box::pin(self.await_subject(id)).await?;
+            } else if change.reads_value() && !is_move && self.has_fast_write(id) {
                 Box::pin(self.await_fast_writes([id].into_iter())).await;
             }
             let outcome = self.write_safe(from, cx, id, change).await?;
@@ -130,6 +136,20 @@ impl WritePath {
         let _ = timeout(OWN_WRITE_TIMEOUT, replicated).await;
     }
 
+    /// Waits until this node's fast changes of a subject are replicated, so that a safe one does not overtake
+    /// them (trigger rule 4).
+    async fn await_subject(&self, id: &ObjectId) -> Result<(), ServiceError> {
+        let moved = id.of_move();
+        let replicated = async {
+            while self.has_fast_write(id) || self.has_fast_write(&moved) {
+                sleep(OWN_WRITE_INTERVAL).await;
+            }
+        };
+        timeout(SUBJECT_TIMEOUT, replicated)
+            .await
+            .map_err(|_| ServiceError::Outbox(OutboxRefusal::Unordered))
+    }
+
     fn write_safe(
         &self,
         from: &Arc<str>,
@@ -172,7 +192,10 @@ impl WritePath {
             false => self.enqueue(from, cx, id, (&change, current)).await?,
         };
         let Some(ended) = queued else {
-            Box::pin(self.await_fast_writes([id].into_iter())).await;
+            match self.catalog.is_subject(id) {
+                true => Box::pin(self.await_subject(id)).await?,
+                false => Box::pin(self.await_fast_writes([id].into_iter())).await,
+            }
             let outcome = self.write_safe(from, cx, id, change).await?;
             if let Ok(written) = outcome.0 {
                 // The replicas that lag lack this write, too.
@@ -196,7 +219,8 @@ impl WritePath {
         Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
     }
 
-    /// Puts a write into the outbox. Returns `None` if the node is leaving: it would stay behind.
+    /// Puts a write into the outbox. Returns `None` if it must run as a safe one: the node is leaving, or
+    /// the write would hide a visit.
     async fn enqueue(
         &self,
         from: &Arc<str>,
@@ -211,7 +235,10 @@ impl WritePath {
         let write = Box::new(FastWrite { change: change.clone(), seen, unreachable_home });
         let make = |reply| OutboxMsg::Put { id: id.clone(), write, reply };
         match self.outbox.ask(from, cx, make).await? {
-            Err(OutboxError::Refused(OutboxRefusal::Closed)) => Ok(None),
+            Err(OutboxError::Refused(OutboxRefusal::Closed | OutboxRefusal::Unordered)) => Ok(None),
+            Err(OutboxError::Refused(OutboxRefusal::Late(version))) => {
+                Ok(Some(Ok(Written::Stored { version, created: false })))
+            }
             ended => Ok(Some(ended?)),
         }
     }

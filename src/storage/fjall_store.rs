@@ -342,6 +342,14 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| reader::outbox_version_vector(engine, id))
     }
 
+    fn local_records(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, bytes::Bytes)>, StoreError> {
+        self.shared.with_engine(|engine| crate::local_records::page(engine, prefix, after))
+    }
+
     fn outbox(
         &self,
         after: Option<&ObjectId>,

@@ -29,6 +29,7 @@ mod format;
 mod indexer;
 mod journal_check;
 mod listing;
+mod local_records;
 mod location_records;
 mod locked_file;
 mod locks;

@@ -349,6 +349,14 @@ impl ObjectStore for MemoryStore {
         reader::outbox_version_vector(&self.state().records, id)
     }
 
+    fn local_records(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, bytes::Bytes)>, StoreError> {
+        crate::local_records::page(&self.state().records, prefix, after)
+    }
+
     fn outbox(
         &self,
         after: Option<&ObjectId>,

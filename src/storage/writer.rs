@@ -529,6 +529,9 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
         | StoreJob::Flush(_)
         | StoreJob::Cleanup(_)
         | StoreJob::Checkpoint(_) => 0,
+        StoreJob::Local(changes, _) => {
+            changes.iter().map(|(_, it)| it.as_ref().map_or(0, |it| it.len()) + RECORD_BYTES).sum()
+        }
         StoreJob::Holder(job) => job.size_bytes(),
         StoreJob::Registers(job) => {
             let registers = job.commits.iter().flat_map(|commit| &commit.writes);

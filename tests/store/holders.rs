@@ -33,6 +33,7 @@ fn copy(id: &ObjectId, counter: u64, value_bytes: usize) -> PublishedObject {
     let mut object = object(id, counter, None);
     object.value = Bytes::from(vec![7; value_bytes]);
     PublishedObject {
+        tracking: Default::default(),
         id: id.clone(),
         claim: HomeClaim { epoch: HomeEpoch(version(1)), group: "x".into() },
         version: object.version,

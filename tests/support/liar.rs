@@ -248,7 +248,7 @@ impl LiarState {
         let version = Version { time: at.0 << 16, node: self.credentials.founder.tag() };
         let claim = HomeClaim { epoch: HomeEpoch(version), group: self.credentials.group().into() };
         let copy = PublishedValue::Whole(object(id, version));
-        PublishedObject { id: id.clone(), claim, version, copy, at }
+        PublishedObject { tracking: Default::default(), id: id.clone(), claim, version, copy, at }
     }
 
     /// Returns requests that every holder must reject.

@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 25] = [
+const CORE_LAYERS: [&str; 26] = [
     "model",
     "filter",
     "state_machine",
@@ -57,6 +57,7 @@ const CORE_LAYERS: [&str; 25] = [
     "revocation",
     "network",
     "balance",
+    "trigger",
     "register",
     "ledger",
     "home",

@@ -1,13 +1,17 @@
 //! The driver of the conformance suite: one call of the client per line of standard input. The
 //! protocol is in `clients/conformance/README.md`.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use futures::future::{join_all, try_join_all};
 use nomad_client::{
-    Area, Client, Entry, Error, EventKind, Mode, Object, OperationResult, Position, Positions,
-    Query, Selector, View, Watch, WatchBuilder,
+    Area, Client, Entry, Error, EventKind, Events, Mode, Object, OperationResult, Position,
+    Positions, Query, Selector, View, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
+    wire::NewTrigger,
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -62,6 +66,12 @@ struct Request {
     max_z: Option<f64>,
     detail: Option<String>,
     count: usize,
+    recorded_at_ms: Option<u64>,
+    name: String,
+    subjects: String,
+    fences: String,
+    dwell_ms: Option<u64>,
+    lease_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -229,8 +239,19 @@ impl Request {
             "move" => {
                 let call = client.move_to(id, required(self.position, "a position"));
                 let call = call.optional(self.detail.clone(), |it, detail| it.detail(detail));
+                let call = call.optional(self.recorded_at_ms, |it, ms| {
+                    it.recorded_at(UNIX_EPOCH + Duration::from_millis(ms))
+                });
                 call.upsert(self.upsert).optional(self.mode, |it, mode| it.mode(mode)).await?.into()
             }
+            "putTrigger" => {
+                let (subjects, fences) = (self.subjects.clone(), self.fences.clone());
+                let (r#where, dwell_ms) = (self.r#where.clone(), self.dwell_ms);
+                let trigger =
+                    NewTrigger { subjects, fences, r#where, dwell_ms, ..NewTrigger::default() };
+                json!({ "fenceCount": client.put_trigger(&self.name, trigger).await?.fence_count })
+            }
+            "deleteTrigger" => client.delete_trigger(&self.name).await?.into(),
             "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),
             "nearby" => {
                 let query = self.position.map_or(client.nearby_object(id), |at| client.nearby(at));
@@ -268,6 +289,7 @@ struct Driver {
     /// The kind and id of each event of `view`.
     changes: Arc<Mutex<Vec<(EventKind, String)>>>,
     positions: Option<Positions>,
+    events: Option<Events>,
 }
 
 impl Driver {
@@ -304,6 +326,21 @@ impl Driver {
                 let view = request.filter(client.view(request.selector()));
                 let view = view.on_change(move |it| changes.lock().push((it.kind, it.id.clone())));
                 self.view = Some(view.await?);
+            }
+            "events" => {
+                let events =
+                    client.events(&request.name).optional(request.page_size, Events::page_size);
+                self.events = Some(
+                    events.optional(request.lease_ms.map(Duration::from_millis), Events::lease),
+                );
+            }
+            "nextEvents" => {
+                let (events, mut taken) = (required(self.events.as_mut(), "events"), Vec::new());
+                for _ in 0..request.count {
+                    let it = events.next().await?;
+                    taken.push(json!([it.id, it.kind, it.subject, it.fence, it.time, it.sequence]));
+                }
+                return Ok(taken.into());
             }
             "views" => {
                 let view = |_| request.filter(client.view(request.selector())).into_future();

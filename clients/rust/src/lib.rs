@@ -59,6 +59,7 @@ mod session;
 mod socket;
 mod token;
 pub mod transport;
+mod triggers;
 mod view;
 mod watch;
 pub mod wire;
@@ -76,6 +77,7 @@ pub use self::{
     objects::Move,
     positions::{Positions, RefusedMove},
     query::{Intersects, List, Nearby, Query, Within},
+    triggers::Events,
     view::View,
     watch::{Selector, Watch, WatchBuilder},
 };

@@ -1,6 +1,6 @@
 //! Calls on one object.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use http::{HeaderName, HeaderValue, Method, header};
@@ -95,7 +95,15 @@ impl Client {
     /// Moves an object, without a change of its value or version.
     pub fn move_to(&self, id: impl Into<String>, position: impl Into<Position>) -> Move {
         let (id, position) = (id.into(), position.into());
-        Move { id, position, ttl: None, upsert: false, detail: None, target: Target::new(self) }
+        Move {
+            id,
+            position,
+            ttl: None,
+            upsert: false,
+            detail: None,
+            recorded_at: None,
+            target: Target::new(self),
+        }
     }
 
     async fn fetch(
@@ -253,6 +261,14 @@ impl Operation<Touch, Target> {
     }
 }
 
+#[derive(serde::Serialize)]
+struct MoveBody {
+    #[serde(flatten)]
+    position: wire::NewPosition,
+    #[serde(rename = "recordedAt", skip_serializing_if = "Option::is_none")]
+    recorded_at: Option<u64>,
+}
+
 /// The call of [`Client::move_to`].
 #[derive(Debug, Clone)]
 #[must_use = "a move does nothing until it is awaited"]
@@ -262,6 +278,7 @@ pub struct Move {
     ttl: Option<Duration>,
     upsert: bool,
     detail: Option<wire::Base64>,
+    recorded_at: Option<SystemTime>,
     target: Target,
 }
 
@@ -274,6 +291,11 @@ impl Move {
     /// The payload of the position: up to 64 bytes, such as heading and speed.
     pub fn detail(self, detail: impl Into<bytes::Bytes>) -> Self {
         Self { detail: Some(wire::Base64(detail.into())), ..self }
+    }
+
+    /// When the device has recorded the position. The move is ignored if the object has a newer one.
+    pub fn recorded_at(self, time: SystemTime) -> Self {
+        Self { recorded_at: Some(time), ..self }
     }
 
     /// Whether to create a missing object, with an empty value.
@@ -294,11 +316,15 @@ impl Move {
     }
 
     async fn run(self) -> Result<(), Error> {
-        let Self { id, position, ttl, upsert, detail, target } = self;
+        let Self { id, position, ttl, upsert, detail, recorded_at, target } = self;
+        let since_epoch = recorded_at.map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default());
         let Position { x, y, z } = position.checked()?;
         let request = request(Method::PUT, &id, "/position")?
             .query([("upsert", upsert.then(|| "true".to_owned()))])
-            .json(&wire::NewPosition { x, y, z, detail });
+            .json(&MoveBody {
+                position: wire::NewPosition { x, y, z, detail },
+                recorded_at: since_epoch.map(|it| it.as_millis() as u64),
+            });
         let mode = target.mode(false);
         let resend = if mode == Mode::Safe { Resend::WithinWindow } else { Resend::Never };
         let decode = |response: Response| response.require(DURABILITY).map(drop);

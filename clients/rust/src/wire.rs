@@ -211,6 +211,16 @@ pub struct Incremented {
     pub version: String,
 }
 
+/// An object that is skipped as a fence.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct InvalidFence {
+    /// Its id.
+    pub id: String,
+    /// Why its value is no area.
+    pub reason: String,
+}
+
 /// A member and the addresses at which it serves clients.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -284,6 +294,39 @@ pub struct NewPosition {
 pub struct NewTransaction {
     /// The operations to execute.
     pub operations: Vec<TransactionOperation>,
+}
+
+/// The definition of a trigger.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NewTrigger {
+    /// The stay after which a visit has a `dwell` event; at most 30 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dwell_ms: Option<u64>,
+    /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_buffer: Option<f64>,
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
+    pub fences: String,
+    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell`
+    /// with `dwellMs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kinds: Option<Vec<String>>,
+    /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<String>,
+    /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the
+    /// present one, or else a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// The prefix of the objects that move. It cannot change.
+    pub subjects: String,
+    /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#where: Option<String>,
 }
 
 /// The metadata of an object.
@@ -598,6 +641,109 @@ pub struct TransactionTouch {
     /// Change only this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+}
+
+/// A trigger, and its state in the whole network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Trigger {
+    /// The stay after which a visit has a `dwell` event; 0 = never.
+    pub dwell_ms: u64,
+    /// How far a subject must be from a fence to have left it.
+    pub exit_buffer: f64,
+    /// The number of valid fences.
+    pub fence_count: u64,
+    /// The prefix of the objects whose values are the areas.
+    pub fences: String,
+    /// The number of objects with the prefix of the fences that are no areas, and are skipped.
+    pub invalid_fence_count: u64,
+    /// The first 20 of them.
+    pub invalid_fences: Vec<InvalidFence>,
+    /// The kinds of events, besides `gap` and `dropped`.
+    pub kinds: Vec<String>,
+    /// The age of the oldest of them.
+    pub lag_ms: u64,
+    /// The groups, or members as `group/node`, that these numbers lack.
+    pub missing: Vec<String>,
+    /// Its name.
+    pub name: String,
+    /// Whether every node has the trigger and its fences.
+    pub ready: bool,
+    /// How long an event waits for its acknowledgement.
+    pub retention: String,
+    /// The key of the webhook's signatures. Only the response to a PUT has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// The prefix of the objects that move.
+    pub subjects: String,
+    /// The number of unacknowledged events.
+    pub waiting: u64,
+    /// The URL to which each event is posted. Only an admin sees it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
+    /// Why the last request to the webhook has failed, unless one has succeeded since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_error: Option<String>,
+    /// The condition on a subject's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#where: Option<String>,
+}
+
+/// An event of a trigger.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TriggerEvent {
+    /// `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or
+    /// `merged`. For `dropped`: `limit`, `retention` or `overlap`.
+    pub cause: String,
+    /// For `dropped`, the number of events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The id of the fence; absent for `gap` and `dropped`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<String>,
+    /// The same in every delivery of this event, and never that of another.
+    pub id: String,
+    /// `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here;
+    /// `dropped` if some were dropped at a limit.
+    pub kind: String,
+    /// The subject's position at that time, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Point>,
+    /// The payload attached to the position, in standard base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position_detail: Option<Base64>,
+    /// Counts the events of this subject and trigger from 1.
+    pub sequence: u64,
+    /// The id of the object that the event is about.
+    pub subject: String,
+    /// When it happened, in Unix milliseconds; for a move, its `recordedAt`.
+    pub time: u64,
+    /// The trigger's name.
+    pub trigger: String,
+}
+
+/// Events of a trigger.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TriggerEvents {
+    /// Whether all nodes that were asked have responded.
+    pub complete: bool,
+    /// Those of each subject are in order.
+    pub events: Vec<TriggerEvent>,
+    /// The groups, or members as `group/node`, that have not. Their events come later.
+    pub missing: Vec<String>,
+    /// For recent events, the `since` of the next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+}
+
+/// All triggers whose events the caller may have.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TriggerList {
+    /// Sorted by name.
+    pub items: Vec<Trigger>,
 }
 
 /// An event of a watch.

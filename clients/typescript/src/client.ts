@@ -13,6 +13,7 @@ import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
+import { type EventsOptions, type Trigger, type TriggerEvent, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
 import { type Query, type Value, checkId, checkInteger, encodeDetail, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -34,6 +35,8 @@ export interface MoveOptions extends CallOptions {
   upsert?: boolean;
   /** The payload of the position: up to 64 bytes, such as heading and speed. */
   detail?: Uint8Array;
+  /** When the device has recorded the position, in Unix milliseconds. A newer position is not overwritten. */
+  recordedAt?: number;
 }
 
 export interface ListOptions extends CallOptions {
@@ -194,9 +197,30 @@ export class BaseClient {
   async move(id: string, position: Position, options: MoveOptions = {}): Promise<void> {
     checkOptions("move", options);
     const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
-    const body: Schemas["NewPosition"] = { x, y, z, detail: encodeDetail(options.detail) };
+    const body: Schemas["NewPosition"] = { x, y, z, detail: encodeDetail(options.detail), recordedAt: options.recordedAt };
     const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || undefined });
     await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {});
+  }
+
+  /** Creates or changes a trigger. The result has its webhook's secret. */
+  async putTrigger(name: string, options: TriggerOptions): Promise<Trigger> {
+    checkOptions("putTrigger", options);
+    return await this.#call({ ...jsonRequest("PUT", triggerPath(name), encodeTrigger(options)), resend: "untilDeadline" }, options, parseJson<Trigger>);
+  }
+
+  /** Deletes a trigger with its events, and returns whether it existed. */
+  async deleteTrigger(name: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("deleteTrigger", options);
+    return await this.#call({ method: "DELETE", path: triggerPath(name), resend: "untilDeadline" }, options, () => true).catch(ifAbsent(false));
+  }
+
+  /**
+   * Iterates over a trigger's events until the client is closed: at least once, and in order for each subject.
+   * A page is acknowledged when the event after it is requested.
+   */
+  async *events(trigger: string, options: EventsOptions = {}): AsyncGenerator<TriggerEvent, void> {
+    checkOptions("events", options);
+    yield* consume(this.#transport, trigger, options);
   }
 
   /** Iterates over the whole network's objects by id, without their values. */

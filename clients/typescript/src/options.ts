@@ -6,7 +6,7 @@ import { Invalid } from "./errors.js";
 const TYPES: Record<string, string | undefined> = {
   mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
-  radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number",
+  radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", recordedAt: "number",
 };
 
 const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
@@ -23,7 +23,7 @@ const OPTIONS = {
   increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
-  move: ["ttl", "upsert", "detail"],
+  move: ["ttl", "upsert", "detail", "recordedAt"],
   list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
@@ -33,6 +33,9 @@ const OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
+  deleteTrigger: [],
+  events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;
 
 /** The types of these calls' options extend each other, so one object may serve several. */

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 
 import { Client, NomadError, bind } from "nomad-store";
 
-let client, watch, firstEvent, view, positions, changes;
+let client, watch, firstEvent, view, positions, changes, events;
 
 function areaOf({ box, circle, polygon, geojson, fence, around }) {
   if (circle) return { circle: circle.slice(0, 2), radius: circle[2] };
@@ -41,7 +41,17 @@ const calls = {
   update: ({ id, append }) => client.update(id, (object) => (object?.text() ?? "") + append),
   batch: async ({ operations }) => showResults(await client.batch(operations)),
   transaction: async ({ operations }) => showResults(await client.transaction(operations)),
-  move: ({ id, position, detail, ...options }) => client.move(id, position, { ...options, detail: bytesOf(detail) }),
+  move: ({ id, position, detail, recordedAtMs, ...options }) => client.move(id, position, { ...options, detail: bytesOf(detail), recordedAt: recordedAtMs }),
+  putTrigger: ({ name, ...options }) => client.putTrigger(name, options),
+  deleteTrigger: ({ name }) => client.deleteTrigger(name),
+  events({ name, ...options }) {
+    events = client.events(name, options);
+  },
+  async nextEvents({ count }) {
+    const taken = [];
+    while (taken.length < count) taken.push((await events.next()).value);
+    return taken.map(({ id, kind, subject, fence, time, sequence }) => [id, kind, subject, fence, time, sequence]);
+  },
   list: (request) => collect(client.list(request), ({ id }) => id),
   nearby: ({ position, id, ...options }) => collect(client.nearby(position ?? id, options)),
   within: ({ area, ...options }) => collect(client.within(areaOf(area), options)),

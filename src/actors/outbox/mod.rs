@@ -9,6 +9,8 @@ mod in_flight;
 #[cfg(test)]
 mod tests;
 
+use crate::triggers::SharedCatalog;
+use nomad_core::trigger::Catalog;
 use std::{mem, sync::Arc};
 
 use futures::{
@@ -169,6 +171,7 @@ actor_message!(OutboxMsg, completion: OutboxCompletion, asks: Put | Salvage | Wa
 pub struct OutboxArgs {
     pub store: Arc<dyn ObjectStore>,
     pub merge_sink: Arc<dyn MergeSink>,
+    pub catalog: SharedCatalog,
     pub limits: OutboxLimits,
     /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
@@ -207,7 +210,7 @@ pub struct OutboxActor {
     merges: Vec<BoxFuture<'static, ()>>,
 }
 
-struct StoreEnv<'a>(&'a dyn ObjectStore);
+struct StoreEnv<'a>(&'a dyn ObjectStore, Option<&'a Catalog>);
 
 impl OutboxEnv for StoreEnv<'_> {
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String> {
@@ -221,6 +224,10 @@ impl OutboxEnv for StoreEnv<'_> {
 
     fn latest_version(&self) -> Version {
         self.0.latest_version()
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        self.1
     }
 }
 
@@ -300,8 +307,10 @@ impl OutboxActor {
     }
 
     fn step(&mut self, cx: &OutboxCx<'_>, event: OutboxEvent) {
-        let store = Arc::clone(&self.args.store);
-        for effect in self.driver.step(cx, event, &StoreEnv(&*store)) {
+        let catalog = self.args.catalog.read();
+        let effects = self.driver.step(cx, event, &StoreEnv(&*self.args.store, catalog.as_deref()));
+        drop(catalog);
+        for effect in effects {
             self.execute(cx, effect);
         }
         let mut stats = self.driver.machine().stats();

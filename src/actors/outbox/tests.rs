@@ -88,6 +88,7 @@ impl Harness {
         registers.with(|state| state.end = end);
         let status_cell = Arc::new(OutboxStatusCell::default());
         let args = OutboxArgs {
+            catalog: Default::default(),
             store: store.clone(),
             merge_sink: registers.clone(),
             limits,
@@ -292,6 +293,7 @@ async fn persisted_entries_are_merged_after_restart() {
     let registers = Arc::new(FakeRegisters::default());
     registers.with(|state| state.end = Some(MergeOutcome::Done));
     let args = OutboxArgs {
+        catalog: Default::default(),
         store: harness.store.clone(),
         merge_sink: registers.clone(),
         limits: LIMITS,

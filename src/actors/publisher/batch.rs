@@ -216,6 +216,7 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
         (is_decided && ownership.is_home(&value)).then(|| OwnershipState {
             value,
             ownership,
+            tracking: history.tracking().clone(),
             ..OwnershipState::default()
         })
     };

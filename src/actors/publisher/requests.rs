@@ -206,9 +206,13 @@ impl PublisherArgs {
         &self,
         Sender { clock, credentials, is_urgent }: Sender<'_>,
         node: NodeId,
-        records: Vec<PublishedObject>,
+        mut records: Vec<PublishedObject>,
     ) -> Vec<CopyOutcome> {
         let count = records.len();
+        // A group with triggers may have joined a network with nodes of the previous release.
+        if self.tables.status().table.as_ref().is_some_and(|table| !table.is_upgraded()) {
+            records.iter_mut().for_each(|record| record.tracking = Default::default());
+        }
         let Some(batch) = SignedBatch::new(records, credentials) else { return Vec::new() };
         let request = HolderRequest::Publish(Box::new(batch));
         // A node that is asked although it was silent has no substitute, and may only be slow.

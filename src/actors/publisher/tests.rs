@@ -395,8 +395,14 @@ async fn rival_copy_at_a_holder_or_on_this_node_starts_a_fork_check() {
     let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: other.group().into() };
     let rival = |id: &ObjectId| {
         let (copy, at) = (PublishedValue::Tombstone, harness.network.clock.wall());
-        let record =
-            PublishedObject { id: id.clone(), claim: claim.clone(), version: VERSION, copy, at };
+        let record = PublishedObject {
+            tracking: Default::default(),
+            id: id.clone(),
+            claim: claim.clone(),
+            version: VERSION,
+            copy,
+            at,
+        };
         Signed::new(record, &other).unwrap()
     };
     harness.network.store(harness.network.holders_of(&remote)[0], rival(&remote));

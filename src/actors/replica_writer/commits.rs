@@ -1,11 +1,12 @@
 //! Collects the commits of an actor's shards into one job of the store, which returns one message.
 
+use super::ReplicaWriterArgs;
 use std::{mem, sync::Arc};
 
 use super::{ReplicaWriterMsg, WriterCx};
 use nomad_core::{group::table::Configuration, model::time::MonotonicUs, state_machine::Ticket};
 use nomad_ports::{
-    Clock, ObjectStore,
+    Clock,
     object_store::{FailedCommits, RegisterJob, ShardWrites, StoreError, StoreJob},
 };
 use nomad_runtime::{Address, RequestContext, commit_span::CommitSpan};
@@ -83,7 +84,7 @@ impl CommitBuffer {
     pub fn submit(
         &mut self,
         cx: &WriterCx<'_>,
-        store: &dyn ObjectStore,
+        ReplicaWriterArgs { store, catalog, .. }: &ReplicaWriterArgs,
         generation: u64,
         may_inline: bool,
     ) {
@@ -91,7 +92,11 @@ impl CommitBuffer {
         let Self { writes, commits, .. } = mem::replace(self, Self { last_len, ..Self::default() });
         let (to, clock) = (cx.me.clone(), Arc::clone(&cx.system.clock));
         let mut guard = JobGuard { to, clock, generation, commits };
-        let done = Box::new(move |result| guard.complete(result));
+        let report = catalog.on_written(writes.iter().flat_map(|it| &it.writes).map(|(id, _)| id));
+        let done = Box::new(move |result| {
+            guard.complete(result);
+            report.into_iter().for_each(|report| report());
+        });
         store.submit(StoreJob::Registers(RegisterJob { commits: writes, may_inline, done }));
     }
 }

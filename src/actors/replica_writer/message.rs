@@ -152,6 +152,7 @@ impl Traceable for ReplicaWriterMsg {
                 RegisterOp::Repair => "Repair",
                 RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
                 RegisterOp::Transaction(step) => (&**step).into(),
+                RegisterOp::Trigger(step) => step.into(),
                 RegisterOp::Create { .. } => "Create",
                 RegisterOp::Granted { .. } => "Granted",
             },

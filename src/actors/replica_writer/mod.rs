@@ -22,6 +22,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
+use crate::triggers::SharedCatalog;
 use std::sync::{Arc, atomic::AtomicU64};
 
 use tokio::sync::watch;
@@ -77,6 +78,8 @@ pub struct ReplicaWriterArgs {
     pub sweeper: Address<RepairSweeperMsg>,
     /// Receives the ends of the rounds.
     pub feed: ChangeFeed,
+    /// The triggers that rounds evaluate.
+    pub catalog: SharedCatalog,
     /// Time of the last version that each shard assigned in this process; 0 if none. Survives
     /// restarts of the actor.
     pub last_version_times: [AtomicU64; SHARDS as usize],
@@ -160,7 +163,7 @@ impl Worker for ReplicaWriter {
             // From then on, no member can return to a release that does not read them.
             let may_inline =
                 self.args.view.load().group().is_some_and(|it| it.wire_version().is_newest());
-            self.commits.submit(cx, &*self.args.store, self.generation, may_inline);
+            self.commits.submit(cx, &self.args, self.generation, may_inline);
         }
     }
 }

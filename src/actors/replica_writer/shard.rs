@@ -1,5 +1,6 @@
 //! One shard within its actor: drives [`Registers`], and executes its effects.
 
+use nomad_core::trigger::Catalog;
 use std::{
     mem,
     sync::{
@@ -40,13 +41,15 @@ use nomad_runtime::{
 pub(super) const STORE_RETRY_DELAY_US: u64 = 200_000;
 /// Interval between checks for operations whose caller has gone, while any are in flight.
 const ABANDON_CHECK_INTERVAL_US: u64 = 50_000;
+/// Interval at which a deferred change of a subject checks whether its fences are loaded.
+const FENCES_RETRY_DELAY_US: u64 = 5_000;
 /// Maximum requests deferred until the registers are ready.
 const DEFERRED_MAX: usize = 1_024;
 /// The capacity that the buffers of effects and output retain.
 pub(super) const BUFFER_LEN_MAX: usize = 32;
 
 /// Gives the state machine access to the store and to the link status.
-struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport);
+struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport, Option<&'a Catalog>);
 
 impl RegisterEnv for StoreEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
@@ -65,6 +68,10 @@ impl RegisterEnv for StoreEnv<'_> {
 
     fn is_reachable(&self, node: NodeId) -> bool {
         self.1.is_connected(node)
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        self.2
     }
 }
 
@@ -176,6 +183,7 @@ impl Shard {
             Ok(DriverEvent::Due) if self.driver.machine().is_some() => {
                 self.step(cx, RegisterEvent::Tick);
                 self.cancel_abandoned(cx);
+                self.begin_deferred(cx);
                 self.expire_deferred(cx);
             }
             Ok(DriverEvent::Due | DriverEvent::ViewChanged) => self.on_view_changed(cx),
@@ -184,7 +192,7 @@ impl Shard {
     }
 
     pub fn on_begin(&mut self, cx: &WriterCx<'_>, request: PendingOp) -> Outcome {
-        if self.is_ready() {
+        if self.is_ready() && !self.lacks_fences(&request) {
             self.begin(cx, request);
             return Outcome::Done("started");
         }
@@ -198,6 +206,9 @@ impl Shard {
             return request.reply.end(RegisterOutcome::NotReady, refused);
         }
         self.deferred.push(request);
+        if self.is_ready() {
+            self.driver.wake_after(cx, FENCES_RETRY_DELAY_US);
+        }
         self.expire_deferred(cx);
         Outcome::Done("deferred until the registers are ready")
     }
@@ -208,6 +219,10 @@ impl Shard {
         if let Some(nodes) = boot_acks {
             self.step(cx, RegisterEvent::BootAcknowledged { nodes: (*nodes).clone() });
         }
+    }
+
+    fn lacks_fences(&self, PendingOp { id, operation, .. }: &PendingOp) -> bool {
+        self.args.catalog.read().is_some_and(|catalog| operation.waits_for(&catalog, id))
     }
 
     fn is_ready(&self) -> bool {
@@ -235,10 +250,13 @@ impl Shard {
             if request.reply.is_closed() {
                 continue;
             }
-            if now < request.round_deadline {
-                self.begin(cx, request);
-            } else {
+            if now >= request.round_deadline {
                 request.reply.send(RegisterOutcome::NotReady);
+            } else if self.lacks_fences(&request) {
+                self.deferred.push(request);
+                self.driver.wake_after(cx, FENCES_RETRY_DELAY_US);
+            } else {
+                self.begin(cx, request);
             }
         }
     }
@@ -259,10 +277,11 @@ impl Shard {
     }
 
     pub fn step(&mut self, cx: &WriterCx<'_>, event: RegisterEvent) {
-        let env = StoreEnv(&*self.args.store, &*self.args.transport);
         let mut effects = mem::take(&mut self.effects);
         self.driver.with_machine(cx, |machine, now| {
             if let Some(machine) = machine {
+                let catalog = self.args.catalog.read();
+                let env = StoreEnv(&*self.args.store, &*self.args.transport, catalog.as_deref());
                 machine.step_into(now, event, &env, &mut effects);
             }
         });

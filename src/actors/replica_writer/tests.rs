@@ -64,6 +64,7 @@ impl Harness {
             })
             .collect();
         let args = ReplicaWriterArgs {
+            catalog: Default::default(),
             feed: crate::feed::ChangeFeed::new(
                 Address::new(&system, "feed", "storage"),
                 Default::default(),

@@ -41,8 +41,17 @@ pub(super) fn encode_results(
 }
 
 pub(super) fn to_proto(result: OperationResult) -> BatchResult {
-    let OperationResult { status, version, object, number, error, durability, home: _, warning } =
-        result;
+    let OperationResult {
+        status,
+        version,
+        object,
+        number,
+        error,
+        durability,
+        home: _,
+        warning,
+        is_ignored,
+    } = result;
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),
         None => ("", String::new(), ""),
@@ -57,5 +66,6 @@ pub(super) fn to_proto(result: OperationResult) -> BatchResult {
         field: field.to_owned(),
         number,
         warning: warning.unwrap_or_default(),
+        ignored: is_ignored,
     }
 }

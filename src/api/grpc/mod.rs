@@ -36,6 +36,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod trigger_events;
 mod watch;
 
 use std::{convert::Infallible, future::Future, net::TcpListener, sync::Arc, time::Duration};
@@ -57,7 +58,9 @@ use tonic_reflection::pb::{
 use self::{
     call::CallSlot,
     health::HealthService,
-    route::{LINK, PEER, PIPELINE, Route, STORAGE, STREAM_POSITIONS, Server, WATCH},
+    route::{
+        LINK, PEER, PIPELINE, Route, STORAGE, STREAM_POSITIONS, Server, TRIGGER_EVENTS, WATCH,
+    },
 };
 use super::{
     access::{RequestHead, bearer::Fallback},
@@ -338,7 +341,7 @@ impl Edge for GrpcEdge {
     }
 
     fn is_session(&self, path: &str) -> bool {
-        [WATCH, STREAM_POSITIONS, PIPELINE].contains(&path)
+        [WATCH, STREAM_POSITIONS, PIPELINE, TRIGGER_EVENTS].contains(&path)
     }
 
     fn is_link(&self, path: &str) -> bool {

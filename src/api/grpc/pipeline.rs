@@ -1,5 +1,6 @@
 //! `GroupStorageService.pipeline`: conversion between its messages and [`crate::pipeline`].
 
+use crate::live;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Streaming};
@@ -62,8 +63,14 @@ fn operation(message: PipelineOperation) -> Result<Operation, ApiError> {
     })?;
     let work = match (operation.operation, message.spatial) {
         (Some(operation), None) => Work::Item(decode_operation(operation)?),
-        (None, Some(Spatial::Move(SetPositionRequest { id, position, detail, upsert }))) => {
-            Work::of_move(object::id("id", &id)?, object::spot(position, &detail)?, upsert)?
+        (None, Some(Spatial::Move(request))) => {
+            let SetPositionRequest { id, position, detail, upsert, recorded_at } = request;
+            Work::of_move(
+                object::id("id", &id)?,
+                object::spot(position, &detail)?,
+                live::recorded_at(recorded_at),
+                upsert,
+            )?
         }
         (None, Some(Spatial::Nearby(request))) => Work::Query(Box::new(spatial::nearby(request)?)),
         (None, Some(Spatial::Within(request))) => {

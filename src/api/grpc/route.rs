@@ -99,6 +99,7 @@ pub static STORAGE: &[Route] = routes! {
     "nomad.spatial.v1.SpatialService" => SpatialSession {
         Watch: READ_OR_MOVE,
         StreamPositions: MOVE,
+        TriggerEvents: Credential,
     }
     "grpc.health.v1.Health" => Health {
         Check: Probe as health,
@@ -116,6 +117,7 @@ pub static STORAGE: &[Route] = routes! {
 pub const WATCH: &str = "/nomad.spatial.v1.SpatialService/Watch";
 pub const PIPELINE: &str = "/grpc.groupstorage.GroupStorageService/pipeline";
 pub const STREAM_POSITIONS: &str = "/nomad.spatial.v1.SpatialService/StreamPositions";
+pub const TRIGGER_EVENTS: &str = "/nomad.spatial.v1.SpatialService/TriggerEvents";
 
 /// The path that opens a link between two nodes.
 pub const LINK: &str = "/nomad.link.v1.Link/Open";

@@ -1,11 +1,13 @@
 //! `SpatialService`: spatial queries, moves, watches and the world map.
 
+use nomad_core::group::StorageMode;
+use nomad_service::RecordedMove;
 use tonic::{Request, Streaming};
 
 use super::{
     Services,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    object, watch,
+    object, trigger_events, watch,
 };
 use crate::{
     area,
@@ -18,15 +20,15 @@ use crate::{
 use nomad_core::{
     model::{
         change::{Change, WriteRefusal, Written},
-        object::{ObjectId, Tier},
+        object::{ObjectId, Tier, Version},
     },
     world::Position,
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
     NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
-    SetPositionResponse, WatchRequest, WatchResponse, WithinRequest, World, area::Shape,
-    spatial_service_server::SpatialService,
+    SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, WatchRequest, WatchResponse,
+    WithinRequest, World, area::Shape, spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -34,12 +36,20 @@ unary_service! {
         nearby(request: NearbyRequest) -> QueryResponse = find(ctx, nearby(request));
         within(request: WithinRequest) -> QueryResponse = find(ctx, in_area(Search::Within, request));
         intersects(request: WithinRequest) -> QueryResponse = find(ctx, in_area(Search::Intersects, request));
-        set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created } =
+        set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created, ignored } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
     } {
         type WatchStream = MessageStream<WatchResponse>;
         type StreamPositionsStream = MessageStream<PositionAck>;
+        type TriggerEventsStream = MessageStream<TriggerEventsResponse>;
+
+        async fn trigger_events(
+            &self,
+            request: Request<Streaming<TriggerEventsRequest>>,
+        ) -> GrpcResult<Self::TriggerEventsStream> {
+            trigger_events::open(request)
+        }
 
         async fn watch(
             &self,
@@ -129,19 +139,28 @@ pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
     }
 }
 
-/// Moves an object. Returns whether it exists, the version of its position, and whether it is new.
+/// Moves an object. Returns whether it exists, the version of its position, whether it is new, and whether the move was ignored.
 async fn set_position(
     ctx: &mut GrpcCall,
     request: SetPositionRequest,
-) -> Result<(bool, String, bool), ApiError> {
-    let SetPositionRequest { id, position, detail, upsert } = request;
+) -> Result<(bool, String, bool, bool), ApiError> {
+    let SetPositionRequest { id, position, detail, upsert, recorded_at } = request;
     let id = ObjectId::parse(&id)?;
+    if let Some(at) = live::recorded_at(recorded_at) {
+        let spot = object::spot(position, &detail)?;
+        let spot = spot
+            .ok_or_else(|| ApiError::invalid("position", "recordedAt needs a position; set one"))?;
+        let mode = if ctx.has_live_mode() { Some(StorageMode::Fast) } else { ctx.mode()? };
+        let recorded = RecordedMove { spot, at, expiry: None, creates: upsert };
+        let own = recorded.version();
+        return moved(ctx.call.move_recorded(&id, recorded, mode).await?, Some(own));
+    }
     if ctx.has_live_mode() {
         let spot = object::spot(position, &detail)?;
         let spot = spot.ok_or_else(|| live::misuse("position", "remove a position"))?;
         ctx.set_live();
         return match live::move_one(&mut ctx.call, (id, spot), upsert).await {
-            Ok(version) => Ok((true, version.to_string(), false)),
+            Ok(version) => Ok((true, version.to_string(), false, false)),
             Err(ApiError { code: ErrorCode::NotFound, .. }) => Ok(Default::default()),
             Err(error) => Err(error),
         };
@@ -156,10 +175,18 @@ async fn set_position(
             ctx.call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
         }
     };
+    moved(written, None)
+}
+
+/// `own` is the version that a move with `recordedAt` has, unless it was ignored.
+fn moved(
+    written: Result<Written, WriteRefusal>,
+    own: Option<Version>,
+) -> Result<(bool, String, bool, bool), ApiError> {
     match written {
         Ok(
             Written::Stored { version, created } | Written::Incremented { version, created, .. },
-        ) => Ok((true, version.to_string(), created)),
+        ) => Ok((true, version.to_string(), created, own.is_some_and(|own| own != version))),
         Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok(Default::default()),
         Err(refusal) => Err(refusal.into()),
     }

@@ -10,6 +10,7 @@ mod scrape;
 pub mod security;
 pub mod storage;
 mod transactions;
+mod triggers;
 pub mod watch;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};

@@ -115,6 +115,21 @@ impl MetricSource for StorageCollector {
                 rounds.future_versions,
             ),
             (
+                "trigger_rounds",
+                "Rounds that only evaluated triggers or acknowledged events",
+                rounds.trigger_steps,
+            ),
+            (
+                "trigger_dropped",
+                "Events of triggers that were dropped at a limit",
+                rounds.dropped_events,
+            ),
+            (
+                "late_moves",
+                "Moves that were ignored, because the object had a newer position",
+                rounds.late_moves,
+            ),
+            (
                 "read_hedges",
                 "Fast reads hedged to another member because the first was slow",
                 self.reads.hedges(),

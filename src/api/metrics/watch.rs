@@ -28,7 +28,8 @@ impl MetricSource for NodeService {
             ("live_moves", "Live moves taken by this node", live.moves),
             ("live_persists", "Live positions persisted by this node", live.persists),
         ];
-        scrape.counters(counters)
+        scrape.counters(counters)?;
+        super::triggers::encode(scrape, self)
     }
 }
 

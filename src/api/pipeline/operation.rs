@@ -1,5 +1,6 @@
 //! One operation of a pipeline, which is a request of its own.
 
+use nomad_core::model::time::UnixMs;
 use std::{sync::Arc, time::Duration};
 
 use http::StatusCode;
@@ -37,13 +38,21 @@ pub type Output = (OperationResult, Option<Box<SpatialHits>>);
 
 impl Work {
     /// Returns a move, which removes the position if there is none.
-    pub fn of_move(id: ObjectId, spot: Option<Spot>, is_upsert: bool) -> Result<Self, ApiError> {
+    pub fn of_move(
+        id: ObjectId,
+        spot: Option<Spot>,
+        recorded_at: Option<UnixMs>,
+        is_upsert: bool,
+    ) -> Result<Self, ApiError> {
         let operation = match spot {
-            Some(spot) if is_upsert => BatchOperation::MoveOrCreate(spot, None),
+            Some(spot) => batch::move_to(spot, recorded_at, None, is_upsert),
+            None if recorded_at.is_some() => {
+                return Err(ApiError::invalid("position", "recordedAt needs a position; set one"));
+            }
             None if is_upsert => {
                 return Err(ApiError::invalid("position", "upsert needs a position; set one"));
             }
-            spot => BatchOperation::Change(Change::Move { spot, version: None }),
+            None => BatchOperation::Change(Change::Move { spot: None, version: None }),
         };
         Ok(Self::Item((id, operation)))
     }

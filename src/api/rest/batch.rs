@@ -133,6 +133,9 @@ pub struct ShownResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     number_text: Option<AsText<i64>>,
+    /// In a pipeline, whether a move has changed nothing, because the position is newer than its `recordedAt`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ignored: bool,
     /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
     /// In a pipeline, the group that is probably the object's home, if there are several groups.
@@ -154,14 +157,24 @@ pub struct ShownResult<'a> {
 
 impl<'a> ShownResult<'a> {
     pub fn of((result, mut warnings): (&'a OperationResult, Vec<String>)) -> Self {
-        let OperationResult { status, version, object, number, error, durability, home, warning } =
-            result;
+        let OperationResult {
+            status,
+            version,
+            object,
+            number,
+            error,
+            durability,
+            home,
+            warning,
+            is_ignored,
+        } = result;
         warnings.extend(warning.clone());
         Self {
             status: status.as_u16(),
             version: version.map(AsText),
             object: object.as_ref().map(GameObject::of),
             number: *number,
+            ignored: *is_ignored,
             number_text: number.map(AsText),
             durability: durability.text(),
             home: home.as_deref(),

@@ -38,6 +38,7 @@ use crate::access::need::Need;
     components(schemas(Problem, FeatureCollection)),
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
+        (name = "triggers", description = "Stored rules that report entries into fences and exits, and their events"),
         (name = "node", description = "Status and administration of the node"),
         (name = "security", description = "Credentials and their revocation"),
         (name = "config", description = "Settings that can be changed while the node runs"),

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const ROOT_PAGE: &str = include_str!("root.html");
 
 /// The map's modules, each after those that it imports.
-const MAP_MODULES: [&str; 12] = [
+const MAP_MODULES: [&str; 13] = [
     include_str!("map/geometry.js"),
     include_str!("map/graticule.js"),
     include_str!("map/view.js"),
@@ -29,6 +29,7 @@ const MAP_MODULES: [&str; 12] = [
     include_str!("map/selection.js"),
     include_str!("map/shapes.js"),
     include_str!("map/topology.js"),
+    include_str!("map/triggers.js"),
     include_str!("map/draw.js"),
     include_str!("map/panel.js"),
     include_str!("map/main.js"),
@@ -54,10 +55,12 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
         " === ", " !== ", " => ", " && ", " ?? ", " = ", " || ", " * ", " ? ", " : ", " + ",
         " <= ", " >= ", " += ", " < ", " > ", ";\n", ",\n", "{\n", " {", "{ ", " }", "\n}",
     ];
-    let script = tighten(script.join("\n"), &spaced);
+    let script = tighten(script.join("\n"), &spaced).replace(";}", "}").replace("}\n", "}");
     let style =
         include_str!("map/style.css").replace(" { ", "{").replace("; ", ";").replace(": ", ":");
-    include_str!("map/index.html").replacen("{script}", &script, 1).replacen("{style}", &style, 1)
+    let style: String = tighten(style, &[", "]).lines().map(str::trim).collect();
+    let page: String = include_str!("map/index.html").lines().map(str::trim).collect();
+    page.replacen("{script}", &script, 1).replacen("{style}", &style, 1)
 });
 
 /// Removes the white space of these tokens.

@@ -18,7 +18,8 @@ use crate::{
 use nomad_core::{model::position::Spot, world::Position};
 use nomad_proto::spatial::{Filter, area::Shape};
 
-const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "upsert"];
+const MOVE_MEMBERS: [&str; 9] =
+    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "upsert"];
 const ADVICE: &str = r#"Send {"move":{"id":..,"x":..,"y":..}}, {"nearby":{"x":..,"y":..,"limit":..}} or {"within":{"area":..}}"#;
 
 #[derive(Deserialize)]
@@ -72,9 +73,9 @@ pub fn read(text: &str) -> Result<Work, ApiError> {
     {
         SpatialJson::Move(members) => {
             members.refuse_unknown(&MOVE_MEMBERS)?;
-            let NewMove { id, detail, x, y, z } = NewMove::read(&members)?;
+            let NewMove { id, detail, x, y, z, recorded_at } = NewMove::read(&members)?;
             let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
-            Work::of_move(id, Some(spot), members.flag("upsert")? == Some(true))
+            Work::of_move(id, Some(spot), recorded_at, members.flag("upsert")? == Some(true))
         }
         SpatialJson::Nearby(query) => query.near().map(|search| query.into_work(search)),
         SpatialJson::Within(query) => {

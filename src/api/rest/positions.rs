@@ -28,18 +28,23 @@ use crate::{
     request_id::KeyHeaders,
 };
 use nomad_core::{
+    group::StorageMode,
     model::{
         change::{Change, Written},
         object::{ObjectId, Tier, Version},
         position::Spot,
-        time::Expiry,
+        time::{Expiry, UnixMs},
     },
     world::Position,
 };
-use nomad_service::BatchOperation;
+use nomad_service::RecordedMove;
 
 /// The members of a move in bulk. A single move has no id.
-const MOVE_MEMBERS: [&str; 8] = ["id", "x", "y", "z", "lon", "lat", "detail", "positionVersion"];
+const MOVE_MEMBERS: [&str; 9] =
+    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "positionVersion"];
+
+/// Says that a move has changed nothing.
+const IGNORED: &str = "nomad-ignored";
 
 parameters! {
     /// Whether a move may create its object.
@@ -77,6 +82,10 @@ members! {
         "y" => y: f64 = coordinate,
         /// The height; optional, and ignored in distances.
         "z" => z: Option<f64> = float,
+        /// When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
+        /// The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
+        #[schema(value_type = Option<u64>)]
+        "recordedAt" => recorded_at: Option<UnixMs> = instant,
     }
 }
 
@@ -95,6 +104,10 @@ members! {
         "y" => y: f64 = coordinate,
         /// The height; optional.
         "z" => z: Option<f64> = float,
+        /// When the device has recorded the position, as in a single move. In mode live, it makes all moves of
+        /// the request fast writes.
+        #[schema(value_type = Option<u64>)]
+        "recordedAt" => recorded_at: Option<UnixMs> = instant,
     }
 }
 
@@ -116,6 +129,9 @@ pub struct MoveResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     position_version: Option<AsText<Version>>,
+    /// Whether the move has changed nothing, because the position is newer than its `recordedAt`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ignored: bool,
     /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
     /// The error code, if the move failed.
@@ -179,8 +195,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
     params(IdPath, MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
-        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String),
-         ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
+        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
         (status = 400), (status = 404), (status = 415), (status = 413), (status = 422)
     )
 )]
@@ -192,9 +207,12 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = body::small(request.headers(), request.body())?;
     let members = Members::read(&body)?;
     let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
-    let NewPosition { detail, x, y, z } = NewPosition::read(&members)?;
+    let NewPosition { detail, x, y, z, recorded_at } = NewPosition::read(&members)?;
     let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
-    let mut response = apply_move(call, request, Some(spot)).await?;
+    let mut response = match recorded_at {
+        Some(at) => Box::pin(move_recorded(call, request, spot, at)).await?,
+        None => apply_move(call, request, Some(spot)).await?,
+    };
     let text = warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
     if let Some(text) = HeaderValue::try_from(text).ok().filter(|text| !text.is_empty()) {
         response.headers_mut().insert(WARNING, text);
@@ -234,11 +252,11 @@ fn with_live_durability(mut response: Response) -> Response {
 }
 
 async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
-    let mut response = response::empty(StatusCode::NO_CONTENT);
     let is_upsert = is_upsert(request)?;
     if is_live(request)? {
         let spot = spot.ok_or_else(|| live::misuse("mode", "remove a position"))?;
         let version = live::move_one(call, (request.id()?, spot), is_upsert).await?;
+        let mut response = response::empty(StatusCode::NO_CONTENT);
         set_position_version(response.headers_mut(), version);
         return Ok(with_live_durability(response));
     }
@@ -252,14 +270,42 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
             call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
         }
     };
-    if let Written::Stored { version, created } = written? {
+    Ok(moved(&id, written?))
+}
+
+/// Returns the mode of moves that are not live, although the request's may be.
+fn write_mode(request: &RestRequest) -> Result<Option<StorageMode>, ApiError> {
+    if is_live(request)? { Ok(Some(StorageMode::Fast)) } else { request.storage_mode() }
+}
+
+async fn move_recorded(
+    call: &mut Call,
+    request: &RestRequest,
+    spot: Spot,
+    at: UnixMs,
+) -> RestResult {
+    let recorded =
+        RecordedMove { spot, at, expiry: request.new_expiry()?, creates: is_upsert(request)? };
+    let (id, own) = (request.id()?, recorded.version());
+    let written = call.move_recorded(&id, recorded, write_mode(request)?).await??;
+    let is_ignored = written.version() != Some(own);
+    let mut response = moved(&id, written);
+    if is_ignored {
+        response.headers_mut().insert(IGNORED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+fn moved(id: &ObjectId, written: Written) -> Response {
+    let mut response = response::empty(StatusCode::NO_CONTENT);
+    if let Written::Stored { version, created } = written {
         set_position_version(response.headers_mut(), version);
         if created {
             *response.status_mut() = StatusCode::CREATED;
-            set_location(response.headers_mut(), &id);
+            set_location(response.headers_mut(), id);
         }
     }
-    Ok(response)
+    response
 }
 
 /// Moves up to 10,000 objects.
@@ -275,12 +321,12 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
     )
 )]
 pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
-    if is_live(request)? {
-        return move_many_live(call, request).await;
-    }
-    let (mode, body) = (request.storage_mode()?, request.body()?);
+    let (is_live, mode, body) = (is_live(request)?, write_mode(request)?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
     let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, request.new_expiry()?);
+    if is_live && moves.iter().all(|it| it.instant("recordedAt") == Ok(None)) {
+        return move_many_live(call, &moves, is_upsert, use_ndjson).await;
+    }
     let (items, warnings) =
         batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry, is_upsert)));
     let results = batch::run_all(call, items, mode).await?;
@@ -288,6 +334,7 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
         warnings,
         status: result.status.as_u16(),
         position_version: result.version.map(AsText),
+        ignored: result.is_ignored,
         durability: result.durability.text(),
         code: result.error.as_ref().map(|error| error.code.as_str()),
         detail: result.error.as_ref().map(|error| &*error.detail),
@@ -295,11 +342,11 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(results_response(shown, use_ndjson))
 }
 
-/// Parses a move, and returns it with its warnings.
-fn read_move(members: &Members<'_>) -> Result<(LiveMove, Vec<String>), ApiError> {
+/// Parses a move, and returns it with its `recordedAt` and its warnings.
+fn read_move(members: &Members<'_>) -> Result<(LiveMove, Option<UnixMs>, Vec<String>), ApiError> {
     let warnings = members.check_names(&MOVE_MEMBERS)?;
-    let NewMove { id, detail, x, y, z } = NewMove::read(members)?;
-    Ok(((id, Spot { at: Position { x, y }, z, detail: detail.into() }), warnings))
+    let NewMove { id, detail, x, y, z, recorded_at } = NewMove::read(members)?;
+    Ok(((id, Spot { at: Position { x, y }, z, detail: detail.into() }), recorded_at, warnings))
 }
 
 fn read_operation(
@@ -307,26 +354,26 @@ fn read_operation(
     expiry: Option<Option<Expiry>>,
     is_upsert: bool,
 ) -> Result<WarnedItem, ApiError> {
-    let ((id, spot), warnings) = read_move(members)?;
-    let operation = match expiry {
-        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
-        Some(expires_at) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
-        None => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
-    };
-    Ok(((id, operation), warnings))
+    let ((id, spot), recorded_at, warnings) = read_move(members)?;
+    Ok(((id, batch::move_to(spot, recorded_at, expiry, is_upsert)), warnings))
 }
 
-async fn move_many_live(call: &mut Call, request: &RestRequest) -> RestResult {
-    let (body, use_ndjson) = (request.body()?, is_ndjson(request.headers()));
-    let moves = array(&body, use_ndjson, MOVES_MAX)?;
-    let (items, warnings) = batch::split_warnings(moves.iter().map(read_move));
-    let results = live::move_all(call, items.into_iter(), is_upsert(request)?).await?;
+async fn move_many_live(
+    call: &mut Call,
+    moves: &[Members<'_>],
+    is_upsert: bool,
+    use_ndjson: bool,
+) -> RestResult {
+    let parsed = moves.iter().map(|it| read_move(it).map(|(item, _, warnings)| (item, warnings)));
+    let (items, warnings) = batch::split_warnings(parsed);
+    let results = live::move_all(call, items.into_iter(), is_upsert).await?;
     let shown = results.iter().zip(warnings).map(|(result, warnings)| {
         let error = result.as_ref().err();
         MoveResult {
             warnings,
             status: error.map_or(StatusCode::NO_CONTENT, |error| error.code.http()).as_u16(),
             position_version: result.as_ref().ok().copied().map(AsText),
+            ignored: false,
             durability: live::DURABILITY.into(),
             code: error.map(|error| error.code.as_str()),
             detail: error.map(|error| &*error.detail),

@@ -15,7 +15,7 @@ use super::{
         BodyKind::{Area, Batch, Object, Raw, Small, SmallOrRaw},
         Endpoint, Route,
     },
-    security, settings, status, trace, transaction, watch, world,
+    security, settings, status, trace, transaction, triggers, watch, world,
 };
 #[cfg(feature = "web")]
 use super::{pages, swagger};
@@ -129,6 +129,16 @@ routes! {
         POST: READ => watch::watch_area,
     }
     "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE => pipeline::pipeline }
+    // The service checks the grant `events` for each name.
+    "/nomad/v1/triggers/{name}/events".query(&[triggers::EventsQuery::NAMES]) { GET: Credential => triggers::events }
+    "/nomad/v1/triggers/{name}/acks".body(Batch) { POST: Credential => triggers::acks }
+    "/nomad/v1/triggers/{name}/recent".query(&[triggers::RecentQuery::NAMES]) { GET: Credential => triggers::recent }
+    "/nomad/v1/triggers/{name}".body(Small).except_suffixes(&["/events", "/acks", "/recent"]) {
+        GET: Credential => triggers::get,
+        PUT: AdminChange => triggers::put,
+        DELETE: AdminChange => triggers::delete,
+    }
+    "/nomad/v1/triggers" { GET: Credential => triggers::list }
     "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
     "/nomad/v1/conflicts/{key}" {
         GET: READ => conflicts::get_conflict,

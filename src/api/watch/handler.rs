@@ -221,7 +221,14 @@ impl RequestHandler {
         let results = match self.admit().and_then(|caller| Ok((caller, self.context.admit()?))) {
             Ok((caller, _permit)) => {
                 call.set_caller(caller);
-                live::move_all(&mut call, moves.iter().map(request::live_move), is_upsert).await
+                if moves.iter().any(|it| it.recorded_at > 0) {
+                    let timed =
+                        |it| Ok((request::live_move(it)?, live::recorded_at(it.recorded_at)));
+                    Box::pin(live::move_all_recorded(&mut call, moves.iter().map(timed), is_upsert))
+                        .await
+                } else {
+                    live::move_all(&mut call, moves.iter().map(request::live_move), is_upsert).await
+                }
             }
             Err(error) => Err(error),
         };

@@ -103,7 +103,7 @@ fn kind(number: i32) -> Result<ObjectEventKind, ApiError> {
     }
 }
 
-pub(super) fn live_move(Move { id, position, detail }: &Move) -> Result<LiveMove, ApiError> {
+pub(super) fn live_move(Move { id, position, detail, .. }: &Move) -> Result<LiveMove, ApiError> {
     let id = ObjectId::parse(id)?;
     let position = position.as_ref().ok_or_else(|| {
         ApiError::invalid("position", "the move has no position; set its field `position`")

@@ -10,7 +10,7 @@ pub(crate) const DEV_HELP: &str = "\
 Examples:
   nomad dev
   nomad dev --demo                      a populated world; prints the address of its map
-  nomad dev --demo --earth              the same in London, in longitude and latitude
+  nomad dev --demo --earth              the same in London, with vehicles, sites and a trigger
   nomad dev --peers 8 --super-peers 2
   nomad dev --data-dir dev-data         persist objects and groups across runs
 

@@ -1,4 +1,4 @@
-//! The walkers that populate the demo's world.
+//! The walkers that populate the demo's world. On Earth, some further ones are vehicles.
 
 use std::{f64::consts::TAU, time::Duration};
 
@@ -7,10 +7,14 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     demo::{GROUPS, NODES, SITES},
+    fleet::{self, VEHICLES},
     node::DevNode,
     region::Region,
 };
-use nomad_core::model::{change::Condition, object::ObjectId, position::Spot};
+use nomad_core::{
+    model::{change::Condition, object::ObjectId, position::Spot},
+    world::Geometry,
+};
 use nomad_node::WriteOptions;
 
 pub(super) const WALKERS: usize = 300;
@@ -23,6 +27,8 @@ const TURN_MAX: f64 = 0.15;
 const CROWD_CENTRE: (f64, f64) = (0.38, 0.2);
 const CROWD_RADIUS: f64 = 0.06;
 const HURRY_FACTOR: f64 = 6.0;
+/// The speed of a vehicle, as a multiple of a walker's.
+const VEHICLE_FACTOR: f64 = 2.5;
 const CREATES_IN_FLIGHT_MAX: usize = 32;
 
 /// An object on a random walk. Its coordinates are fractions of the region's size.
@@ -31,12 +37,35 @@ struct Walker {
     x: f64,
     y: f64,
     heading: f64,
+    /// For a vehicle, the site that it drives to.
+    destination: Option<usize>,
 }
 
 impl Walker {
     fn new(number: usize, rng: &mut SmallRng) -> Option<Self> {
-        let id = ObjectId::parse(&format!("walker:{number}")).ok()?;
-        Some(Self { id, heading: rng.random_range(0.0..TAU), x: rng.random(), y: rng.random() })
+        let destination = number.checked_sub(WALKERS);
+        let id =
+            destination.map_or(format!("walker:{number}"), |number| format!("vehicle:{number}"));
+        let id = ObjectId::parse(&id).ok()?;
+        Some(Self {
+            id,
+            heading: rng.random_range(0.0..TAU),
+            x: rng.random(),
+            y: rng.random(),
+            destination,
+        })
+    }
+
+    /// Drives one step towards a site. From its centre, it goes on to another.
+    fn drive(&mut self, site: usize, rng: &mut SmallRng) {
+        let ((x, y), step) = (fleet::site_centre(site), VEHICLE_FACTOR * STEP_LENGTH);
+        let distance = (x - self.x).hypot(y - self.y);
+        if distance < step {
+            self.destination = Some(rng.random_range(0..fleet::SITES));
+        } else {
+            self.x += (x - self.x) * step / distance;
+            self.y += (y - self.y) * step / distance;
+        }
     }
 
     /// Takes one step, towards the crowd if it is outside one, or turns round at the border.
@@ -85,7 +114,8 @@ pub(super) struct Crowd {
 impl Crowd {
     pub(super) fn new(region: Region) -> Self {
         let mut rng = SmallRng::seed_from_u64(0);
-        let walkers = (0..WALKERS).filter_map(|number| Walker::new(number, &mut rng)).collect();
+        let count = WALKERS + if region.geometry == Geometry::Earth { VEHICLES } else { 0 };
+        let walkers = (0..count).filter_map(|number| Walker::new(number, &mut rng)).collect();
         Self { walkers, region, rng }
     }
 
@@ -109,7 +139,10 @@ impl Crowd {
     /// Moves every walker by one step.
     pub(super) fn step(&mut self, has_crowd: bool) {
         for walker in &mut self.walkers {
-            walker.step(has_crowd, &mut self.rng);
+            match walker.destination {
+                Some(site) => walker.drive(site, &mut self.rng),
+                None => walker.step(has_crowd, &mut self.rng),
+            }
         }
     }
 

@@ -172,6 +172,12 @@ impl<'a> DemoRunner<'a> {
         print_status(&format!("creating {WALKERS} walkers"));
         let crowd = Crowd::new(plan.region());
         crowd.create(nodes).await.unwrap_or_else(|reason| print_status(&reason));
+        if let Some(first) = nodes.first().filter(|_| plan.region().geometry == Geometry::Earth) {
+            let created = super::fleet::create(first, plan.region()).await;
+            created.unwrap_or_else(|error| {
+                print_status(&format!("the sites or their trigger were not created: {error}"))
+            });
+        }
         let (crowd, is_ready) = (watch::Sender::new(crowd), Cell::new([true; NODES]));
         Self { plan, dir, demo, crowd, is_ready }
     }

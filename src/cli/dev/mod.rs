@@ -6,6 +6,7 @@
 pub(super) mod args;
 mod crowd;
 mod demo;
+mod fleet;
 mod node;
 mod region;
 
@@ -352,10 +353,14 @@ fn page(nodes: &[&Node], plan: &DevPlan, is_linked: bool) -> String {
             (format!("A game: http://{first}/nomad/demo/game\n"), format!("{},{}", at.x, at.y))
         }
     };
+    let tail = match plan.region().geometry {
+        Geometry::Earth => format!("  nomad trigger tail {}{url}\n", fleet::TRIGGER),
+        _ => String::new(),
+    };
     let (map, walkers) = match plan.is_demo {
         true => (
             format!("The map: http://{first}/nomad/world\n{game}\n"),
-            format!("  nomad get walker:7{url}\n  nomad nearby {centre} --limit 5{url}\n"),
+            format!("  nomad get walker:7{url}\n  nomad nearby {centre} --limit 5{url}\n{tail}"),
         ),
         false => Default::default(),
     };

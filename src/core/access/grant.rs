@@ -48,6 +48,8 @@ pub enum Grant {
     Admin,
     /// `metrics`.
     Metrics,
+    /// `events:fleet`: the events of the triggers with this name or prefix.
+    Events(Pattern),
     /// `within:50:player:{sub}`: positions are visible only this near to that object.
     Within(f64, Pattern),
     /// `rate:100` or `rate:unlimited`.
@@ -125,6 +127,10 @@ impl Grant {
                 Ok(rate @ 1..=1_000_000_000) => Ok(Self::Rate(Rate::PerSecond(rate))),
                 _ => Err("needs operations per second, as in rate:100, or rate:unlimited".into()),
             },
+            ("events", "") => {
+                Err("needs a trigger, as in events:fleet, or a prefix, as in events:*".into())
+            }
+            ("events", name) => Ok(Self::Events(Pattern::parse(name)?)),
             ("within", rest) => {
                 let (radius, id) = rest.split_once(':').unwrap_or((rest, ""));
                 match (radius.parse::<f64>(), Pattern::parse(id)) {
@@ -137,7 +143,7 @@ impl Grant {
             (verbs, pattern) => {
                 let verbs = verbs.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
                     "is unknown; give read, write, move or delete with an id or a prefix, as in \
-                     read,write:item:*, or admin, metrics, within:RADIUS:ID or rate:N"
+                     read,write:item:*, or admin, metrics, events:TRIGGER, within:RADIUS:ID or rate:N"
                 })?;
                 Ok(Self::Objects(verbs, Pattern::parse(pattern)?))
             }
@@ -154,6 +160,7 @@ impl fmt::Display for Grant {
             }
             Self::Admin => f.write_str("admin"),
             Self::Metrics => f.write_str("metrics"),
+            Self::Events(name) => write!(f, "events:{name}"),
             Self::Within(radius, id) => write!(f, "within:{radius}:{id}"),
             Self::Rate(Rate::PerSecond(rate)) => write!(f, "rate:{rate}"),
             Self::Rate(Rate::Unlimited) => f.write_str("rate:unlimited"),

@@ -47,6 +47,8 @@ pub struct Access {
     subject: Arc<str>,
     /// The ids of each verb.
     ids: [IdSet; 4],
+    /// The triggers whose events it may have.
+    triggers: IdSet,
     is_admin: bool,
     has_metrics: bool,
     bound: Option<ViewBound>,
@@ -75,6 +77,7 @@ impl Access {
         let mut access = Self {
             subject: subject.into(),
             ids: Default::default(),
+            triggers: IdSet::default(),
             is_admin: false,
             has_metrics: false,
             bound: None,
@@ -91,6 +94,7 @@ impl Access {
         if access.is_admin {
             let everything = IdRange { text: String::new(), is_prefix: true };
             access.ids.iter_mut().for_each(|ids| ids.insert(everything.clone()));
+            access.triggers.insert(everything);
             (access.has_metrics, access.bound) = (true, None);
         }
         Ok(access)
@@ -125,6 +129,10 @@ impl Access {
                 let granted = self.ids.iter_mut().enumerate();
                 let granted = granted.filter(|(at, _)| verbs.iter().any(|it| *it as usize == *at));
                 granted.for_each(|(_, ids)| ids.insert(range.clone()));
+            }
+            Grant::Events(pattern) => {
+                let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
+                self.triggers.insert(range);
             }
             Grant::Admin => self.is_admin = true,
             Grant::Metrics => self.has_metrics = true,
@@ -212,6 +220,11 @@ impl Access {
         self.check(Verb::Read, id)?;
         let bound = self.bound.as_ref().filter(|bound| bound.centre != *id);
         bound.map_or(Ok(()), |bound| Err(self.outside(bound, ", so it can locate only that")))
+    }
+
+    /// Checks that it may take and acknowledge a trigger's events.
+    pub fn check_events(&self, name: &str) -> Result<(), Denied> {
+        self.require(self.triggers.contains(name), format_args!("events:{name}"))
     }
 
     pub fn check_admin(&self) -> Result<(), Denied> {

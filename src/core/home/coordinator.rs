@@ -496,8 +496,12 @@ impl CoordinatorStep<'_> {
         };
         let kind = match *request {
             GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
-            GroupRequest::InstallWithVector(payload, version_vector) => {
-                HomeOpKind::TransferIn(Box::new(TransferPayload { version_vector, ..*payload }))
+            GroupRequest::InstallWithVector(payload, version_vector, tracking) => {
+                HomeOpKind::TransferIn(Box::new(TransferPayload {
+                    version_vector,
+                    tracking,
+                    ..*payload
+                }))
             }
             GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
                 HomeOpKind::TransferOut(Transfer::from_local(to))

@@ -3,6 +3,7 @@
 //! Any member of a group can serve a request, because the group's register decides. The link
 //! authenticates the sending group; the content is as untrusted as client input.
 
+use crate::trigger::{EVENTS_MAX, Tracking, TriggerStep};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -42,6 +43,8 @@ pub enum ObjectOp {
     Transfer { to: GroupName },
     /// A step of a transaction.
     Transaction(Box<TransactionStep>),
+    /// An acknowledgement of events. Since wire version 9.
+    Trigger(TriggerStep),
 }
 
 /// A request from one group to another.
@@ -78,9 +81,9 @@ pub enum GroupRequest {
     /// From the own group: if the object has a second home under this claim, end one of them (home
     /// rule 18). Response: [`GroupResponse::Executed`].
     ResolveFork { id: ObjectId, rival: HomeClaim },
-    /// Like `Install`, with the object's version vector (home rule 14). Since wire version 9.
+    /// Like `Install`, with the object's version vector (home rule 14) and its tracking. Since wire version 9.
     #[strum(serialize = "Install")]
-    InstallWithVector(Box<TransferPayload>, GroupVersionVector),
+    InstallWithVector(Box<TransferPayload>, GroupVersionVector, Tracking),
     /// Pin the object, if the receiver is its home. Response: [`GroupResponse::Ownership`]. Since wire
     /// version 9.
     Pin { id: ObjectId },
@@ -101,6 +104,9 @@ pub struct TransferPayload {
     /// It travels beside the payload: see [`GroupRequest::InstallWithVector`].
     #[serde(skip)]
     pub version_vector: GroupVersionVector,
+    /// So does this.
+    #[serde(skip)]
+    pub tracking: Tracking,
 }
 
 /// The response to a [`GroupRequest`].
@@ -202,6 +208,7 @@ impl ObjectOp {
             Self::Read => Some(RegisterOutcome::Read(None)),
             Self::Change(change) => change.check(None).err().map(RegisterOutcome::Refused),
             Self::Merge(_) | Self::Salvage(_) => None,
+            Self::Trigger(_) => Some(RegisterOutcome::Tracked(Tracking::default())),
             Self::Transaction(step) => {
                 step.outcome_if_absent(id).map(|it| RegisterOutcome::Step(Box::new(it)))
             }
@@ -211,7 +218,12 @@ impl ObjectOp {
 
     /// Returns whether the operation is a write that requires the object to be absent.
     pub fn is_create_only(&self) -> bool {
-        matches!(self, Self::Change(Change::Write { condition: Condition::Absent, .. }))
+        matches!(
+            self,
+            Self::Change(
+                Change::Write { condition: Condition::Absent, .. } | Change::CreateAt { .. }
+            )
+        )
     }
 
     /// Returns whether the operation delivers a write that is acknowledged already, and so is retried.
@@ -237,7 +249,7 @@ impl ObjectOp {
             Self::Change(change) => change.spot(),
             Self::Transaction(step) => step.changes().filter_map(Change::spot).last(),
             Self::Merge(value) => value.object()?.position.as_ref()?.spot.as_ref(),
-            Self::Read | Self::Salvage(_) | Self::Transfer { .. } => None,
+            Self::Read | Self::Salvage(_) | Self::Transfer { .. } | Self::Trigger(_) => None,
         };
         spot.map(|spot| spot.at)
     }
@@ -259,6 +271,7 @@ impl ObjectOp {
             Self::Merge(value) => Some(RegisterOp::Merge(value.clone())),
             Self::Salvage(salvaged) => Some(RegisterOp::Salvage(salvaged.clone())),
             Self::Transaction(step) => Some(RegisterOp::Transaction(step.clone())),
+            Self::Trigger(step) => Some(RegisterOp::Trigger(step.clone())),
             Self::Transfer { .. } => None,
         }
     }
@@ -274,8 +287,9 @@ impl GroupRequest {
     /// Returns the request that installs an object, in a form that all nodes of the network read.
     pub(super) fn install(mut payload: Box<TransferPayload>, is_upgraded: bool) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
+        let tracking = std::mem::take(&mut payload.tracking);
         if is_upgraded {
-            return Self::InstallWithVector(payload, version_vector);
+            return Self::InstallWithVector(payload, version_vector, tracking);
         }
         let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());
         payload.idempotency_records = History::retained_records(records);
@@ -306,7 +320,7 @@ impl GroupRequest {
             | Self::ResolveFork { id, .. }
             | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
-            Self::Install(payload) | Self::InstallWithVector(payload, _) => Some(&payload.id),
+            Self::Install(payload) | Self::InstallWithVector(payload, ..) => Some(&payload.id),
             Self::Directory(_) => None,
         }
     }
@@ -324,13 +338,20 @@ impl GroupRequest {
                     ObjectOp::Salvage(salvaged) => {
                         is_valid(id, &salvaged.value) && salvaged.is_valid()
                     }
+                    ObjectOp::Trigger(TriggerStep::Acknowledge { keys, .. }) => {
+                        keys.len() <= EVENTS_MAX
+                    }
                     _ => true,
                 }
             }
             // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
-            Self::InstallWithVector(_, vector) if !vector.is_valid() => false,
-            Self::Install(payload) | Self::InstallWithVector(payload, _) => {
+            Self::InstallWithVector(_, vector, tracking)
+                if !vector.is_valid() || !tracking.is_valid() =>
+            {
+                false
+            }
+            Self::Install(payload) | Self::InstallWithVector(payload, ..) => {
                 payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
                     && *payload.from.group == *from
                     && payload.from.epoch < payload.next

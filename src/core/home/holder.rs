@@ -156,6 +156,7 @@ mod tests {
 
     fn tombstone(claim: &HomeClaim, time: u64) -> Signed<PublishedObject> {
         Signed::unsigned(PublishedObject {
+            tracking: Default::default(),
             id: ObjectId::parse("a").unwrap(),
             claim: claim.clone(),
             version: Version { time, node: 1 },

@@ -5,6 +5,7 @@
 //! and which [`GroupCertificate`] binds to its name. So any node can verify a [`PublishedObject`],
 //! no matter who relays it (home rule 21).
 
+use crate::trigger::Tracking;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use thiserror::Error;
@@ -89,14 +90,61 @@ pub struct ObjectClaim {
 
 /// A copy of an object as published by its home (home rule 15).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedObject", into = "EncodedObject")]
 pub struct PublishedObject {
     pub id: ObjectId,
     pub claim: HomeClaim,
     /// Version of the last change.
     pub version: Version,
     pub copy: PublishedValue,
+    /// The state for triggers. Empty until the network has wire version 9.
+    pub tracking: Tracking,
     /// Publication time, by the home's wall clock.
     pub at: UnixMs,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "PublishedObject")]
+struct EncodedObject {
+    id: ObjectId,
+    claim: HomeClaim,
+    version: Version,
+    copy: EncodedCopy,
+    at: UnixMs,
+}
+
+/// Variant order is part of the format: the first three encode like [`PublishedValue`].
+#[derive(Serialize, Deserialize)]
+enum EncodedCopy {
+    Whole(Object),
+    Pointer { len_bytes: u64 },
+    Tombstone,
+    Tracked(PublishedValue, Tracking),
+}
+
+impl From<PublishedObject> for EncodedObject {
+    fn from(PublishedObject { id, claim, version, copy, tracking, at }: PublishedObject) -> Self {
+        let copy = match copy {
+            copy if !tracking.is_empty() => EncodedCopy::Tracked(copy, tracking),
+            PublishedValue::Whole(object) => EncodedCopy::Whole(object),
+            PublishedValue::Pointer { len_bytes } => EncodedCopy::Pointer { len_bytes },
+            PublishedValue::Tombstone => EncodedCopy::Tombstone,
+        };
+        Self { id, claim, version, copy, at }
+    }
+}
+
+impl From<EncodedObject> for PublishedObject {
+    fn from(EncodedObject { id, claim, version, copy, at }: EncodedObject) -> Self {
+        let plain = |copy| (copy, Tracking::default());
+        let (copy, tracking) = match copy {
+            EncodedCopy::Whole(object) => plain(PublishedValue::Whole(object)),
+            EncodedCopy::Pointer { len_bytes } => plain(PublishedValue::Pointer { len_bytes }),
+            EncodedCopy::Tombstone => plain(PublishedValue::Tombstone),
+            EncodedCopy::Tracked(copy, tracking) => (copy, tracking),
+        };
+        Self { id, claim, version, copy, tracking, at }
+    }
 }
 
 /// The content of a published record.
@@ -252,14 +300,17 @@ impl PublishedObject {
 
     /// Returns the approximate encoded size.
     pub fn size_bytes(&self) -> usize {
-        RECORD_OVERHEAD_BYTES + 2 * self.id.as_str().len() + self.value_bytes()
+        RECORD_OVERHEAD_BYTES
+            + 2 * self.id.as_str().len()
+            + self.value_bytes()
+            + self.tracking.size_bytes()
     }
 
     /// Returns the record with a pointer instead of the value; `None` if it has no value.
     pub fn without_value(&self) -> Option<Self> {
         let PublishedValue::Whole(object) = &self.copy else { return None };
         let copy = PublishedValue::Pointer { len_bytes: object.value.len() as u64 };
-        Some(Self { id: self.id.clone(), claim: self.claim.clone(), copy, ..*self })
+        Some(Self { copy, ..self.clone() })
     }
 
     /// Returns the version of the copy's position; the lowest if it has none.
@@ -276,7 +327,7 @@ impl PublishedObject {
             }
             PublishedValue::Pointer { .. } | PublishedValue::Tombstone => true,
         };
-        is_copy && !self.id.is_hidden()
+        is_copy && !self.id.is_hidden() && self.tracking.is_valid()
     }
 
     /// Returns whether no timestamp is in the future. Nothing could replace such a record.
@@ -295,6 +346,11 @@ impl Statement for PublishedObject {
     fn signed_bytes(&self) -> Vec<u8> {
         let Version { time, node } = self.version;
         let mut more = [time, node, self.at.0].map(u64::to_be_bytes).concat();
+        if !self.tracking.is_empty() {
+            // The encoding is self-delimiting, and cannot fail.
+            more.push(4);
+            more.extend(postcard::to_stdvec(&self.tracking).unwrap_or_default());
+        }
         match &self.copy {
             PublishedValue::Tombstone => more.push(0),
             PublishedValue::Pointer { len_bytes } => {
@@ -378,7 +434,7 @@ pub(super) mod tests {
         let object = Object::plain(id.clone(), value.to_owned().into(), version, UnixSecs(1));
         let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: credentials.group().into() };
         let copy = PublishedValue::Whole(object.with_checksum());
-        PublishedObject { id, claim, version, copy, at: NOW }
+        PublishedObject { id, claim, version, copy, tracking: Tracking::default(), at: NOW }
     }
 
     #[test]

@@ -4,12 +4,16 @@
 //! the newest to the object's replicas or home once per tick, and persists it with its own version:
 //! the first at once, later ones at an interval and when the object comes to rest.
 //!
+//! A subject of triggers also persists each move that crosses a border, in order (trigger rule 4).
+//!
 //! Invariant: a reported move is persisted, unless a newer one is, the object is gone, or the node
 //! stops.
 
 #[cfg(test)]
 mod tests;
 
+use crate::trigger::Catalog;
+use std::collections::VecDeque;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -39,6 +43,8 @@ const PHASES: u64 = 50;
 const PERSISTS_MIN: usize = 2;
 const QUEUEING_DELAY_MAX_US: u64 = 400_000;
 const RETRY_DELAY_US: u64 = 500_000;
+/// Maximum number of crossings of one subject that wait to be persisted.
+const CROSSINGS_MAX: usize = 1_024;
 /// How long a move waits for an object that its home lacks: it may still be in an outbox.
 const MISSING_TIMEOUT_US: u64 = 60_000_000;
 /// Marks the versions of live moves. It is the highest bit of the counter, which other clocks
@@ -83,6 +89,11 @@ pub trait LiveEnv {
     fn queued_move(&self, _: &ObjectId) -> Option<ObjectPosition> {
         None
     }
+
+    /// Returns the triggers and their fences; `None` = there are none.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
 }
 
 /// The reason why a move was not taken.
@@ -92,6 +103,8 @@ pub enum LiveRefusal {
     Unknown,
     /// The node is at its limit of moving objects.
     Full,
+    /// Too many crossings of the subject wait to be persisted.
+    Behind,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -181,6 +194,8 @@ pub struct LivePositions {
     objects: Slab<MovingObject>,
     /// One entry for each object that is not due or being persisted. It may be early, but never late.
     timers: BTreeSet<(MonotonicUs, usize)>,
+    /// The moves that must be persisted before the newest, oldest first. No queue is empty.
+    crossings: BTreeMap<usize, VecDeque<(Spot, Version)>>,
     unreported: Vec<LiveMove>,
     unsent: Vec<usize>,
     send_at: MonotonicUs,
@@ -238,6 +253,7 @@ impl LivePositions {
             slots: BTreeMap::new(),
             objects: Slab::new(),
             timers: BTreeSet::new(),
+            crossings: BTreeMap::new(),
             unreported: Vec::new(),
             unsent: Vec::new(),
             send_at: MonotonicUs(0),
@@ -279,10 +295,31 @@ impl LivePositions {
         let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
         let previous = own.map(|own| own.spot.at).or(known.at);
         let version = self.next_version(now.wall, own.map_or(known.version, |own| own.version));
-        let (id, spot) = (id.clone(), spot.clone());
-        let taken = LiveMove { id, spot, version, previous, persisted: known.persisted };
+        let is_crossing = env.catalog().is_some_and(|catalog| match own {
+            Some(own) => !catalog.is_same_place(id, Some(own.spot.at), Some(spot.at)),
+            None => catalog.is_subject(id),
+        });
+        let queued = slot.filter(|_| is_crossing).and_then(|slot| self.crossings.get(&slot));
+        if queued.is_some_and(|queued| queued.len() >= CROSSINGS_MAX) {
+            return Err(LiveRefusal::Behind);
+        }
+        let persisted = known.persisted;
+        let taken = LiveMove { id: id.clone(), spot: spot.clone(), version, previous, persisted };
         self.insert(now.monotonic, slot, taken, (known.home, has_replica))?;
+        if is_crossing {
+            self.queue_crossing(now.monotonic, id, (spot.clone(), version));
+        }
         Ok(version)
+    }
+
+    fn queue_crossing(&mut self, now: MonotonicUs, id: &ObjectId, crossing: (Spot, Version)) {
+        let Some(&slot) = self.slots.get(id) else { return };
+        let queue = self.crossings.entry(slot).or_default();
+        queue.push_back(crossing);
+        let timer_at = self.objects.get(slot).filter(|_| queue.len() == 1).map(|it| it.timer_at);
+        if timer_at.is_some_and(|at| self.timers.remove(&(at, slot))) {
+            self.set_timer(slot, now);
+        }
     }
 
     /// Returns a version above `base`. It lies just before the present millisecond, so that a
@@ -353,10 +390,15 @@ impl LivePositions {
 
     fn send(&mut self, effects: &mut Vec<LiveEffect>) {
         let mut by_home: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for slot in self.unsent.drain(..) {
+        for slot in std::mem::take(&mut self.unsent) {
             let Some(object) = self.objects.get_mut(slot).filter(|it| it.is_unsent) else {
                 continue;
             };
+            // Another group would persist it, ahead of the crossings.
+            if object.home.is_some() && self.crossings.contains_key(&slot) {
+                self.unsent.push(slot);
+                continue;
+            }
             object.is_unsent = false;
             by_home.entry(object.home.clone()).or_default().push(object.newest.clone());
         }
@@ -376,7 +418,7 @@ impl LivePositions {
                 // Another move may come, and may be due before the object is at rest.
                 let next = due.max(now.plus_us(self.options.tick_us));
                 self.set_timer(slot, next);
-            } else if due <= now || self.is_stopping {
+            } else if due <= now || self.is_stopping || self.crossings.contains_key(&slot) {
                 // The own group has the empty name.
                 self.due.push(Some(object.home.clone().unwrap_or_default()), slot);
             } else {
@@ -390,6 +432,8 @@ impl LivePositions {
             // An object is removed only by its timer or at the end of a persist.
             let Some(object) = self.objects.get_mut(slot) else { continue };
             let LiveMove { id, spot, version, .. } = object.newest.clone();
+            let crossing = self.crossings.get(&slot).and_then(VecDeque::front);
+            let (spot, version) = crossing.cloned().unwrap_or((spot, version));
             object.persisting = Some(RunningPersist { version, at: spot.at, queue, since: now });
             // The first interval varies, so that objects which start together are not persisted
             // together from then on.
@@ -413,6 +457,12 @@ impl LivePositions {
                 self.stats.persists += 1;
                 (object.persisted, object.newest.persisted) = (version, Some(at));
                 (object.home, object.missing_since) = (home, None);
+                if let Some(queue) = self.crossings.get_mut(&slot) {
+                    queue.pop_front_if(|(_, crossing)| *crossing <= version);
+                    if queue.is_empty() {
+                        self.crossings.remove(&slot);
+                    }
+                }
                 self.set_timer(slot, now);
                 return;
             }
@@ -440,6 +490,7 @@ impl LivePositions {
     fn remove(&mut self, slot: usize) {
         if let Some(object) = self.objects.try_remove(slot) {
             self.slots.remove(&object.newest.id);
+            self.crossings.remove(&slot);
         }
     }
 }

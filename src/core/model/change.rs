@@ -75,6 +75,16 @@ pub enum Change {
     },
     /// Compute the new content from the current object. Only a round can do that.
     Edit(Box<Edit>),
+    /// Create an object with an empty value, at a position that has an earlier version. Since wire
+    /// version 9.
+    CreateAt {
+        /// The position.
+        spot: Spot,
+        /// Its version.
+        moved: Version,
+        /// The object's expiry.
+        expires_at: Option<Expiry>,
+    },
 }
 
 /// The effect of a write whose precondition holds.
@@ -248,6 +258,7 @@ impl Change {
         match self {
             Self::Write { content, .. } => content.expires_at,
             Self::Edit(edit) => edit.expiry.flatten(),
+            Self::CreateAt { expires_at, .. } => *expires_at,
             Self::Delete { .. } | Self::Move { .. } => None,
         }
     }
@@ -257,6 +268,7 @@ impl Change {
         match self {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
             Self::Move { .. } => Condition::Present,
+            Self::CreateAt { .. } => Condition::Absent,
             Self::Edit(edit) => edit.condition,
         }
     }
@@ -271,6 +283,7 @@ impl Change {
         match self {
             Self::Write { content, .. } => content.spot.as_ref(),
             Self::Move { spot, .. } => spot.as_ref(),
+            Self::CreateAt { spot, .. } => Some(spot),
             Self::Delete { .. } | Self::Edit(_) => None,
         }
     }
@@ -298,7 +311,7 @@ impl Change {
                 ValueEdit::Patch(patch) => patch.len(),
                 ValueEdit::Keep | ValueEdit::Increment(_) => 0,
             },
-            Self::Delete { .. } | Self::Move { .. } => 0,
+            Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
         }
     }
 
@@ -334,8 +347,11 @@ impl Change {
         now: UnixSecs,
         version: Version,
     ) -> WriteDecision {
-        let content = match (self, current) {
-            (Self::Write { content, .. }, _) => content,
+        let (content, moved) = match (self, current) {
+            (Self::Write { content, .. }, _) => (content, version),
+            (Self::CreateAt { spot, moved, expires_at }, _) => {
+                (Content { spot: Some(spot), expires_at, ..Content::of(Bytes::new()) }, moved)
+            }
             (Self::Move { spot, version: given }, Some(object)) => {
                 let moved = ObjectPosition::new(id, spot, given.unwrap_or(version));
                 let position =
@@ -349,7 +365,7 @@ impl Change {
         let creation_time =
             current.map(|object| object.creation_time).or(content.creation_time).unwrap_or(now);
         let position = match content.spot {
-            Some(spot) => Some(Box::new(ObjectPosition::new(id, Some(spot), version))),
+            Some(spot) => Some(Box::new(ObjectPosition::new(id, Some(spot), moved))),
             None => current.and_then(|object| object.position.clone()),
         };
         let object = Object {

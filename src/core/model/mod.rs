@@ -14,7 +14,7 @@ pub mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod edit;
 mod epoch;
-mod hex;
+pub(crate) mod hex;
 pub mod hlc;
 pub mod log_limiter;
 pub mod node_id;

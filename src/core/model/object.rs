@@ -1,5 +1,6 @@
 //! Objects, ids and versions, with the rules for valid ids and for expiry.
 
+use super::position::Spot;
 use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
@@ -517,6 +518,11 @@ impl Object {
     /// Returns whether the object has expired at `now`, and so counts as absent.
     pub fn is_expired(&self, now: UnixMs) -> bool {
         self.expires_at.is_some_and(|at| at.is_over(now))
+    }
+
+    /// Returns the object's position, if it has one.
+    pub fn spot(&self) -> Option<&Spot> {
+        self.position.as_ref()?.spot.as_ref()
     }
 
     /// Returns the object with its checksum set.

@@ -4,6 +4,7 @@
 //! Invariant: of two positions of an object, the one with the higher version wins, on every member
 //! and in any order of delivery.
 
+use super::{hlc, time::UnixMs};
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
@@ -87,6 +88,16 @@ impl Spot {
     #[doc(hidden)]
     pub fn is_valid(&self) -> bool {
         self.check().is_ok() && self.at.x.is_finite() && self.at.y.is_finite()
+    }
+
+    /// Returns the version of a move here that a device has recorded at this time. It orders the move
+    /// among all others, and is the same for a repeated report (trigger rule 8).
+    #[doc(hidden)]
+    pub fn recorded_version(&self, at: UnixMs) -> Version {
+        let numbers = self.numbers().map(|number| number.unwrap_or_default().to_le_bytes());
+        let node = Checksum::over(&[numbers.as_flattened(), &self.detail]).number();
+        // Odd, like the version of a fast move: it does not tell when the move was written.
+        Version { time: hlc::from_wall(at) | 1, node }
     }
 
     fn numbers(&self) -> [Option<u64>; 3] {

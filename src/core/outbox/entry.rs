@@ -27,7 +27,9 @@ pub struct OutboxEntry {
     pub pending: VecDeque<Value>,
     /// The version of the merge in flight.
     pub merging: Option<Version>,
-    /// Start of that merge.
+    /// The version of the last merge that has succeeded.
+    pub merged: Option<Version>,
+    /// Start of the merge in flight.
     pub merge_started_at: MonotonicUs,
     /// Whether the entry is finished and awaits removal.
     pub is_removing: bool,

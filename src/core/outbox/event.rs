@@ -1,5 +1,6 @@
 //! Events and effects of the outbox.
 
+use crate::trigger::Catalog;
 use thiserror::Error;
 
 use super::OutboxLimits;
@@ -174,6 +175,15 @@ pub enum OutboxRefusal {
     /// The watermark could not be persisted.
     #[error("the watermark could not be made durable")]
     NotPersisted,
+    /// A recorded move is no newer than the position, which has this version.
+    #[error("the object has a newer position")]
+    Late(Version),
+    /// The change must not replace or overtake the subject's last one (trigger rule 4).
+    #[error(
+        "the object's earlier fast writes are not replicated yet, and a trigger would miss their \
+         events; try again when its group has a quorum"
+    )]
+    Unordered,
 }
 
 /// Effects, to be executed in order.
@@ -241,4 +251,9 @@ pub trait OutboxEnv {
 
     /// Returns the highest version known to this node's store.
     fn latest_version(&self) -> Version;
+
+    /// Returns the triggers and their fences; `None` = there are none.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
 }

@@ -15,6 +15,7 @@ mod event;
 mod position_update;
 mod recovery;
 mod salvage;
+mod subjects;
 mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,8 @@ pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
     OutboxStats, Undrained,
 };
-pub use self::position_update::as_move;
 use self::{backlog::Backlog, entry::OutboxEntry};
+pub use self::{position_update::as_move, subjects::earlier_moves};
 use crate::{
     home::GroupName,
     model::{
@@ -283,43 +284,70 @@ impl Outbox {
             return Err(OutboxRefusal::Clock);
         }
         let base = self.newest(&id, seen, env)?;
-        let current = base.live(now.wall);
-        change.check(current)?;
+        change.check(base.live(now.wall))?;
         let bytes = entry_bytes(&id, change.value_bytes());
         let entry_id = if change.is_move() { id.of_move() } else { id.clone() };
         self.check_capacity(&entry_id, bytes)?;
-        if let Some(entry) = self.entries.get(&entry_id) {
-            if let Some(group) = entry.backlog.as_ref().filter(|_| bytes > entry.bytes) {
-                self.check_backlogs(group, (0, bytes - entry.bytes))?;
-            }
-        } else if let Some(group) = unreachable_home {
-            self.check_backlogs(&group, (1, bytes))?;
-            self.entries.insert(entry_id.clone(), OutboxEntry::default());
-            self.set_backlog(&entry_id, Some(group));
+        let new_backlog = unreachable_home.filter(|_| !self.entries.contains_key(&entry_id));
+        if let Some(group) = &new_backlog {
+            self.check_backlogs(group, (1, bytes))?;
+        } else if let Some(entry) = self.entries.get(&entry_id).filter(|it| bytes > it.bytes)
+            && let Some(group) = &entry.backlog
+        {
+            self.check_backlogs(group, (0, bytes - entry.bytes))?;
         }
+
         self.clock.observe(env.latest_version());
         self.correct_clock(now);
         let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
-        if let Change::Move { spot, .. } = change {
-            let value = position_update::entry(&entry_id, spot, version, now.wall.secs());
-            let written = Written::Stored { version, created: false };
-            let entry = (value, GroupVersionVector::default());
-            return Ok(self.persist(Some((op, written)), entry_id, entry, (version, bytes)));
+        let (value, written) = self.entry_for((now, version), (&id, &base), change, env)?;
+        if new_backlog.is_some() {
+            self.entries.insert(entry_id.clone(), OutboxEntry::default());
+            self.set_backlog(&entry_id, new_backlog);
         }
-        let (value, written) = match change.apply(&id, current, now.wall.secs(), version) {
+        let bytes = entry_bytes(&id, value.len_bytes());
+        let entry = (value, GroupVersionVector::default());
+        Ok(self.persist(Some((op, written)), entry_id, entry, (version, bytes)))
+    }
+
+    /// Returns the entry that a valid change gives, with its result. `base` is the object's newest value.
+    fn entry_for(
+        &self,
+        (now, version): (Now, Version),
+        (id, base): (&ObjectId, &Value),
+        change: Change,
+        env: &dyn OutboxEnv,
+    ) -> Result<(Value, Written), OutboxRefusal> {
+        let current = base.live(now.wall);
+        let subject = self.unreplicated((id, current), env)?;
+        if let Change::Move { spot, version: recorded } = change {
+            if let Some(recorded) = recorded {
+                let queued = self.newest(&id.of_move(), Value::Absent, env)?.position_version();
+                if let Some(held) = queued.max(base.position_version()).filter(|it| *it >= recorded)
+                {
+                    return Err(OutboxRefusal::Late(held));
+                }
+            }
+            let moved = (spot, recorded.unwrap_or(version));
+            let crossings = subject.map(|it| it.after_move(moved.clone(), version)).transpose()?;
+            let written = Written::Stored { version: moved.1, created: false };
+            let issued = (version, now.wall.secs());
+            return Ok((
+                position_update::entry(id, moved, crossings.unwrap_or_default(), issued),
+                written,
+            ));
+        }
+        let has_spot = change.spot().is_some();
+        let (value, written) = match change.apply(id, current, now.wall.secs(), version) {
             WriteDecision::Store { object, created } => {
-                let is_recreated = created && base != Value::Absent;
+                let is_recreated = created && *base != Value::Absent;
                 let object = if is_recreated { object.begun_anew() } else { object };
                 (Value::Live(object), Written::Stored { version, created })
             }
             WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), Written::Removed),
         };
-        Ok(self.persist(
-            Some((op, written)),
-            id,
-            (value, GroupVersionVector::default()),
-            (version, bytes),
-        ))
+        subject.map_or(Ok(()), |it| it.check_write(&value, has_spot))?;
+        Ok((value, written))
     }
 
     /// Undoes the drift left by a wrong clock, once the clock is known to be right (rule 23).
@@ -536,6 +564,7 @@ impl Outbox {
         match end {
             MergeOutcome::Done | MergeOutcome::Missing => {
                 self.drained += 1;
+                entry.merged = Some(version);
                 self.backoffs = 0;
                 entry.attempts = 0;
                 entry.missing_since = None;

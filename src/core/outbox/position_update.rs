@@ -23,17 +23,17 @@ use crate::{
 const DELAY_FACTOR: u64 = 4;
 const DELAY_MAX_US: u64 = 500_000;
 
-/// Encodes a move as an entry: an object with an empty value.
+/// Encodes a move as an entry: an object whose value is empty, unless it has `crossings`. The entry's
+/// version is always a new one, although a recorded move's is not.
 pub(super) fn entry(
-    entry_id: &ObjectId,
-    spot: Option<Spot>,
-    version: Version,
-    now: UnixSecs,
+    id: &ObjectId,
+    (spot, moved): (Option<Spot>, Version),
+    crossings: Bytes,
+    (version, now): (Version, UnixSecs),
 ) -> Value {
-    let object = Object {
-        position: Some(Box::new(ObjectPosition::new(entry_id, spot, version))),
-        ..Object::plain(entry_id.clone(), Bytes::new(), version, now)
-    };
+    let entry_id = id.of_move();
+    let position = Some(Box::new(ObjectPosition::new(&entry_id, spot, moved)));
+    let object = Object { position, ..Object::plain(entry_id, crossings, version, now) };
     Value::Live(object.with_checksum())
 }
 
@@ -42,7 +42,7 @@ pub fn as_move(entry_id: &ObjectId, value: &Value) -> Option<(ObjectId, Change)>
     let id = entry_id.moved()?;
     let position = value.object().and_then(|object| object.position.as_ref());
     let spot = position.and_then(|position| position.spot.clone());
-    Some((id, Change::Move { spot, version: value.version() }))
+    Some((id, Change::Move { spot, version: value.position_version().or(value.version()) }))
 }
 
 impl Outbox {

@@ -151,7 +151,7 @@ impl Registers {
                 rescan.for_rounds.push(id);
                 continue;
             };
-            bytes += item.register.value.len_bytes() + item.register.history.intent_bytes();
+            bytes += item.register.value.len_bytes() + item.register.history.payload_bytes();
             if bytes > BATCH_BYTES_MAX && !items.is_empty() {
                 rescan.unstarted.push(id);
                 break;

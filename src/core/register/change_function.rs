@@ -1,5 +1,6 @@
 //! The CASPaxos change function: applies a task to the value that phase 1 found.
 
+use super::tracker::Tracker;
 use super::{
     GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
     RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
@@ -13,6 +14,7 @@ use crate::model::{
     time::UnixMs,
     trace::IdempotencyKey,
 };
+use crate::trigger::{Cause, Tracking};
 
 /// The clocks used to evaluate a task.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +48,8 @@ pub(super) struct Evaluation {
     pub ownership: Option<Ownership>,
     /// The new intent, if it changes.
     pub intent: Option<Option<Intent>>,
+    /// The new tracking, if it changes.
+    pub tracking: Option<Tracking>,
 }
 
 impl Evaluation {
@@ -61,6 +65,9 @@ impl Evaluation {
         history.record_change(value, self.ownership);
         if let Some(intent) = self.intent {
             history.set_intent(intent);
+        }
+        if let Some(tracking) = self.tracking {
+            history.set_tracking(tracking);
         }
     }
 
@@ -92,7 +99,29 @@ impl Registers {
     /// [`expiry_tombstone`](Self::expiry_tombstone).
     pub(super) fn evaluate(
         &mut self,
-        time: TaskTime,
+        (step, time): (StepContext<'_>, TaskTime),
+        id: &ObjectId,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        let mut tracker = Tracker::new((step, time), id, (found, history));
+        let mut evaluation = self.apply_task((time, &mut tracker), id, task, (found, history));
+        match (task, &evaluation.value) {
+            (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
+            (RoundTask::ChangeOwnership(..), _) | (_, None) => {}
+            (RoundTask::Salvage(..), Some(value)) if value.differs_from(found) => {
+                tracker.add_gap(value, Cause::Merged);
+            }
+            (_, Some(value)) => tracker.observe(found, value),
+        }
+        self.counts.dropped_events += tracker.dropped;
+        evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
+        evaluation
+    }
+
+    fn apply_task(
+        &mut self,
+        (time, tracker): (TaskTime, &mut Tracker<'_>),
         id: &ObjectId,
         task: &RoundTask,
         (found, history): (&Value, &History),
@@ -106,7 +135,10 @@ impl Registers {
         {
             return Evaluation::default();
         }
-        if let RoundTask::Merge(op, _) | RoundTask::Salvage(op, _) | RoundTask::Step(op, _) = task
+        if let RoundTask::Merge(op, _)
+        | RoundTask::Salvage(op, _)
+        | RoundTask::Step(op, _)
+        | RoundTask::Trigger(op, _) = task
             && let Some(ownership) =
                 self.ownership_if_not_home(id, (found, history), self.create_epoch(*op))
         {
@@ -114,8 +146,9 @@ impl Registers {
         }
         match task {
             RoundTask::Changes(changes) => {
-                self.evaluate_changes(time, id, changes, (found, history))
+                self.evaluate_changes((time, tracker), id, changes, (found, history))
             }
+            RoundTask::Trigger(op, step) => tracker.step(*op, step, (found, history)),
             RoundTask::Step(op, step) => {
                 self.evaluate_step(time, (*op, id), step, (found, history))
             }
@@ -140,7 +173,7 @@ impl Registers {
                 self.evaluate_salvage(time.earliest, *op, salvaged, (found, history))
             }
             RoundTask::ChangeOwnership(op, step) => {
-                self.evaluate_ownership_change(*op, step, (found, history))
+                self.evaluate_ownership_change((*op, tracker), step, (found, history))
             }
             RoundTask::Expire
             | RoundTask::Identity
@@ -154,7 +187,7 @@ impl Registers {
     /// had arrived between them.
     fn evaluate_changes(
         &mut self,
-        time: TaskTime,
+        (time, tracker): (TaskTime, &mut Tracker<'_>),
         id: &ObjectId,
         changes: &[(OpId, Change)],
         (found, history): (&Value, &History),
@@ -232,18 +265,19 @@ impl Registers {
                 _ => self.counters.next_version(now, least, skew),
             };
             evaluation.ownership = evaluation.ownership.or(new_ownership);
-            let (written, created) = match resolved.apply(id, current, now.secs(), version) {
+            let (next, written, created) = match resolved.apply(id, current, now.secs(), version) {
                 WriteDecision::Store { object, created } => {
                     let is_recreated = created && *value != Value::Absent;
                     let object = if is_recreated { object.begun_anew() } else { object };
-                    evaluation.value = Some(Value::Live(object));
-                    (Some(version), created && !is_unrecoverable)
+                    (Value::Live(object), Some(version), created && !is_unrecoverable)
                 }
-                WriteDecision::Remove => {
-                    evaluation.value = Some(Value::Tombstone(Tombstone { version }));
-                    (None, false)
-                }
+                WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
             };
+            let faults = self.options.faults().triggers;
+            if !faults.events_apart && !faults.coalesces_visits {
+                tracker.observe(value, &next);
+            }
+            evaluation.value = Some(next);
             let is_resent = key.is_some_and(|key| key.resend.is_some());
             let effect = match is_resent && self.options.wire_version.is_newest() {
                 true => RecordedEffect::Resent { created, number },
@@ -260,8 +294,8 @@ impl Registers {
         evaluation
     }
 
-    /// Returns the outcome of a fast move that changes nothing: a newer position exists, or its
-    /// version is in the future (rule 23).
+    /// Returns the outcome of a fast move that changes nothing: a newer position exists, whose
+    /// version it then has, or its version is in the future (rule 23).
     fn move_precheck(
         &mut self,
         (now, skew): (UnixMs, Skew),
@@ -272,9 +306,9 @@ impl Registers {
             self.counts.future_versions += 1;
             return Some(RegisterOutcome::FutureVersion { here: value.latest_version() });
         }
-        let held = value.object().and_then(|object| object.position.as_ref());
-        let is_late = held.is_some_and(|held| held.version >= given);
-        is_late.then_some(RegisterOutcome::Written { version: Some(given), created: false })
+        let held = value.position_version().filter(|held| *held >= given)?;
+        self.counts.late_moves += u64::from(held > given);
+        Some(RegisterOutcome::Written { version: Some(held), created: false })
     }
 
     /// Merges a former group's value (last writer wins). Concurrent changes are reported first;
@@ -331,6 +365,7 @@ impl Registers {
     /// to stay.
     pub(super) fn is_purge_skipped(
         &self,
+        step: StepContext<'_>,
         task: &RoundTask,
         (found, history): (&Value, &History),
     ) -> bool {
@@ -340,6 +375,9 @@ impl Registers {
             Value::Absent => *version == Version::default(),
             Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
         };
-        !is_it || !self.may_purge(history) || history.intent().is_some()
+        !is_it
+            || !self.may_purge(history)
+            || history.intent().is_some()
+            || self.has_events(step, history)
     }
 }

@@ -52,7 +52,7 @@ impl Registers {
         };
         let Register { promised, accepted: base, value, mut history } = held;
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate(time, id, &round.task, (&value, &history));
+        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &history));
         // A refusal needs no write, and a move should not send its value (rule 24).
         let changed = evaluation.value.take().filter(|it| it.version() != value.version());
         let proposal = changed.and_then(|it| Some((it, self.promise_own_ballot(id, promised)?)));

@@ -158,6 +158,7 @@ impl RegisterOutcome {
             | Self::Done
             | Self::Ownership(_)
             | Self::Step(_)
+            | Self::Tracked(_)
             | Self::FutureVersion { .. }
             | Self::Concurrent(_) => ReplicationError::Unknown,
         }

@@ -1,5 +1,7 @@
 //! Events and effects of a register shard.
 
+use crate::state_machine::NoResponse;
+use crate::trigger::{Catalog, Tracking, TriggerStep};
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -128,6 +130,8 @@ pub enum RegisterOp {
     ChangeOwnership(OwnershipChange),
     /// A step of a transaction. Ends with [`RegisterOutcome::Step`].
     Transaction(Box<TransactionStep>),
+    /// A change of a subject's tracking. Ends with [`RegisterOutcome::Tracked`].
+    Trigger(TriggerStep),
     /// A change or merge that may create the object here. Unless this group is already the home, it
     /// becomes the home under a home epoch granted by the directory (home rule 5).
     Create { epoch: HomeEpoch, operation: Box<RegisterOp> },
@@ -190,6 +194,8 @@ pub enum RegisterOutcome {
     Blocked,
     /// The result of a read, if a transaction has locked the object (transaction rule 8).
     Locked(Box<LockedObject>),
+    /// The chosen tracking after a trigger's step. Since wire version 9.
+    Tracked(Tracking),
 }
 
 /// Effects, to be executed in order.
@@ -255,6 +261,11 @@ pub trait RegisterEnv {
     fn is_reachable(&self, _: NodeId) -> bool {
         true
     }
+
+    /// Returns the triggers and their fences; `None` = there are none.
+    fn catalog(&self) -> Option<&Catalog> {
+        None
+    }
 }
 
 impl RegisterOp {
@@ -273,12 +284,21 @@ impl RegisterOp {
             Self::ChangeOwnership(step) => step.makes_home(),
             Self::Transaction(_) => true,
             Self::Granted { operation, .. } => operation.may_change(),
-            Self::Read | Self::PurgeTombstone(_) | Self::Repair => false,
+            Self::Read | Self::Trigger(_) | Self::PurgeTombstone(_) | Self::Repair => false,
         }
     }
 }
 
 impl RegisterOutcome {
+    /// Returns the result of a trigger's step, which has a tracking, or of a repair.
+    pub fn into_tracking(self) -> Result<Option<Tracking>, NoResponse> {
+        match self {
+            Self::Tracked(tracking) => Ok(Some(tracking)),
+            Self::Done => Ok(None),
+            _ => Err(NoResponse),
+        }
+    }
+
     /// Returns whether an operation with this outcome may have changed the object.
     pub fn may_have_changed(&self) -> bool {
         matches!(

@@ -77,7 +77,11 @@ impl RoundTask {
             Self::Merge(..) | Self::Salvage(..) | Self::Expire => true,
             Self::Step(_, step) => step.may_write(),
             Self::ChangeOwnership(_, change) => change.makes_home(),
-            Self::Identity | Self::PurgeTombstone(_) | Self::Repair | Self::Rescan => false,
+            Self::Identity
+            | Self::Trigger(..)
+            | Self::PurgeTombstone(_)
+            | Self::Repair
+            | Self::Rescan => false,
         };
         may_write && (results.is_empty() || results.iter().any(|(_, it)| it.may_have_changed()))
     }
@@ -133,9 +137,12 @@ impl Registers {
     ) {
         // Subscribers resynchronise after a change of the members, so rescans need no reports.
         let is_rescan = matches!(round.task, RoundTask::Rescan);
-        let is_intent_only = matches!(&round.task, RoundTask::Step(_, step) if !step.may_write())
-            && value.object().is_some();
-        let may_differ = (is_effect && !is_intent_only) || round.prior.is_none();
+        let is_history_only = value.object().is_some()
+            && match &round.task {
+                RoundTask::Step(_, step) => !step.may_write(),
+                task => matches!(task, RoundTask::Trigger(..)),
+            };
+        let may_differ = (is_effect && !is_history_only) || round.prior.is_none();
         if id.is_hidden() || is_rescan || !may_differ {
             return;
         }

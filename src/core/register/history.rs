@@ -7,9 +7,10 @@
 //! all, it is that proposer's last. `since` bounds the record: nothing can be concluded about older
 //! rounds.
 //!
-//! The history also holds the register's cross-group state and its intent, which therefore travel
+//! The history also holds the register's cross-group state, its intent and its tracking, which therefore travel
 //! with every promise and accept.
 
+use crate::trigger::Tracking;
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -159,6 +160,34 @@ enum Extension {
     Ownership(Box<(GroupVersionVector, Ownership)>),
     /// Both of these, and an intent.
     Locked(Box<(GroupVersionVector, Option<Ownership>, Intent)>),
+    /// Any of these, and the state for triggers. Since wire version 9.
+    Tracked(Box<ExtensionParts>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ExtensionParts {
+    version_vector: GroupVersionVector,
+    ownership: Option<Ownership>,
+    intent: Option<Box<Intent>>,
+    tracking: Tracking,
+}
+
+impl From<ExtensionParts> for Extension {
+    /// Uses the smallest variant, which is also the one that most releases read.
+    fn from(parts: ExtensionParts) -> Self {
+        if !parts.tracking.is_empty() {
+            return Self::Tracked(Box::new(parts));
+        }
+        let ExtensionParts { version_vector, ownership, intent, .. } = parts;
+        match (ownership, intent) {
+            (ownership, Some(intent)) => {
+                Self::Locked(Box::new((version_vector, ownership, *intent)))
+            }
+            (Some(ownership), None) => Self::Ownership(Box::new((version_vector, ownership))),
+            (None, None) if version_vector.is_empty() => Self::Nothing,
+            (None, None) => Self::FormerGroups(Box::new(version_vector)),
+        }
+    }
 }
 
 /// The effect of a request with an idempotency key.
@@ -371,22 +400,38 @@ impl History {
             Extension::FormerGroups(version_vector) => version_vector,
             Extension::Ownership(both) => &both.0,
             Extension::Locked(all) => &all.0,
+            Extension::Tracked(parts) => &parts.version_vector,
         }
     }
 
     /// Merges another lineage's version vector.
     pub fn merge_version_vector(&mut self, version_vector: &GroupVersionVector) {
-        if version_vector.is_empty() {
-            return;
+        if !version_vector.is_empty() {
+            self.extend(|parts| parts.version_vector.merge(version_vector));
         }
-        match &mut self.lineage_mut().extension {
-            nothing @ Extension::Nothing => {
-                *nothing = Extension::FormerGroups(Box::new(version_vector.clone()))
-            }
-            Extension::FormerGroups(known) => known.merge(version_vector),
-            Extension::Ownership(both) => both.0.merge(version_vector),
-            Extension::Locked(all) => all.0.merge(version_vector),
+    }
+
+    fn extend(&mut self, change: impl FnOnce(&mut ExtensionParts)) {
+        let mut parts = ExtensionParts {
+            version_vector: self.version_vector().clone(),
+            ownership: self.ownership().cloned(),
+            intent: self.intent().cloned().map(Box::new),
+            tracking: self.tracking().clone(),
+        };
+        change(&mut parts);
+        self.lineage_mut().extension = parts.into();
+    }
+
+    /// Returns the visits and the events of a subject of triggers.
+    pub fn tracking(&self) -> &Tracking {
+        match &self.lineage().extension {
+            Extension::Tracked(parts) => &parts.tracking,
+            _ => Tracking::NONE,
         }
+    }
+
+    pub fn set_tracking(&mut self, tracking: Tracking) {
+        self.extend(|parts| parts.tracking = tracking);
     }
 
     /// Returns the explicit ownership; `None` = [`Ownership::implicit`] of the value applies.
@@ -394,6 +439,7 @@ impl History {
         match &self.lineage().extension {
             Extension::Ownership(both) => Some(&both.1),
             Extension::Locked(all) => all.1.as_ref(),
+            Extension::Tracked(parts) => parts.ownership.as_ref(),
             Extension::Nothing | Extension::FormerGroups(_) => None,
         }
     }
@@ -402,6 +448,7 @@ impl History {
     pub fn intent(&self) -> Option<&Intent> {
         match &self.lineage().extension {
             Extension::Locked(all) => Some(&all.2),
+            Extension::Tracked(parts) => parts.intent.as_deref(),
             _ => None,
         }
     }
@@ -411,42 +458,28 @@ impl History {
         self.intent().map_or(0, Intent::len_bytes)
     }
 
+    /// Returns the size of what a message has beside the value: the intent's value and the tracking.
+    pub fn payload_bytes(&self) -> usize {
+        self.intent_bytes() + self.tracking().size_bytes()
+    }
+
     /// Sets or removes the intent.
     pub fn set_intent(&mut self, intent: Option<Intent>) {
-        let (version_vector, ownership) =
-            (self.version_vector().clone(), self.ownership().cloned());
-        self.lineage_mut().extension = match (ownership, intent) {
-            (ownership, Some(intent)) => {
-                Extension::Locked(Box::new((version_vector, ownership, intent)))
-            }
-            (Some(ownership), None) => Extension::Ownership(Box::new((version_vector, ownership))),
-            (None, None) if version_vector.is_empty() => Extension::Nothing,
-            (None, None) => Extension::FormerGroups(Box::new(version_vector)),
-        };
+        self.extend(|parts| parts.intent = intent.map(Box::new));
     }
 
     /// Records a change of the value, and the new ownership if there is one.
     pub fn record_change(&mut self, value: &Value, ownership: Option<Ownership>) {
-        if let Some(intent) = self.intent().cloned() {
-            self.set_intent(None);
-            self.record_change(value, ownership);
-            return self.set_intent(Some(intent));
-        }
         let is_adopted = self.ownership().is_some_and(|it| it.adopted.is_some());
         if ownership.is_none() && !is_adopted && *value != Value::Absent {
             return;
         }
-        match (ownership, &mut self.lineage_mut().extension) {
-            (Some(ownership), Extension::Ownership(both)) => both.1 = ownership,
-            (Some(ownership), _) if ownership == Ownership::implicit(value) => {}
-            (Some(ownership), _) => {
-                let version_vector = self.version_vector().clone();
-                self.lineage_mut().extension =
-                    Extension::Ownership(Box::new((version_vector, ownership)));
-            }
-            (None, Extension::Ownership(both)) => both.1.adopted = None,
-            (None, _) => {}
-        }
+        self.extend(|parts| match (ownership, &mut parts.ownership) {
+            (Some(ownership), None) if ownership == Ownership::implicit(value) => {}
+            (Some(ownership), stored) => *stored = Some(ownership),
+            (None, Some(stored)) => stored.adopted = None,
+            (None, None) => {}
+        });
         if *value == Value::Absent {
             // The records have left with the object.
             self.lineage_mut().idempotency_records.clear();
@@ -463,9 +496,10 @@ impl History {
             && self.version_vector().is_valid()
             && self.ownership().is_none_or(Ownership::is_valid)
             && self.intent().is_none_or(Intent::is_valid)
+            && self.tracking().is_valid()
     }
 
-    /// Returns whether the history has a version vector, an ownership or an intent.
+    /// Returns whether the history has a version vector, an ownership, an intent or a tracking.
     pub fn is_extended(&self) -> bool {
         self.lineage().extension != Extension::Nothing
     }
@@ -482,6 +516,7 @@ impl History {
             + usize::from(last.spilled()) * last.capacity() * size_of::<Ballot>()
             + idempotency_records.capacity() * size_of::<IdempotencyRecord>()
             + usize::from(self.is_extended()) * (EXTENSION_BYTES + receipts)
+            + 2 * self.tracking().size_bytes()
     }
 }
 

@@ -14,7 +14,7 @@ impl Value {
     }
 
     /// Returns the version of the last move; `None` = there was none.
-    fn position_version(&self) -> Option<Version> {
+    pub(crate) fn position_version(&self) -> Option<Version> {
         self.object().and_then(|object| object.position.as_ref()).map(|position| position.version)
     }
 

@@ -218,7 +218,7 @@ impl PaxosMessage {
                 Some(0)
             }
             Self::Accept { value, history, .. } | Self::PrepareAccept { value, history, .. } => {
-                Some(value.len_bytes() + history.intent_bytes())
+                Some(value.len_bytes() + history.payload_bytes())
             }
             Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,

@@ -14,6 +14,7 @@
 //! | `combined_round` | runs both phases in one round trip |
 //! | `change_function` | applies an operation to a value |
 //! | `intent`, `transaction_step` | the locks of transactions, and the steps that change them |
+//! | `tracker` | adds the events of triggers to a change |
 //! | `quorum_read` | linearizable reads |
 //! | `history` | tells a preempted write whether it was decided |
 //! | `version_vector` | detects concurrent changes in two groups |
@@ -71,6 +72,7 @@ mod store_refusal;
 #[cfg(test)]
 mod test_status;
 mod thrifty;
+mod tracker;
 mod transaction_step;
 pub mod version_vector;
 

@@ -2,6 +2,7 @@
 
 use super::intent::TransactionFaults;
 use crate::model::{GroupName, node_id::NodeId, wire::CommonVersion};
+use crate::trigger::TriggerFaults;
 
 /// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,4 +221,5 @@ pub struct RegisterFaults {
     /// Watch rule 1: a value is reported when it is proposed.
     pub reports_on_accept: bool,
     pub transactions: TransactionFaults,
+    pub triggers: TriggerFaults,
 }

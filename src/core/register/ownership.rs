@@ -4,6 +4,7 @@
 //! Invariant: if this group is not an object's home, only an ownership change reads or changes its
 //! register.
 
+use super::tracker::Tracker;
 use super::{
     History, IdempotencyRecord, OpId, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
     RegisterOutcome, Registers, Value,
@@ -12,6 +13,7 @@ use super::{
     round::{PendingOp, ReadResponse},
 };
 use crate::model::{HomeEpoch, object::ObjectId};
+use crate::trigger::{Cause, Tracking};
 
 impl Registers {
     /// Returns the ownership recorded in the register.
@@ -117,7 +119,7 @@ impl Registers {
     /// Applies an ownership change.
     pub(super) fn evaluate_ownership_change(
         &self,
-        op: OpId,
+        (op, tracker): (OpId, &mut Tracker<'_>),
         step: &OwnershipChange,
         (found, history): (&Value, &History),
     ) -> Evaluation {
@@ -127,6 +129,7 @@ impl Registers {
             ownership,
             idempotency_records: history.idempotency_records().to_vec(),
             version_vector: history.version_vector().clone(),
+            tracking: tracker.tracking.clone(),
         };
         let mut taken = Evaluation::default();
         let faults = self.options.faults();
@@ -153,6 +156,15 @@ impl Registers {
                 }
                 _ => {}
             }
+            match step {
+                _ if value == Value::Absent => tracker.tracking = Tracking::default(),
+                OwnershipChange::Arrive { tracking, .. } => tracker.tracking = tracking.clone(),
+                OwnershipChange::Adopt { tracking, .. } => {
+                    tracker.tracking = tracking.clone();
+                    tracker.add_gap(&value, Cause::Adopted);
+                }
+                _ => {}
+            }
             if let Some((group, version)) = step.source() {
                 taken.version_vector.observe(group, version);
             }
@@ -167,6 +179,7 @@ impl Registers {
                 ownership,
                 idempotency_records: after.idempotency_records().to_vec(),
                 version_vector: after.version_vector().clone(),
+                tracking: tracker.tracking.clone(),
             };
         }
         taken.results.push((op, RegisterOutcome::Ownership(Box::new(state))));

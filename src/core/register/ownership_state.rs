@@ -6,6 +6,7 @@
 //! Pure. A round applies a transition to the state that a quorum has, so each transition is atomic
 //! within the group. Transitions are idempotent: each one consumes the epoch that it names.
 
+use crate::trigger::Tracking;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -137,6 +138,8 @@ pub enum OwnershipChange {
         /// Its version vector. A change is never sent to another node.
         #[serde(skip)]
         version_vector: GroupVersionVector,
+        #[serde(skip)]
+        tracking: Tracking,
     },
     /// Promise never to become the home at this epoch (home rule 6). With [`HomeEpoch::NONE`] it is
     /// a read-only query.
@@ -178,6 +181,9 @@ pub enum OwnershipChange {
         adopted: Adopted,
         /// The target epoch of the seal, if the object was sealed here for the lost group.
         of: Option<HomeEpoch>,
+        /// That of the copy.
+        #[serde(skip)]
+        tracking: Tracking,
     },
     /// Exempt an object from spilling while this group is its home (balance rule 2).
     Pin,
@@ -193,6 +199,9 @@ pub struct OwnershipState {
     /// The writes of other groups that the value includes. Only this node reads it.
     #[serde(skip)]
     pub version_vector: GroupVersionVector,
+    /// The state for triggers. Only this node reads it.
+    #[serde(skip)]
+    pub tracking: Tracking,
 }
 
 impl OwnershipChange {
@@ -329,7 +338,7 @@ impl Ownership {
                 released.receipts.retain(|receipt_held| receipt_held != receipt);
                 Some((value.clone(), released))
             }
-            OwnershipChange::Adopt { epoch, value: copy, adopted, of } => {
+            OwnershipChange::Adopt { epoch, value: copy, adopted, of, .. } => {
                 let is_free = self.can_become_home(value, *epoch)
                     || (of.is_some() && sealed_as == *of && *epoch > self.top);
                 let taken = Self { adopted: Some(adopted.clone()), ..self.as_home(*epoch) };
@@ -385,6 +394,7 @@ mod tests {
     fn arrive(time: u64) -> OwnershipChange {
         let idempotency_records = Vec::new();
         OwnershipChange::Arrive {
+            tracking: Default::default(),
             version_vector: GroupVersionVector::default(),
             from: "a".into(),
             epoch: epoch(time),
@@ -456,6 +466,7 @@ mod tests {
         let adopted = Adopted { group: "b".into(), epoch: HomeEpoch::FIRST, version };
         let taken = adopted.clone();
         let adopt = |of| OwnershipChange::Adopt {
+            tracking: Default::default(),
             epoch: epoch(9),
             value: tombstone(2),
             adopted: taken.clone(),

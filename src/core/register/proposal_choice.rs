@@ -52,7 +52,7 @@ impl Registers {
             }
             EarlierProposals::Unknown => return self.give_up(id, round),
         }
-        if self.is_purge_skipped(&round.task, (&value, &history)) {
+        if self.is_purge_skipped(step, &round.task, (&value, &history)) {
             return self.complete(step, id, round, (&value, &history), Outcomes::new());
         }
         let time = self.quorum_time(step, &found);
@@ -65,8 +65,12 @@ impl Registers {
         );
         let may_expire = may_end && self.may_expire(id, (&value, &history));
         let tombstone = self.expiry_tombstone(step, &value, time.earliest).filter(|_| may_expire);
-        let mut evaluation =
-            self.evaluate(time, id, &round.task, (tombstone.as_ref().unwrap_or(&value), &history));
+        let mut evaluation = self.evaluate(
+            (step, time),
+            id,
+            &round.task,
+            (tombstone.as_ref().unwrap_or(&value), &history),
+        );
         let results = std::mem::take(&mut evaluation.results);
         let changed = evaluation.value.take();
         let is_expiry = matches!(round.task, RoundTask::Expire);
@@ -90,6 +94,9 @@ impl Registers {
         }
         if let Some(tombstone) = self.tombstone_to_write(tombstone) {
             history.record_change(&tombstone, None);
+            if let Some(tracking) = evaluation.tracking {
+                history.set_tracking(tracking);
+            }
             return self.accept(step, id, round, (tombstone, history), results, false);
         }
         round.is_expiry_checked = may_end;

@@ -11,6 +11,7 @@ use super::{
         Outcomes, PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask,
     },
 };
+use crate::trigger::TriggerStep;
 use crate::{
     group::table::Configuration,
     model::{
@@ -142,6 +143,7 @@ impl Registers {
             RoundTask::Rescan => (None, None),
             // Phase 1 can serve a query without a write.
             RoundTask::ChangeOwnership(_, step) if step.is_query() => (None, None),
+            RoundTask::Trigger(_, TriggerStep::Evaluate) => (None, None),
             _ => (self.last_written.take(id), self.own_record(step, id, &round)),
         };
         // Do not propose if the promise is superseded or no quorum is reachable: without a
@@ -161,11 +163,11 @@ impl Registers {
         round.ballot = ballot.piggyback();
         round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
-        if self.is_purge_skipped(&round.task, (&value, &history)) {
+        if self.is_purge_skipped(step, &round.task, (&value, &history)) {
             return self.complete(step, id, round, (&value, &history), Outcomes::new());
         }
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate(time, id, &round.task, (&value, &history));
+        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &history));
         let results = std::mem::take(&mut evaluation.results);
         match evaluation.value.take() {
             None => self.accept(step, id, round, (value, history), results, false),

@@ -1,5 +1,6 @@
 //! Rounds, their tallies, and the per-object queue of rounds and reads.
 
+use crate::trigger::TriggerStep;
 use std::collections::VecDeque;
 
 use smallvec::SmallVec;
@@ -54,6 +55,8 @@ pub(super) enum RoundTask {
     ChangeOwnership(OpId, Box<OwnershipChange>),
     /// A step of a transaction.
     Step(OpId, Box<TransactionStep>),
+    /// A change of the tracking.
+    Trigger(OpId, TriggerStep),
     /// Replaces an expired object with a tombstone.
     Expire,
     /// An identity round at all replicas, after which the tombstone is dropped.

@@ -131,7 +131,7 @@ impl Registers {
                 };
                 let waiter =
                     PendingOp { id, deadline, trace, is_proposed: false, create_epoch, grant };
-                self.on_begin(now, op, operation, waiter);
+                self.on_begin(step, op, operation, waiter);
             }
             RegisterEvent::Abandon { op } => self.on_abandon(op),
             RegisterEvent::Received { from, message, trace } => {
@@ -175,9 +175,15 @@ impl Registers {
         &self.counts
     }
 
-    fn on_begin(&mut self, now: Now, op: OpId, operation: RegisterOp, waiter: PendingOp) {
+    fn on_begin(
+        &mut self,
+        step: StepContext<'_>,
+        op: OpId,
+        operation: RegisterOp,
+        waiter: PendingOp,
+    ) {
         self.count(&operation);
-        if let Some(ended) = self.refusal(now, &operation, &waiter) {
+        if let Some(ended) = self.refusal(step, &operation, &waiter) {
             return self.emit_end(op, ended);
         }
         let id = waiter.id.clone();
@@ -194,6 +200,7 @@ impl Registers {
             RegisterOp::Merge(value) => RoundTask::Merge(op, value),
             RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),
             RegisterOp::Transaction(step) => RoundTask::Step(op, step),
+            RegisterOp::Trigger(step) => RoundTask::Trigger(op, step),
             RegisterOp::Expire => RoundTask::Expire,
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair,
@@ -215,6 +222,7 @@ impl Registers {
         let counts = &mut self.counts;
         *match operation {
             RegisterOp::Change(_) | RegisterOp::Transaction(_) => &mut counts.changes,
+            RegisterOp::Trigger(_) => &mut counts.trigger_steps,
             RegisterOp::Read => &mut counts.reads,
             RegisterOp::Merge(_) | RegisterOp::Salvage(_) => &mut counts.merges,
             RegisterOp::Expire => &mut counts.expiries,
@@ -229,11 +237,13 @@ impl Registers {
     /// Returns the outcome of an operation that ends without a round.
     fn refusal(
         &self,
-        now: Now,
+        StepContext { now, env }: StepContext<'_>,
         operation: &RegisterOp,
         waiter: &PendingOp,
     ) -> Option<RegisterOutcome> {
-        if !self.is_self_member() || self.reconfiguration.is_left_behind() {
+        let lacks_fences = env.catalog().is_some_and(|it| operation.waits_for(it, &waiter.id))
+            && !self.options.faults().triggers.evaluates_unloaded;
+        if !self.is_self_member() || self.reconfiguration.is_left_behind() || lacks_fences {
             return Some(RegisterOutcome::NotReady);
         }
         if matches!(operation, RegisterOp::Merge(Value::Absent)) {

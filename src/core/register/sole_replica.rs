@@ -63,14 +63,18 @@ impl Registers {
         let may_expire = self.may_expire(id, (&found, &history));
         let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| may_expire);
         let time = TaskTime::local(step);
-        let mut evaluation =
-            self.evaluate(time, id, &task, (tombstone.as_ref().unwrap_or(&found), &history));
+        let mut evaluation = self.evaluate(
+            (step, time),
+            id,
+            &task,
+            (tombstone.as_ref().unwrap_or(&found), &history),
+        );
         let done = task.outcome(&found);
         let results = std::mem::take(&mut evaluation.results);
         let value = evaluation.value.take();
         let value = value.or_else(|| tombstone.filter(|_| matches!(task, RoundTask::Expire)));
         let is_purge = matches!(task, RoundTask::PurgeTombstone(_))
-            && !self.is_purge_skipped(&task, (&found, &history));
+            && !self.is_purge_skipped(step, &task, (&found, &history));
         let report = task.sole_replica_report(id, &results, &found, value.as_ref());
         if value.is_some() || is_purge {
             let Some(ballot) = self.ballot_above(promised) else {

@@ -1,6 +1,7 @@
 //! The acceptor's persistent state, per object and per shard. It is durable before any response
 //! depends on it.
 
+use crate::trigger::Replica;
 use serde::{Deserialize, Serialize};
 
 use super::{Ballot, History};
@@ -68,6 +69,22 @@ pub struct ShardState {
     /// Upper bound of the promises not stored in a register. After a restart, all objects count as
     /// promised up to it.
     pub ceiling: Ballot,
+}
+
+impl Register {
+    /// Returns the state of a subject of triggers; `None` unless this group is its home.
+    pub fn into_subject(self) -> Option<Replica> {
+        let Self { value, history, .. } = self;
+        if history.ownership().is_some_and(|ownership| !ownership.is_home(&value)) {
+            return None;
+        }
+        let object = match value {
+            Value::Live(object) => Some(object),
+            Value::Tombstone(_) => None,
+            Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => return None,
+        };
+        Some(Replica { object, tracking: history.tracking().clone() })
+    }
 }
 
 impl Value {

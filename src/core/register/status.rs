@@ -57,6 +57,12 @@ pub struct ShardStats {
     pub damaged: u64,
     /// Values rejected for a future version (rule 23).
     pub future_versions: u64,
+    /// Evaluations and acknowledgements for triggers.
+    pub trigger_steps: u64,
+    /// Events that evaluations have dropped at a limit. A round that is repeated counts them again.
+    pub dropped_events: u64,
+    /// Moves with a version of their own that found a newer position.
+    pub late_moves: u64,
 }
 
 impl ShardStats {
@@ -89,5 +95,8 @@ impl ShardStats {
         self.read_failures += other.read_failures;
         self.damaged += other.damaged;
         self.future_versions += other.future_versions;
+        self.trigger_steps += other.trigger_steps;
+        self.dropped_events += other.dropped_events;
+        self.late_moves += other.late_moves;
     }
 }

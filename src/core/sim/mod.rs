@@ -13,4 +13,5 @@ mod outbox;
 mod registers;
 pub mod seeds;
 mod transactions;
+mod triggers;
 mod watches;

@@ -80,6 +80,7 @@ pub fn backend(
         sweeper: storage.sweeper,
         realtime: network_actors.realtime.clone(),
         revocations: network_actors.revocations.clone(),
+        triggers: network_actors.triggers.clone(),
         probe: Arc::new(GrpcProbe { security: node.security.clone() }),
         limits: service_limits(config),
         latencies,

@@ -1,6 +1,8 @@
 //! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
-//! `balancer`, `live_positions`, `watcher` and `revocations`.
+//! `balancer`, `live_positions`, `watcher`, `revocations`, `fence_watcher` and `triggers`.
 
+use nomad_api::webhook::WebhookSender;
+use nomad_service::Triggers;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -40,6 +42,7 @@ pub struct NetworkActors {
     pub map: Arc<WorldMap>,
     pub realtime: Realtime,
     pub revocations: RevocationsHandle,
+    pub triggers: Triggers,
     pub publisher_status: Arc<PublisherStatus>,
     pub homes_status: Arc<HomesStatusCell>,
     pub settler_status: Arc<SettlerStatusCell>,
@@ -88,11 +91,13 @@ pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -
     let (realtime, realtime_specs) =
         Realtime::new(NETWORK, storage, &map, realtime_options(&node.config));
     let (revocations, revocations_spec) = wire_revocations(node, storage, addresses);
+    let (triggers, trigger_specs) = wire_triggers(node, storage, addresses, &map);
     let mut actors = NetworkActors {
         children: Vec::new(),
         map,
         realtime,
         revocations,
+        triggers,
         publisher_status: Arc::default(),
         homes_status: Arc::default(),
         settler_status: Arc::default(),
@@ -112,6 +117,7 @@ pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -
     actors.children.push(wire_balancer(node, storage, addresses));
     actors.children.extend(realtime_specs);
     actors.children.push(revocations_spec);
+    actors.children.extend(trigger_specs);
 
     let live = actors.realtime.live_handler.clone();
     node.links.serve(Service::Live, storage.member_filter.wrap(Service::Live, live.clone()));
@@ -253,6 +259,20 @@ fn wire_network_table(
     node.links.serve(service, members);
     addresses.serve(node, Service::Network, table.clone());
     worker_at::<NetworkTableActor>(&node.system, table, args)
+}
+
+fn wire_triggers(
+    node: &Resources,
+    storage: &Storage,
+    addresses: &NetworkAddresses,
+    map: &Arc<WorldMap>,
+) -> (Triggers, [ChildSpec; 2]) {
+    let webhooks = WebhookSender::new(&node.config.triggers, Arc::clone(&node.system.clock));
+    let (triggers, specs) = Triggers::new(NETWORK, storage, map, Arc::new(webhooks));
+    let (service, members) = storage.member_filter.serve(&storage.triggers);
+    node.links.serve(service, members);
+    addresses.serve(node, Service::RemoteTriggers, triggers.peers.clone());
+    (triggers, specs)
 }
 
 fn wire_revocations(

@@ -16,6 +16,7 @@ pub fn wire(node: &Resources, network: &NetworkAddresses) -> Storage {
     let storage = Storage::new(&StorageArgs {
         system: node.system.clone(),
         supervisor: STORAGE,
+        triggers_supervisor: super::NETWORK,
         store: node.store.clone(),
         transport: node.links.clone(),
         view: Arc::clone(&node.view),

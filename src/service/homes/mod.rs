@@ -221,7 +221,8 @@ impl HomePath {
             ObjectOp::Salvage(_)
             | ObjectOp::Read
             | ObjectOp::Transfer { .. }
-            | ObjectOp::Transaction(_) => true,
+            | ObjectOp::Transaction(_)
+            | ObjectOp::Trigger(_) => true,
         };
         let is_for_client = matches!(operation, ObjectOp::Read | ObjectOp::Change(_));
         let make = |reply| HomesMsg::Begin { id: id.clone(), operation, ownership, reply };
@@ -299,6 +300,25 @@ impl HomePath {
     ) -> Result<MergeOutcome, Value> {
         let (moved, retained) =
             (outbox::as_move(id, &value), self.federated_group(id).map(|_| value.clone()));
+        if let Some((object, _)) = &moved {
+            for crossing in outbox::earlier_moves(&value) {
+                let end = match Box::pin(self.run(
+                    &"outbox".into(),
+                    cx,
+                    object,
+                    ObjectOp::Change(crossing),
+                ))
+                .await
+                {
+                    Ok((ended, provenance)) => merge_outcome(ended, remote_home(provenance)),
+                    Err(error) => failed_merge(&error),
+                };
+                // A version from a wrong clock is given up, and the last move gets a new one.
+                if !matches!(end, MergeOutcome::Done | MergeOutcome::FutureVersion(_)) {
+                    return Ok(end);
+                }
+            }
+        }
         let (id, operation) = match &moved {
             Some((object, change)) => (object, ObjectOp::Change(change.clone())),
             None => (id, ObjectOp::Merge(value)),

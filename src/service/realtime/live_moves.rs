@@ -1,6 +1,7 @@
 //! The path of a live move: from a request to the `live_positions` actor, and from there to the
 //! object's home.
 
+use nomad_core::outbox::OutboxRefusal;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
@@ -56,8 +57,8 @@ impl ServiceCall {
         for (result, taken) in results.iter_mut().filter(|result| result.is_ok()).zip(taken) {
             match taken.map_err(|refused| *refused) {
                 Ok(version) => *result = Ok(version),
-                Err((_, LiveRefusal::Full)) => *result = Err(self.live_full()),
                 Err((request, LiveRefusal::Unknown)) => unknown.push((result, request)),
+                Err((_, refusal)) => *result = Err(self.live_error(refusal)),
             }
         }
         if !unknown.is_empty() {
@@ -66,8 +67,13 @@ impl ServiceCall {
         Ok(results)
     }
 
-    fn live_full(&self) -> ServiceError {
-        ServiceError::LiveFull { max: self.service.realtime.live_objects_max }
+    fn live_error(&self, refusal: LiveRefusal) -> ServiceError {
+        match refusal {
+            LiveRefusal::Behind => ServiceError::Outbox(OutboxRefusal::Unordered),
+            LiveRefusal::Full | LiveRefusal::Unknown => {
+                ServiceError::LiveFull { max: self.service.realtime.live_objects_max }
+            }
+        }
     }
 
     async fn take(&self, moves: Vec<MoveRequest>) -> Result<MoveResults, ServiceError> {
@@ -97,7 +103,7 @@ impl ServiceCall {
         }
         match self.take(requests).await {
             Ok(taken) => results.into_iter().zip(taken).for_each(|(result, taken)| {
-                *result = taken.map_err(|_| self.live_full());
+                *result = taken.map_err(|refused| self.live_error(refused.1));
             }),
             Err(error) => results.into_iter().for_each(|result| *result = Err(error.clone())),
         }

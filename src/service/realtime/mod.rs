@@ -1,5 +1,6 @@
 //! Watches and live moves: creates and connects their actors, and gives requests access to them.
 
+mod fences;
 mod live_moves;
 mod sources;
 mod watches;
@@ -11,6 +12,7 @@ use std::{
 
 use futures::future::join_all;
 
+pub(crate) use self::fences::FenceWatches;
 pub use self::watches::{WatchBatches, WatchControl};
 use self::{live_moves::MovePath, sources::GroupSources};
 use crate::{NodeService, Storage, WorldMap};
@@ -58,6 +60,7 @@ impl Realtime {
             transport: Arc::clone(&reads.transport),
             view: Arc::clone(view),
             feed: feed.clone(),
+            catalog: writes.catalog.clone(),
             homes: Arc::new(MovePath::new(system.clone(), writes.homes.clone())),
             status_cell: Arc::clone(&live_stats),
         };
@@ -69,7 +72,7 @@ impl Realtime {
             let args = WatcherArgs {
                 options: watcher_options,
                 view: Arc::clone(view),
-                sources: Arc::new(GroupSources::new(storage, Arc::clone(map))),
+                sources: Arc::new(GroupSources::new(storage, Arc::clone(map), false)),
                 status_cell: Arc::clone(own),
                 others: watcher_stats.iter().filter(|it| !Arc::ptr_eq(it, own)).cloned().collect(),
             };
@@ -109,6 +112,7 @@ impl NodeService {
 
     /// Sends a bookmark on every watch and ends all streams, because the node is stopping.
     pub async fn stop_watches(&self) {
+        self.triggers.stop_waiting();
         let make = |reply| WatcherMsg::Stop { reply };
         let (from, cx) = ("node".into(), self.stop_context());
         // An actor that is down has no streams.

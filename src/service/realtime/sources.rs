@@ -37,10 +37,12 @@ struct Paths {
     feed: ChangeFeed,
     map: Arc<WorldMap>,
     from: Arc<str>,
+    /// Whether only values matter, so that a listing can confirm an object without a read.
+    ignores_positions: bool,
 }
 
 impl GroupSources {
-    pub fn new(storage: &Storage, map: Arc<WorldMap>) -> Self {
+    pub fn new(storage: &Storage, map: Arc<WorldMap>, ignores_positions: bool) -> Self {
         let (reads, writes) = (storage.reads.clone(), storage.writes.clone());
         Self(Arc::new(Paths {
             reads,
@@ -48,6 +50,7 @@ impl GroupSources {
             feed: storage.feed.clone(),
             map,
             from: "watcher".into(),
+            ignores_positions,
         }))
     }
 }
@@ -217,7 +220,9 @@ impl Paths {
             false => self.writes.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
         };
         let GroupReadResponse::Quorum(page) = response else { return None };
-        let ids = page.found.into_iter().map(|meta| meta.id).chain(page.unresolved);
-        Some(ScopePage { objects: ids.map(|id| (id, None)).collect(), next: page.next })
+        let versions = |version| self.ignores_positions.then_some((version, Default::default()));
+        let found = page.found.into_iter().map(|meta| (meta.id, versions(meta.version)));
+        let objects = found.chain(page.unresolved.into_iter().map(|id| (id, None))).collect();
+        Some(ScopePage { objects, next: page.next })
     }
 }

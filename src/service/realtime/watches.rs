@@ -48,7 +48,17 @@ impl NodeService {
         let watchers = &self.realtime.watchers;
         #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
         let watcher = watchers[connection as usize % watchers.len()].clone();
-        let control = WatchControl { watcher, from: frontend.name(), connection, access: None };
+        WatchControl::open(watcher, frontend.name(), connection)
+    }
+}
+
+impl WatchControl {
+    pub(super) fn open(
+        watcher: Address<WatcherMsg>,
+        from: &'static Arc<str>,
+        connection: ConnectionId,
+    ) -> (Self, WatchBatches) {
+        let control = Self { watcher, from, connection, access: None };
         let ((sender, batches), (reason, closed)) =
             (mpsc::channel(BATCHES_MAX), watch::channel(None));
         control.tell(WatcherMsg::Open {
@@ -57,9 +67,7 @@ impl NodeService {
         });
         (control.clone(), WatchBatches { control, batches, closed, is_ended: false })
     }
-}
 
-impl WatchControl {
     /// Restricts the watches that start from now on to a client's grants.
     #[must_use]
     pub fn with_access(self, access: Arc<Access>) -> Self {

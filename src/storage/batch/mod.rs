@@ -157,6 +157,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::Cleanup(CleanupJob { cleanup, done }) => {
                     PendingResponse::Persisted(done, self.tidy(&cleanup))
                 }
+                StoreJob::Local(changes, done) => {
+                    PendingResponse::Persisted(done, self.local_records(changes))
+                }
                 StoreJob::Flush(done) => {
                     self.staged.persists_clock = true;
                     PendingResponse::Persisted(done, Ok(()))
@@ -165,6 +168,17 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.staged.responses.push(response);
         }
         self.staged
+    }
+
+    fn local_records(&mut self, changes: Vec<(String, Option<Bytes>)>) -> Result<(), StoreError> {
+        if changes.iter().any(|(_, bytes)| bytes.is_some()) {
+            self.ensure_space()?;
+        }
+        for (name, bytes) in changes {
+            let record = bytes.map(|bytes| crate::local_records::encode(&bytes).into());
+            self.staged.ops.insert(crate::local_records::key(&name).into(), record);
+        }
+        Ok(())
     }
 
     /// Reads a key, including the changes staged so far.

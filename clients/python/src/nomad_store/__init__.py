@@ -19,6 +19,7 @@ from ._filter import bind
 from ._model import Entry, Event, Mode, Object, ObjectInfo, Point, Position, RefusedMove, Value
 from ._operations import Check, Delete, Get, Increment, Operation, Patch, Put, Result, Touch
 from ._positions import AsyncPositionStream
+from ._triggers import Trigger, TriggerEvent
 from ._view import AsyncView
 from ._watch import AsyncWatch
 
@@ -61,6 +62,8 @@ __all__ = [
     "RefusedMove",
     "Result",
     "Touch",
+    "Trigger",
+    "TriggerEvent",
     "Unauthenticated",
     "Unavailable",
     "Value",

@@ -17,9 +17,11 @@ class InvalidCall(Invalid, TypeError):
 
 _KINDS: list[tuple[str, type, str]] = [
     ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
+    ("text", str, "name trigger subjects fences webhook secret"),
     ("a whole number", numbers.Integral, "by min max ttl limit page_size"),
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell"),
     ("a number", numbers.Real, "radius min_z max_z max_hz margin"),
+    ("a number", numbers.Real, "recorded_at lease exit_buffer retention"),
     ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
     ("a function", cast(type, Callable), "fn on_change"),
     ("a list", Iterable, "operations kinds rings"),

@@ -52,6 +52,7 @@ from ._requests import JSON, condition, expiry, object_path, with_query, write
 from ._router import Subject
 from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
+from ._triggers import Trigger, TriggerEvent, consume, decode_trigger, to_ms, trigger_path
 from ._view import AsyncView
 from ._watch import AsyncWatch, Selector, encode_rings, start_request
 
@@ -319,13 +320,18 @@ class AsyncClient:
         ttl: int | None = None,
         upsert: bool = False,
         detail: bytes | None = None,
+        recorded_at: float | None = None,
         mode: Mode | Literal["live"] | None = None,
         timeout: float | None = None,
     ) -> None:
-        """Changes the position. With `upsert`, a missing object is created with an empty value."""
+        """Changes the position. With `upsert`, a missing object is created with an empty value.
+
+        `recorded_at` is the device's time in Unix seconds. A newer position is not overwritten.
+        """
         suffix = with_query("/position", {"upsert": upsert or None})
         headers = {**JSON, **expiry(ttl)}
-        body = to_json({**encode_point(position), **present({"detail": encode_detail(detail)})})
+        more = {"detail": encode_detail(detail), "recordedAt": to_ms(recorded_at)}
+        body = to_json({**encode_point(position), **present(more)})
         await self._send(write("PUT", id, suffix, mode or self._mode, headers, body), timeout)
 
     @checked
@@ -509,6 +515,64 @@ class AsyncClient:
     def positions(self, *, upsert: bool = False) -> AsyncPositionStream:
         """Returns a stream for live moves. With `upsert`, they create missing objects."""
         return AsyncPositionStream(self._transport, self._streams, upsert=upsert)
+
+    @checked
+    async def put_trigger(
+        self,
+        name: str,
+        *,
+        subjects: str,
+        fences: str,
+        where: str | None = None,
+        kinds: Iterable[str] | None = None,
+        dwell: float | None = None,
+        exit_buffer: float | None = None,
+        retention: float | None = None,
+        webhook: str | None = None,
+        secret: str | None = None,
+        timeout: float | None = None,
+    ) -> Trigger:
+        """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids."""
+        rule: dict[str, object] = {
+            "subjects": subjects,
+            "fences": fences,
+            "where": where,
+            "kinds": None if kinds is None else [*kinds],
+            "dwellMs": to_ms(dwell),
+            "exitBuffer": exit_buffer,
+            "retention": None if retention is None else f"{to_ms(retention)}ms",
+            "webhook": webhook,
+            "secret": secret,
+        }
+        body = to_json(present(rule))
+        request = Request("PUT", trigger_path(name), Resend.UNTIL_DEADLINE, JSON, body)
+        return decode_trigger((await self._send(request, timeout)).json())
+
+    @checked
+    async def delete_trigger(self, name: str, *, timeout: float | None = None) -> bool:
+        """Deletes a trigger with its events, and returns whether it existed."""
+        request = Request("DELETE", trigger_path(name), Resend.UNTIL_DEADLINE, {})
+        try:
+            await self._send(request, timeout)
+        except NotFound:
+            return False
+        return True
+
+    @checked
+    def events(
+        self,
+        trigger: str,
+        *,
+        page_size: int = 100,
+        lease: float = 30.0,
+        timeout: float | None = None,
+    ) -> AsyncIterator[TriggerEvent]:
+        """Iterates over a trigger's events without end: at least once, in order for each subject.
+
+        A page is acknowledged when the event after it is requested. If that does not happen
+        within `lease`, its events are delivered again.
+        """
+        return consume(self._transport, trigger, page_size, lease, timeout)
 
     async def _send(
         self, request: Request, timeout: float | None, operation: Operation | None = None

@@ -3,6 +3,7 @@
 import { METRES_PER_DEGREE, isEarth } from "./geometry.js";
 import { graticule, scaleBar } from "./graticule.js";
 import { prefixOf, squareBox } from "./objects.js";
+import { RING_MS } from "./triggers.js";
 import { clamp, distance } from "./view.js";
 
 const NODE_RADIUS_PX = 8;
@@ -25,6 +26,7 @@ const TURN = 2 * Math.PI;
  * @property {import("./topology.js").Topology} topology
  * @property {import("./objects.js").ObjectLayer} objects
  * @property {import("./shapes.js").ShapeLayer} shapes
+ * @property {import("./triggers.js").TriggerLayer} triggers
  * @property {import("./selection.js").SelectedObject | null} selected
  * @property {boolean} coloursPrefixes
  *
@@ -78,7 +80,7 @@ export class Painter {
     const isLabelled = this.nodes.filter(({ at }) => this.#isOnScreen(at)).length <= LABELS_MAX;
     for (const drawn of this.nodes) this.#drawNode(drawn, isLabelled);
     this.#drawSites(topology.world);
-    return isMoving || (this.#scene.selected?.marker?.isMoving(now) ?? false);
+    return this.#drawEvents(now) || isMoving || (this.#scene.selected?.marker?.isMoving(now) ?? false);
   }
 
   /** @param {string | undefined} group */
@@ -235,6 +237,16 @@ export class Painter {
       for (const { id, at } of this.objects) if (id !== selected?.id) this.#label(id, at, -radius - 5, this.#theme.soft);
     }
     return isMoving;
+  }
+
+  /** Draws a widening ring for each new event, and returns whether there is any. @param {number} now */
+  #drawEvents(now) {
+    const { view, triggers } = this.#scene, fresh = triggers.shown.filter(({ seenAt }) => now - seenAt < RING_MS);
+    for (const { event: { kind, position }, seenAt } of fresh) {
+      const age = (now - seenAt) / RING_MS;
+      if (position) this.#stroke(disc(view.toScreen(position), 6 + 20 * age), this.#shade(kind === "enter" ? 150 : 40, 1 - age), 3);
+    }
+    return fresh.length > 0;
   }
 
   /** Draws the selected object, with a line to each of its replicas. @param {number} now */

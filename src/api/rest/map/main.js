@@ -12,6 +12,7 @@ import { SelectedObject } from "./selection.js";
 import { ShapeLayer } from "./shapes.js";
 import { boundOf, describeIdentity, isToken, loadToken, switchToken } from "./token.js";
 import { Topology } from "./topology.js";
+import { TriggerLayer } from "./triggers.js";
 import { View, ZOOM_STEP, attachKeys, attachPointer, distance } from "./view.js";
 
 const POLL_MS = 1000;
@@ -54,8 +55,9 @@ connection.alternatives = demoOrigins;
 connection.token = loadToken();
 const objects = new ObjectLayer(connection, view, refresh);
 const shapes = new ShapeLayer();
+const triggers = new TriggerLayer();
 /** @type {import("./draw.js").Scene} */
-const scene = { view, topology, objects, shapes, selected: null, coloursPrefixes: false };
+const scene = { view, topology, objects, shapes, triggers, selected: null, coloursPrefixes: false };
 const painter = new Painter(pen, scene);
 
 /** The id of the node or the name of the group whose details are shown. */
@@ -256,11 +258,12 @@ async function pollWorld() {
   const isFirst = !topology.world;
   // Over TLS, the browser may have presented a certificate.
   if (isFirst && (connection.token || location.protocol === "https:")) await identify();
-  topology.update(world).forEach(logEvent);
+  topology.update(world).forEach((line) => logEvent(line));
   pollError = "";
   if (!isFirst) return;
   connection.open();
   void poll(SLOW_POLL_MS, pollObjects);
+  void poll(POLL_MS, async () => (await triggers.poll(connection)).forEach((line) => logEvent(line, "visits")));
 }
 
 /** Repeats `action` with a pause between its runs, while the map is active. @param {number} pauseMs @param {() => Promise<void>} action */

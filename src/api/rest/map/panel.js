@@ -48,8 +48,8 @@ export const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${
 export const actionOf = ({ demo }) => demo?.state === "running" ? "kill" : demo?.state === "killed" ? "restart" : undefined;
 
 /** @param {string} text */
-export function logEvent(text) {
-  const events = byId("events", HTMLElement);
+export function logEvent(text, list = "events") {
+  const events = byId(list, HTMLElement);
   events.prepend(element("li", "", element("time", "soft", new Date().toLocaleTimeString("en-GB")), element("span", "", text)));
   while (events.children.length > EVENTS_MAX) events.lastChild?.remove();
 }

@@ -66,6 +66,10 @@ interface ObjectLocation {
   replicas: { nodeId: string; state: string; version: string | null }[];
 }
 
+/** `GET /nomad/v1/triggers/{name}/recent`. */
+interface RecentEvents { events: TriggerEvent[]; next: number }
+interface TriggerEvent { id: string; kind: string; subject: string; fence?: string; cause: string; position?: Point }
+
 /** `GET /nomad/demo/nodes`. */
 interface Demo { nodes: DemoNode[]; canAddGroup: boolean; hasCrowd: boolean }
 

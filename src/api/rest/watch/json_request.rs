@@ -126,6 +126,8 @@ struct Move {
     position: Point,
     #[serde(default, deserialize_with = "base64_bytes")]
     detail: Bytes,
+    #[serde(default, rename = "recordedAt")]
+    recorded_at: u64,
 }
 
 #[derive(Deserialize)]
@@ -256,7 +258,7 @@ impl Area {
 
 impl Move {
     fn into_proto(self) -> proto::Move {
-        let Self { id, position: Point { x, y, z }, detail } = self;
-        proto::Move { id, position: Some(Position { x, y, z }), detail }
+        let Self { id, position: Point { x, y, z }, detail, recorded_at } = self;
+        proto::Move { id, position: Some(Position { x, y, z }), detail, recorded_at }
     }
 }

@@ -71,7 +71,8 @@ async fn move_event_has_at_most_48_bytes_beside_id() {
     watch.expect(Kind::Enter).await;
     watch.expect(Kind::SnapshotEnd).await;
     let position = Some(Position { x: 2.1, y: 1.3, z: Some(0.7) });
-    let moves = vec![Move { id: "player:1".into(), position, detail: Bytes::new() }];
+    let moves =
+        vec![Move { recorded_at: 0, id: "player:1".into(), position, detail: Bytes::new() }];
     watch.send(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() })).await;
     let event = watch.expect(Kind::Move).await;
     assert!(event.distance.is_some() && event.object.as_ref().unwrap().position == position);
@@ -188,8 +189,13 @@ async fn set_position_takes_mode_live_and_queries_refuse_around() {
     fixture.put("a", "1,1", "").await;
     let mut client = fixture.client().await;
     let live = |id: &str, position| {
-        let message =
-            SetPositionRequest { id: id.into(), position, detail: Bytes::new(), upsert: false };
+        let message = SetPositionRequest {
+            recorded_at: 0,
+            id: id.into(),
+            position,
+            detail: Bytes::new(),
+            upsert: false,
+        };
         let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("nomad-mode", "live".parse().unwrap());
         request

@@ -352,5 +352,10 @@ impl GrpcWatch {
 }
 
 fn move_to(id: &str, x: f64) -> Move {
-    Move { id: id.into(), position: Some(Position { x, y: 1.0, z: None }), detail: Bytes::new() }
+    Move {
+        recorded_at: 0,
+        id: id.into(),
+        position: Some(Position { x, y: 1.0, z: None }),
+        detail: Bytes::new(),
+    }
 }

@@ -201,9 +201,15 @@ impl HomeOp {
         let operation = match &self.kind {
             HomeOpKind::TransferIn(_) => return self.arrive(cx),
             _ if self.lookup_state.lost.is_some() && !is_blind => {
-                let (value, adopted) =
+                let (value, adopted, tracking) =
                     self.lookup_state.value_to_adopt(cx.now.wall, faults.adopts_any_copy);
-                RegisterOp::ChangeOwnership(OwnershipChange::Adopt { epoch, value, adopted, of })
+                RegisterOp::ChangeOwnership(OwnershipChange::Adopt {
+                    epoch,
+                    value,
+                    adopted,
+                    of,
+                    tracking,
+                })
             }
             HomeOpKind::Object(operation) => {
                 let Some(mut operation) = operation.to_register_op() else {

@@ -272,7 +272,15 @@ impl HomeOp {
                 if let Some(value) = sealed {
                     let version = value.version().unwrap_or_default();
                     let (epoch, group, at) = (ownership.epoch, group.clone(), cx.now.wall);
-                    self.lookup_state.copies.push(FoundCopy { epoch, group, version, value, at });
+                    let tracking = Default::default();
+                    self.lookup_state.copies.push(FoundCopy {
+                        epoch,
+                        group,
+                        version,
+                        value,
+                        tracking,
+                        at,
+                    });
                 }
                 self.continue_lookup(cx, cursor)
             }

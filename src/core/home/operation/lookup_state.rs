@@ -1,5 +1,6 @@
 //! Lookup state: an operation's findings about its object since its last (re)start.
 
+use crate::trigger::Tracking;
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch,
@@ -65,6 +66,7 @@ pub(super) struct FoundCopy {
     pub group: GroupName,
     pub version: Version,
     pub value: Value,
+    pub tracking: Tracking,
     /// When the copy was last known to be current.
     pub at: UnixMs,
 }
@@ -74,7 +76,8 @@ impl FoundCopy {
     pub fn from_payload(payload: &TransferPayload, now: UnixMs) -> Self {
         let version = payload.value.version().unwrap_or_default();
         let HomeClaim { epoch, group } = payload.from.clone();
-        Self { epoch, group, version, value: payload.value.clone(), at: now }
+        let TransferPayload { value, tracking, .. } = payload.clone();
+        Self { epoch, group, version, value, tracking, at: now }
     }
 }
 
@@ -124,19 +127,19 @@ impl LookupState {
     }
 
     pub fn add_copy(&mut self, record: PublishedObject) {
-        let PublishedObject { claim, version, copy, at, .. } = record;
+        let PublishedObject { claim, version, copy, tracking, at, .. } = record;
         let value = match copy {
             PublishedValue::Whole(object) => Value::Live(object),
             PublishedValue::Tombstone => Value::Tombstone(Tombstone { version }),
             PublishedValue::Pointer { .. } => Value::Unrecoverable(version),
         };
         let HomeClaim { epoch, group } = claim;
-        self.copies.push(FoundCopy { epoch, group, version, value, at });
+        self.copies.push(FoundCopy { epoch, group, version, value, tracking, at });
     }
 
     /// Returns the value to adopt from a lost group: the newest copy that is recent enough (home
     /// rules 13 and 16), or a tombstone if there is none.
-    pub fn value_to_adopt(&self, now: UnixMs, is_any: bool) -> (Value, Adopted) {
+    pub fn value_to_adopt(&self, now: UnixMs, is_any: bool) -> (Value, Adopted, Tracking) {
         let lost = self.lost.unwrap_or(now).0;
         let is_valid = |copy: &&FoundCopy| {
             let is_late = copy.at.0.saturating_add(RECORD_TTL_MS) < lost;
@@ -147,7 +150,9 @@ impl LookupState {
         let mut valid = self.copies.iter().filter(is_valid);
         let newest = match is_any {
             true => valid.next(),
-            false => valid.max_by_key(|copy| (copy.epoch, copy.version)),
+            false => valid.max_by_key(|copy| {
+                (copy.epoch, copy.version, copy.value.position_version(), !copy.tracking.is_empty())
+            }),
         };
         match newest {
             Some(copy) => {
@@ -158,14 +163,14 @@ impl LookupState {
                     matches!((&copy.value, &other.value), (Value::Unrecoverable(_), Value::Live(_)))
                         && other.version == version
                 });
-                (whole.unwrap_or(copy).value.clone(), adopted)
+                (whole.unwrap_or(copy).value.clone(), adopted, copy.tracking.clone())
             }
             None => {
                 let version = self.highest().0.max(self.deleted.unwrap_or_default());
                 let group = self.lost_group.clone().unwrap_or_else(|| "".into());
                 let nothing =
                     Adopted { group, epoch: HomeEpoch::NONE, version: Version::default() };
-                (Value::Tombstone(Tombstone { version }), nothing)
+                (Value::Tombstone(Tombstone { version }), nothing, Tracking::default())
             }
         }
     }
@@ -182,6 +187,7 @@ mod tests {
     fn adopts_newest_copy_within_adoption_window() {
         let version = |time| Version { time, node: 1 };
         let copy = |time, at| FoundCopy {
+            tracking: Tracking::default(),
             epoch: HomeEpoch(version(1)),
             group: "x".into(),
             version: version(time),
@@ -203,6 +209,7 @@ mod tests {
         let version = |time| Version { time, node: 1 };
         let object = Object::plain("a".parse().unwrap(), "value".into(), version(5), UnixSecs(0));
         let copy = |epoch, value: Value| FoundCopy {
+            tracking: Tracking::default(),
             epoch: HomeEpoch(version(epoch)),
             group: "x".into(),
             version: value.version().unwrap(),

@@ -31,6 +31,7 @@ impl HomeOp {
             value: payload.value.clone(),
             idempotency_records: payload.idempotency_records.clone(),
             version_vector: payload.version_vector.clone(),
+            tracking: payload.tracking.clone(),
         };
         self.execute_local(
             cx,

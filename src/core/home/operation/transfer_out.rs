@@ -231,7 +231,8 @@ impl HomeOp {
         state: OwnershipState,
     ) -> Option<HomeOpResult> {
         let own = cx.options.group.clone();
-        let OwnershipState { value, ownership, idempotency_records, version_vector } = state;
+        let OwnershipState { value, ownership, idempotency_records, version_vector, tracking } =
+            state;
         self.lookup_state.observe_local_top(ownership.top);
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
         let is_in_transfer = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
@@ -301,6 +302,7 @@ impl HomeOp {
             value,
             idempotency_records,
             version_vector,
+            tracking,
         };
         transfer.sealed = Some(SealedTransfer { to, at, payload });
         self.install(cx)

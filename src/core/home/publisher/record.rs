@@ -24,7 +24,7 @@ pub fn build_record(
     at: UnixMs,
     mode: OverlayMode,
 ) -> Option<PublishedObject> {
-    let OwnershipState { value, ownership, .. } = state;
+    let OwnershipState { value, ownership, tracking, .. } = state;
     if !ownership.is_home(&value) {
         return None;
     }
@@ -45,6 +45,7 @@ pub fn build_record(
         claim: HomeClaim { epoch: ownership.epoch, group },
         version,
         copy,
+        tracking,
         at,
     })
 }

@@ -126,7 +126,7 @@ impl Operation {
                 Some(condition)
             }
             Self::Change(Change::Edit(edit)) => Some(&mut edit.condition),
-            Self::Change(Change::Move { .. }) => None,
+            Self::Change(Change::Move { .. } | Change::CreateAt { .. }) => None,
         }
     }
 

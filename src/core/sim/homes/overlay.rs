@@ -71,7 +71,14 @@ impl World {
         let copy = value.object().cloned().map_or(PublishedValue::Tombstone, PublishedValue::Whole);
         let claim = HomeClaim { epoch, group: self.groups[n].name.clone() };
         let version = value.version().unwrap_or_default();
-        PublishedObject { id: id.clone(), claim, version, copy, at: self.wall(n) }
+        PublishedObject {
+            tracking: Default::default(),
+            id: id.clone(),
+            claim,
+            version,
+            copy,
+            at: self.wall(n),
+        }
     }
 
     /// Stores a copy if it is newer, and tells its home of another one that takes precedence.

@@ -215,7 +215,13 @@ impl AtomicRegister {
     pub fn state(&self, floor: HomeEpoch) -> OwnershipState {
         let (value, ownership) = (self.value.clone(), self.ownership(floor));
         let Self { idempotency_records, version_vector, .. } = self.clone();
-        OwnershipState { value, ownership, idempotency_records, version_vector }
+        OwnershipState {
+            value,
+            ownership,
+            idempotency_records,
+            version_vector,
+            tracking: Default::default(),
+        }
     }
 
     /// Returns whether no transfer is unfinished or unacknowledged.

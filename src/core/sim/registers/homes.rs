@@ -96,6 +96,7 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
 
     let mut there = federated(HomeEpoch::NONE);
     let arrive = OwnershipChange::Arrive {
+        tracking: Default::default(),
         version_vector: Default::default(),
         from: "a".into(),
         epoch: epoch(900),
@@ -165,6 +166,7 @@ fn grant_below_table_floor_makes_no_home() {
     for void in [version(1, 4), version(2, 9)] {
         scenario.expect_not_home(1, granted(void, create_op(600, create())));
         let arrive = RegisterOp::ChangeOwnership(OwnershipChange::Arrive {
+            tracking: Default::default(),
             version_vector: Default::default(),
             from: "other".into(),
             epoch: epoch(600),
@@ -214,7 +216,13 @@ fn change_to_adopted_object_is_recorded() {
     {
         let mut scenario = federated(HomeEpoch::NONE);
         let (value, taken) = (value.clone(), adopted.clone());
-        let adopt = OwnershipChange::Adopt { epoch: epoch(800), value, adopted: taken, of: None };
+        let adopt = OwnershipChange::Adopt {
+            tracking: Default::default(),
+            epoch: epoch(800),
+            value,
+            adopted: taken,
+            of: None,
+        };
         assert_eq!(scenario.change_ownership(0, adopt).ownership.adopted.as_ref(), Some(&adopted));
         scenario.run_to_outcome(1, operation);
         let now =

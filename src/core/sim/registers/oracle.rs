@@ -140,6 +140,7 @@ impl Oracle {
             | RegisterOutcome::Refused(WriteRefusal::Edit(_)) => {
                 panic!("{id}: no client sent an edit")
             }
+            RegisterOutcome::Tracked(_) => panic!("{id}: there is no trigger"),
             RegisterOutcome::Step(_) | RegisterOutcome::Blocked | RegisterOutcome::Locked(_) => {
                 panic!("{id}: no client sent a transaction")
             }

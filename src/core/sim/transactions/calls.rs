@@ -211,12 +211,20 @@ impl World {
 
     fn on_transfer_step(&mut self, transfer: Transfer, state: OwnershipState) {
         let Transfer { from, to, epoch, .. } = transfer;
-        let OwnershipState { value, ownership, idempotency_records, version_vector } = state;
+        let OwnershipState { value, ownership, idempotency_records, version_vector, tracking } =
+            state;
         let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
         let step = match transfer.step {
             OwnershipChange::Seal { .. } if is_sealed => {
                 let from = group_name(from);
-                OwnershipChange::Arrive { from, epoch, value, idempotency_records, version_vector }
+                OwnershipChange::Arrive {
+                    from,
+                    epoch,
+                    value,
+                    idempotency_records,
+                    version_vector,
+                    tracking,
+                }
             }
             OwnershipChange::Arrive { .. } => {
                 self.homes.insert(transfer.id.clone(), to);

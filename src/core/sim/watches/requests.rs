@@ -214,6 +214,7 @@ impl World {
                     {
                         let from = self.groups[from].name.clone();
                         OwnershipChange::Arrive {
+                            tracking: Default::default(),
                             version_vector: Default::default(),
                             from,
                             epoch,

@@ -85,7 +85,8 @@ fn batch(clock: &SkippingClock, id: &ObjectId, value_bytes: usize) -> Box<Signed
     );
     let claim = HomeClaim { epoch: HomeEpoch(version), group: credentials.group().into() };
     let copy = PublishedValue::Whole(object.with_checksum());
-    let record = PublishedObject { id: id.clone(), claim, version, copy, at };
+    let record =
+        PublishedObject { tracking: Default::default(), id: id.clone(), claim, version, copy, at };
     Box::new(SignedBatch::new(vec![record], &credentials).unwrap())
 }
 

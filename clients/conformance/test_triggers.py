@@ -1,0 +1,83 @@
+"""Triggers and their events."""
+
+import json
+import time
+
+import pytest
+
+from nodes import eventually
+
+SITE = json.dumps({"type": "Polygon", "coordinates": [[[1, 1], [3, 1], [3, 3], [1, 3], [1, 1]]]})
+
+
+def create(client, **options):
+    client.put(id=client.id("site:a"), value=SITE, contentType="application/geo+json")
+    name, prefixes = client.prefix[:-1], {"subjects": client.id("v"), "fences": client.id("site:")}
+    assert client.putTrigger(name=name, **prefixes, **options)["fenceCount"] == 1
+    return name
+
+
+@pytest.fixture
+def trigger(client):
+    name = create(client)
+    yield name
+    assert client.deleteTrigger(name=name) is True
+
+
+def test_events_have_the_recorded_times_and_a_late_move_has_none(client, trigger):
+    start = int(time.time() - 60) * 1000
+    for offset, x in [(0, 0), (1000, 2), (500, 5), (2000, 2.5), (3001, 4)]:
+        client.move(id=client.id("v"), position=[x, 2], upsert=True, recordedAtMs=start + offset)
+    client.events(name=trigger)
+    assert [event[1:] for event in client.nextEvents(count=2)] == [
+        ["enter", client.id("v"), client.id("site:a"), start + 1000, 1],
+        ["exit", client.id("v"), client.id("site:a"), start + 3001, 2],
+    ]
+
+
+def test_only_an_unfinished_page_is_delivered_again(client, group, trigger):
+    for x in [2, 4, 2]:
+        client.move(id=client.id("v"), position=[x, 2], upsert=True)
+    client.events(name=trigger, pageSize=1, leaseMs=300)
+    _, unfinished = client.nextEvents(count=2)
+    state = f"/nomad/v1/triggers/{trigger}"
+    eventually(lambda: json.loads(group.nodes[0].get(state))["waiting"], 2)
+    client.events(name=trigger)
+    again, last = client.nextEvents(count=2)
+    assert (again, last[5]) == (unfinished, 3)
+
+
+def test_parked_subject_dwells_if_it_matches(client):
+    name = create(client, where="busy = true", dwellMs=200)
+    client.put(id=client.id("v1"), value='{"busy":false}', position=[2, 2])
+    client.put(id=client.id("v2"), value='{"busy":true}', position=[2, 2])
+    client.events(name=name)
+    events = [event[1:3] for event in client.nextEvents(count=2)]
+    assert events == [["enter", client.id("v2")], ["dwell", client.id("v2")]]
+    assert [client.deleteTrigger(name=name) for _ in range(2)] == [True, False]
+
+
+def test_refusals_have_their_kinds(client):
+    assert client.fails("putTrigger", name="a b", subjects="a", fences="b")["kind"] == "Invalid"
+    assert client.fails("putTrigger", name="a", subjects="", fences="b")["kind"] == "Invalid"
+    client.events(name="absent")
+    assert client.fails("nextEvents", count=1)["kind"] == "NotFound"
+
+
+def test_consumer_goes_on_when_its_node_is_killed(together, group):
+    def scenario(client):
+        client.connect(*(node.address for node in group.nodes))
+        name = create(client)
+        client.move(id=client.id("v"), position=[2, 2], upsert=True)
+        client.events(name=name, leaseMs=1000)
+        [first] = client.nextEvents(count=1)
+        yield group.nodes[0].kill
+        eventually(
+            lambda: "ok" in client.request("move", id=client.id("v"), position=[5, 2]), True
+        )
+        while (event := client.nextEvents(count=1)[0]) == first:
+            pass
+        assert (first[1], event[1], event[5]) == ("enter", "exit", 2)
+        assert client.deleteTrigger(name=name) is True
+
+    together(scenario)

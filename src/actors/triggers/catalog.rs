@@ -1,0 +1,90 @@
+//! The node's catalog of triggers, which the `triggers` actor changes and rounds read.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
+
+use parking_lot::{RwLock, RwLockReadGuard};
+
+use super::TriggersMsg;
+use nomad_core::{
+    model::object::ObjectId,
+    trigger::{Catalog, DispatcherEvent},
+};
+use nomad_runtime::{Address, RequestContext};
+
+/// The mailbox length at which events are dropped, and the actor sweeps instead.
+const MAILBOX_LEN_MAX: u64 = 10_000;
+
+/// Cheap to clone. It outlives the actor's generations. The default has no actor, and stays empty.
+#[derive(Clone, Default)]
+pub struct SharedCatalog(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    catalog: RwLock<Catalog>,
+    /// Spares a node without triggers the lock.
+    is_used: AtomicBool,
+    has_dropped: AtomicBool,
+    actor: Option<Address<TriggersMsg>>,
+}
+
+impl SharedCatalog {
+    /// Creates the catalog of the actor that is to run at `actor`.
+    pub fn new(actor: Address<TriggersMsg>, catalog: Catalog) -> Self {
+        let is_used = AtomicBool::new(!catalog.is_empty());
+        Self(Arc::new(Shared {
+            catalog: catalog.into(),
+            is_used,
+            actor: Some(actor),
+            ..Shared::default()
+        }))
+    }
+
+    /// Returns `None` while the catalog is empty. A thread must hold one guard at a time.
+    pub fn read(&self) -> Option<RwLockReadGuard<'_, Catalog>> {
+        self.0.is_used.load(SeqCst).then(|| self.0.catalog.read())
+    }
+
+    pub fn with<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
+        read(&self.0.catalog.read())
+    }
+
+    /// Rounds wait meanwhile, so `change` must be brief.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Catalog) -> T) -> T {
+        let mut catalog = self.0.catalog.write();
+        let result = change(&mut catalog);
+        self.0.is_used.store(!catalog.is_empty(), SeqCst);
+        result
+    }
+
+    pub fn is_subject(&self, id: &ObjectId) -> bool {
+        self.read().is_some_and(|catalog| catalog.is_subject(id))
+    }
+
+    /// Returns a function to call once the store has written these registers; `None` if none is a subject's.
+    pub(crate) fn on_written<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a ObjectId>,
+    ) -> Option<Box<dyn FnOnce() + Send>> {
+        let catalog = self.read()?;
+        let subjects: Vec<_> = ids.filter(|id| catalog.is_subject(id)).cloned().collect();
+        let shared = (!subjects.is_empty()).then(|| self.clone())?;
+        Some(Box::new(move || shared.notify(DispatcherEvent::Stored(subjects))))
+    }
+
+    /// Sends the dispatcher an event. An actor that is down sweeps when it starts.
+    pub(super) fn notify(&self, event: DispatcherEvent) {
+        let Some(actor) = &self.0.actor else { return };
+        if actor.mailbox_len() >= MAILBOX_LEN_MAX {
+            return self.0.has_dropped.store(true, SeqCst);
+        }
+        actor.tell(actor.name(), RequestContext::default(), TriggersMsg::Changed(event));
+    }
+
+    /// Returns whether events were dropped since the last call.
+    pub(super) fn take_dropped(&self) -> bool {
+        self.0.has_dropped.swap(false, SeqCst)
+    }
+}

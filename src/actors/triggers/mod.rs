@@ -1,0 +1,375 @@
+//! The `triggers` actor: keeps this node's rules and fences current, and delivers the events of its replicas.
+//!
+//! Drives [`Dispatcher`]. Events are in the subjects' registers, so a killed actor loses only leases: their
+//! events are delivered again.
+
+mod catalog;
+mod follower;
+mod peers;
+mod records;
+mod replicas;
+mod rules;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
+
+pub use self::{
+    catalog::SharedCatalog,
+    peers::{Peer, TriggerPeers},
+    records::load_catalog,
+};
+use crate::{replica_writer::ShardRouter, rpc::handler::PeerMessage};
+use nomad_core::{
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId, Version},
+        time::MonotonicUs,
+    },
+    register::RegisterOp,
+    state_machine::NoResponse,
+    trigger::{
+        Dispatcher, DispatcherEffect, DispatcherEvent, Doubt, Event, PAGE_EVENTS_MAX, RULES_MAX,
+        Rule, ScanCursor, SubjectEvent, Sweep, TriggerReport, TriggerRequest, TriggerResponse,
+        TriggerStep,
+    },
+    watch::WatchEvent,
+};
+use nomad_ports::{object_store::StoreJob, peer_transport::Service, spawn_blocking};
+use nomad_runtime::{
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
+    actor_message,
+    driver::{Driver, DriverEvent, DriverMessage},
+};
+
+/// The longest wait of a request for events, and the number of those that wait.
+const WAIT_MS_MAX: u64 = 1_000;
+const WAITERS_MAX: usize = 4_096;
+const STATUS_INTERVAL_US: u64 = 1_000_000;
+
+#[derive(Debug)]
+pub enum TriggersMsg {
+    /// Tell: subjects were stored, or rules or fences have changed.
+    Changed(DispatcherEvent),
+    /// Ask: a request of this node or another. The response is `None` if it has failed.
+    Request { request: TriggerRequest, reply: Reply<Option<TriggerResponse>> },
+    /// Tell: a completion, view change or tick.
+    Driver(DriverMessage<Completion>),
+}
+
+/// The result of an effect.
+#[derive(Debug)]
+pub struct Completion(DispatcherEvent);
+
+impl Traceable for Completion {
+    fn kind(&self) -> &'static str {
+        (&self.0).into()
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match &self.0 {
+            DispatcherEvent::Finished { id, .. }
+            | DispatcherEvent::Acknowledged { id, .. }
+            | DispatcherEvent::Posted { id, .. } => Some(id),
+            _ => None,
+        }
+    }
+}
+
+impl Traceable for TriggersMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Changed(event) => event.into(),
+            Self::Request { request, .. } => request.into(),
+            Self::Driver(driver_message) => driver_message.kind(),
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        if let Self::Driver(driver_message) = self { driver_message.object() } else { None }
+    }
+}
+
+actor_message!(TriggersMsg, completion: Completion, asks: Request);
+
+impl PeerMessage for TriggersMsg {
+    type Request = TriggerRequest;
+    type Response = Option<TriggerResponse>;
+    const SERVICE: Service = Service::Triggers;
+    const BODY_BYTES_MAX: usize = RULES_MAX * (10 << 10);
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    fn from_request(_: NodeId, request: TriggerRequest, reply: Reply<Self::Response>) -> Self {
+        Self::Request { request, reply }
+    }
+}
+
+/// The way to the fences.
+pub trait FencePaths: Send + Sync + 'static {
+    /// Watches a prefix, with values. The stream ends on any failure.
+    fn watch(&self, prefix: String) -> BoxStream<'static, Vec<WatchEvent>>;
+
+    /// Runs a safe read at the object's home, within a deadline; `None` on any failure.
+    fn read(&self, id: ObjectId) -> BoxFuture<'static, Option<Option<Object>>>;
+}
+
+/// Sends events to the receivers of webhooks. Errors are for people.
+pub trait Webhooks: Send + Sync + 'static {
+    /// Checks that this node may send to a URL.
+    fn check(&self, url: &str) -> Result<(), String>;
+
+    /// Sends one event, within a deadline.
+    fn post(&self, rule: &Rule, event: &SubjectEvent) -> BoxFuture<'static, Result<(), String>>;
+}
+
+/// This node's report on each trigger, by name.
+pub type TriggerStatusCell = StatusCell<Vec<(Arc<str>, TriggerReport)>>;
+
+#[derive(Clone)]
+pub struct TriggersArgs {
+    pub peers: TriggerPeers,
+    pub router: ShardRouter,
+    pub paths: Arc<dyn FencePaths>,
+    pub webhooks: Arc<dyn Webhooks>,
+    pub status_cell: Arc<TriggerStatusCell>,
+}
+
+struct Waiter {
+    trigger: Version,
+    until: MonotonicUs,
+    reply: Reply<Option<TriggerResponse>>,
+}
+
+pub struct TriggersActor {
+    driver: Driver<Dispatcher>,
+    args: TriggersArgs,
+    waiters: Vec<Waiter>,
+    /// The epoch and the live members, as the dispatcher knows them.
+    members: (u64, Vec<Peer>),
+    status_at: MonotonicUs,
+}
+
+type TriggersCx<'a> = ActorContext<'a, TriggersMsg>;
+
+impl Worker for TriggersActor {
+    type Msg = TriggersMsg;
+    type Args = TriggersArgs;
+
+    fn start(args: &TriggersArgs, cx: &TriggersCx<'_>) -> Result<Self, String> {
+        let mut driver = Driver::new(cx, Dispatcher::default());
+        driver.watch_view(cx, args.peers.view.watch());
+        cx.tasks.spawn(args.peers.clone().run_anti_entropy());
+        cx.tasks.spawn(follower::follow_all(args.clone(), cx.tasks.clone()));
+        let (waiters, members, status_at) = Default::default();
+        let mut actor = Self { driver, args: args.clone(), waiters, members, status_at };
+        actor.sweep_all(cx);
+        Ok(actor)
+    }
+
+    fn handle(&mut self, cx: &TriggersCx<'_>, message: TriggersMsg) -> HandlerResult {
+        if self.args.peers.catalog.take_dropped() {
+            self.sweep_all(cx);
+        }
+        match message {
+            TriggersMsg::Changed(event) => self.step(cx, event),
+            TriggersMsg::Request { request, reply } => self.on_request(cx, request, reply),
+            TriggersMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
+                Err(outcome) => return Ok(outcome),
+                Ok(DriverEvent::Completed(Completion(event))) => self.step(cx, event),
+                Ok(DriverEvent::Due) => self.step(cx, DispatcherEvent::Tick),
+                Ok(DriverEvent::ViewChanged) => self.on_view_changed(cx),
+            },
+        }
+        self.wake_waiters(cx);
+        self.update_status(cx);
+        Ok(Outcome::Done("stepped"))
+    }
+}
+
+impl TriggersActor {
+    fn sweep_all(&mut self, cx: &TriggersCx<'_>) {
+        let rules = self.args.peers.catalog.with(|catalog| catalog.triggers().to_vec());
+        self.step(cx, DispatcherEvent::Rules(rules));
+        self.step(cx, DispatcherEvent::Members);
+    }
+
+    fn on_view_changed(&mut self, cx: &TriggersCx<'_>) {
+        let members = (self.args.peers.view.load().epoch(), self.args.peers.members());
+        let before = std::mem::replace(&mut self.members, members);
+        // Without a group, no object counts as a replica.
+        if before.0 == 0 && self.members.0 > 0 {
+            self.sweep_all(cx);
+        } else if before != self.members {
+            self.step(cx, DispatcherEvent::Members);
+        }
+    }
+
+    fn on_request(
+        &mut self,
+        cx: &TriggersCx<'_>,
+        request: TriggerRequest,
+        reply: Reply<Option<TriggerResponse>>,
+    ) {
+        let (now, mut response) = (cx.system.clock.monotonic(), TriggerResponse::default());
+        match request {
+            TriggerRequest::Exchange { rules, digest } => {
+                let peers = self.args.peers.clone();
+                return cx
+                    .reply_later(reply, async move { peers.serve_exchange(rules, digest).await });
+            }
+            TriggerRequest::Wait { .. } if self.waiters.len() >= WAITERS_MAX => {
+                return reply.send(None);
+            }
+            TriggerRequest::Wait { trigger, wait_ms } => {
+                let until = now.plus_us(wait_ms.min(WAIT_MS_MAX) * 1_000);
+                return self.waiters.push(Waiter { trigger, until, reply });
+            }
+            TriggerRequest::Report(triggers) => {
+                response.reports =
+                    triggers.into_iter().take(RULES_MAX).map(|it| self.report(it)).collect();
+            }
+            TriggerRequest::Take { trigger, limit, lease_ms } => {
+                let lease = (lease_ms > 0).then(|| now.plus_us(lease_ms.saturating_mul(1_000)));
+                let limit = PAGE_EVENTS_MAX.min(limit as usize);
+                response.events =
+                    self.driver.with_machine(cx, |machine, _| machine.take(trigger, limit, lease));
+            }
+            TriggerRequest::Recent { trigger, since } => {
+                response.events = self.driver.machine().recent(trigger, since)
+            }
+        }
+        reply.send(Some(response));
+    }
+
+    fn report(&self, trigger: Version) -> TriggerReport {
+        let queue = self.driver.machine().status(trigger);
+        self.args.peers.catalog.with(|catalog| TriggerReport::new(catalog, trigger, queue))
+    }
+
+    fn wake_waiters(&mut self, cx: &TriggersCx<'_>) {
+        if self.waiters.is_empty() {
+            return;
+        }
+        let (now, machine) = (cx.system.clock.monotonic(), self.driver.machine());
+        let is_over = |it: &mut Waiter| {
+            it.until <= now || it.reply.is_closed() || machine.has_ready(it.trigger)
+        };
+        for Waiter { trigger, reply, .. } in self.waiters.extract_if(.., is_over) {
+            reply.send(Some(TriggerResponse {
+                is_ready: machine.has_ready(trigger),
+                ..TriggerResponse::default()
+            }));
+        }
+        if let Some(until) = self.waiters.iter().map(|waiter| waiter.until).min() {
+            self.driver.wake_after(cx, until.since(now));
+        }
+    }
+
+    fn update_status(&mut self, cx: &TriggersCx<'_>) {
+        let now = cx.system.clock.monotonic();
+        let Some(has_triggers) = self.args.peers.catalog.read().map(|it| !it.triggers().is_empty())
+        else {
+            return;
+        };
+        if self.status_at <= now || !has_triggers {
+            let rules = self.args.peers.catalog.with(|catalog| catalog.triggers().to_vec());
+            let reports =
+                rules.iter().map(|rule| (Arc::clone(&rule.name), self.report(rule.created)));
+            self.args.status_cell.set(reports.collect());
+            self.status_at = now.plus_us(STATUS_INTERVAL_US);
+        }
+        if has_triggers {
+            self.driver.wake_after(cx, self.status_at.since(now));
+        }
+    }
+
+    fn step(&mut self, cx: &TriggersCx<'_>, event: DispatcherEvent) {
+        let TriggerPeers { catalog, store, view, .. } = &self.args.peers;
+        let view = view.load();
+        let step = |catalog: &_| {
+            self.driver.step(
+                cx,
+                event,
+                &replicas::StoreEnv { catalog, store: &**store, view: &view },
+            )
+        };
+        // The work belongs to no request.
+        let cx = &cx.with_request(RequestContext::default());
+        for effect in catalog.with(step) {
+            match effect {
+                DispatcherEffect::Scan(sweep, cursor) => self.scan(cx, sweep, cursor),
+                DispatcherEffect::Run(id, step) => self.run(cx, id, RegisterOp::Trigger(step)),
+                DispatcherEffect::Repair(id) => self.run(cx, id, RegisterOp::Repair),
+                DispatcherEffect::Confirm(id, doubt) => self.confirm(cx, id, doubt),
+                DispatcherEffect::Post { rule, id, events } => self.post(cx, rule, id, events),
+            }
+        }
+    }
+
+    fn scan(&self, cx: &TriggersCx<'_>, sweep: Sweep, cursor: ScanCursor) {
+        let (store, now) = (Arc::clone(&self.args.peers.store), cx.system.clock.wall());
+        // Writes that were submitted before the rule was known are not reported, so they must end first.
+        let is_first = sweep.within.is_none() && cursor == (0, None);
+        let barrier = is_first.then(|| records::submit(&*store, StoreJob::Flush));
+        let page = async move {
+            if let Some(barrier) = barrier {
+                let _ = barrier.await;
+            }
+            let scan = spawn_blocking(move || replicas::scan(&*store, (sweep, cursor), now));
+            scan.await.unwrap_or(Err(NoResponse))
+        };
+        self.driver.spawn(cx, page, |page| Completion(DispatcherEvent::Scanned(page)));
+    }
+
+    fn run(&self, cx: &TriggersCx<'_>, id: ObjectId, operation: RegisterOp) {
+        let is_task = !matches!(operation, RegisterOp::Trigger(TriggerStep::Acknowledge { .. }));
+        let (router, me, subject) = (self.args.router.clone(), cx.me.clone(), id.clone());
+        let request = cx.system.new_context();
+        let round = async move { router.run(me.name(), request, &subject, operation).await };
+        let round = round.map(|ended| ended.map_err(|_| NoResponse)?.into_tracking());
+        self.driver.spawn(cx, round, move |result| {
+            Completion(match is_task {
+                true => DispatcherEvent::Finished { id: id.clone(), result },
+                false => {
+                    DispatcherEvent::Acknowledged { id: id.clone(), chosen: result.ok().flatten() }
+                }
+            })
+        });
+    }
+
+    fn confirm(&self, cx: &TriggersCx<'_>, id: ObjectId, Doubt { prefix, fence, version }: Doubt) {
+        let (read, catalog) =
+            (self.args.paths.read(fence.clone()), self.args.peers.catalog.clone());
+        let confirmed = async move {
+            let found = read.await.ok_or(NoResponse)?.map(|object| object.version);
+            catalog
+                .update(|it| it.fences_mut(&prefix).map(|set| set.confirm(&fence, version, found)));
+            Ok(None)
+        };
+        self.driver.spawn(cx, confirmed, move |result| {
+            Completion(DispatcherEvent::Finished { id: id.clone(), result })
+        });
+    }
+
+    fn post(&self, cx: &TriggersCx<'_>, rule: Arc<Rule>, id: ObjectId, events: Vec<Event>) {
+        let (webhooks, trigger, subject) =
+            (Arc::clone(&self.args.webhooks), rule.created, id.clone());
+        let posted = async move {
+            let mut accepted = Vec::new();
+            for event in
+                events.into_iter().map(|event| SubjectEvent { subject: subject.clone(), event })
+            {
+                if let Err(error) = webhooks.post(&rule, &event).await {
+                    return (accepted, Some(error));
+                }
+                accepted.push(event.event);
+            }
+            (accepted, None)
+        };
+        // Unlike a round, it may take minutes, so it ends with the actor.
+        let guard = self.driver.optional_guard(cx);
+        cx.tasks.spawn(posted.map(move |(accepted, error)| {
+            guard.complete(Completion(DispatcherEvent::Posted { trigger, id, accepted, error }));
+        }));
+    }
+}

@@ -1,0 +1,399 @@
+//! Endpoints for triggers and their events.
+
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use utoipa::ToSchema;
+
+use super::{
+    fields::parameters,
+    json::shorten,
+    operation::malformed,
+    request::{RestRequest, RestResult},
+    response,
+};
+use crate::{
+    backend::Call,
+    error::ApiError,
+    filter,
+    trigger::{TriggerEvent, event_ids},
+};
+use nomad_core::{
+    model::time::UnixMs,
+    trigger::{EventKind, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook},
+};
+use nomad_ports::{Entropy as _, OsEntropy};
+use nomad_security::webhook::{SECRET_FORM, format_secret, parse_secret};
+use nomad_service::{EventPage, EventQuery, TriggerInfo};
+
+parameters! {
+    pub struct NamePath in Path {
+        /// The trigger's name.
+        #[param(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_-]+$", example = "visits")]
+        "name" => name: String = path_name,
+    }
+}
+
+parameters! {
+    pub struct EventsQuery in Query {
+        /// Maximum number of events; default 100.
+        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        "limit" => limit: Option<usize> = query_limit(PAGE_EVENTS_MAX),
+        /// How long to wait for the first event; default 0. The wait ends after half of the request's time.
+        #[param(maximum = 60_000)]
+        "waitMs" => wait_ms: Option<u64> = query_number(0..=60_000),
+        /// How long no other request gets events of the returned subjects, unless those are acknowledged;
+        /// default 30000. With 0, the request only looks.
+        #[param(maximum = 600_000)]
+        "leaseMs" => lease_ms: Option<u64> = query_number(0..=600_000),
+    }
+}
+
+parameters! {
+    pub struct RecentQuery in Query {
+        /// The `next` of the previous response. Events may be repeated.
+        "since" => since: Option<u64> = query_number(0..=i64::MAX as u64),
+    }
+}
+
+/// How far `next` lies behind this node's clock, beyond the skew: an event's time precedes its round.
+const RECENT_OVERLAP_MS: u64 = 2_000;
+
+impl RestRequest {
+    fn path_name(&self, _: &'static str) -> Result<String, ApiError> {
+        Ok(self.name()?.into_owned())
+    }
+}
+
+/// The definition of a trigger.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(example = json!({ "subjects": "vehicle:", "fences": "site:" }))]
+pub struct NewTrigger {
+    /// The prefix of the objects that move. It cannot change.
+    #[schema(min_length = 1)]
+    subjects: String,
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
+    #[schema(min_length = 1)]
+    fences: String,
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    r#where: Option<String>,
+    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell` with `dwellMs`.
+    kinds: Option<Vec<String>>,
+    /// The stay after which a visit has a `dwell` event; at most 30 days.
+    dwell_ms: Option<u64>,
+    /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+    exit_buffer: Option<f64>,
+    /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
+    retention: Option<String>,
+    /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
+    webhook: Option<String>,
+    /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one, or
+    /// else a new one.
+    secret: Option<String>,
+}
+
+impl NewTrigger {
+    fn into_spec(self) -> Result<TriggerSpec, ApiError> {
+        let dwell_ms = self.dwell_ms.unwrap_or_default();
+        let kind = |name: &String| {
+            name.parse().map_err(|_| {
+                let detail =
+                    format!("kinds has {:?}; choose from enter, exit and dwell", shorten(name));
+                ApiError::invalid("kinds", detail)
+            })
+        };
+        let mut kinds = match self.kinds {
+            Some(names) => names.iter().map(kind).collect::<Result<_, _>>()?,
+            None if dwell_ms > 0 => vec![EventKind::Enter, EventKind::Exit, EventKind::Dwell],
+            None => vec![EventKind::Enter, EventKind::Exit],
+        };
+        kinds.sort_unstable();
+        kinds.dedup();
+        let retention = |text: String| {
+            let parsed = nomad_config::parse_duration(&text);
+            parsed.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)).map_err(|error| {
+                ApiError::invalid(
+                    "retention",
+                    format!("retention is {:?}; {error}", shorten(&text)),
+                )
+            })
+        };
+        let secret = match self.secret {
+            None => Vec::new(),
+            Some(_) if self.webhook.is_none() => {
+                return Err(ApiError::invalid(
+                    "secret",
+                    "secret goes with a webhook; give webhook too",
+                ));
+            }
+            Some(text) => parse_secret(&text).ok_or_else(|| {
+                ApiError::invalid("secret", format!("secret must be {SECRET_FORM}"))
+            })?,
+        };
+        Ok(TriggerSpec {
+            subjects: self.subjects,
+            fences: self.fences,
+            filter: filter::condition(&self.r#where.unwrap_or_default())?,
+            kinds,
+            dwell_ms,
+            exit_buffer: self.exit_buffer.unwrap_or_default(),
+            retention_ms: self.retention.map_or(Ok(RETENTION_DEFAULT_MS), retention)?,
+            webhook: self.webhook.map(|url| Webhook { url, secret }),
+        })
+    }
+}
+
+/// A trigger, and its state in the whole network.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Trigger<'a> {
+    /// Its name.
+    name: &'a str,
+    /// The prefix of the objects that move.
+    subjects: &'a str,
+    /// The prefix of the objects whose values are the areas.
+    fences: &'a str,
+    /// The condition on a subject's value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    r#where: Option<&'a str>,
+    /// The kinds of events, besides `gap` and `dropped`.
+    kinds: Vec<&'static str>,
+    /// The stay after which a visit has a `dwell` event; 0 = never.
+    dwell_ms: u64,
+    /// How far a subject must be from a fence to have left it.
+    exit_buffer: f64,
+    /// How long an event waits for its acknowledgement.
+    retention: String,
+    /// The URL to which each event is posted. Only an admin sees it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook: Option<&'a str>,
+    /// The key of the webhook's signatures. Only the response to a PUT has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<String>,
+    /// Whether every node has the trigger and its fences.
+    ready: bool,
+    /// The number of valid fences.
+    fence_count: u64,
+    /// The number of objects with the prefix of the fences that are no areas, and are skipped.
+    invalid_fence_count: u64,
+    /// The first 20 of them.
+    invalid_fences: Vec<InvalidFence<'a>>,
+    /// The number of unacknowledged events.
+    waiting: u64,
+    /// The age of the oldest of them.
+    lag_ms: u64,
+    /// Why the last request to the webhook has failed, unless one has succeeded since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_error: Option<&'a str>,
+    /// The groups, or members as `group/node`, that these numbers lack.
+    missing: &'a [String],
+}
+
+/// An object that is skipped as a fence.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct InvalidFence<'a> {
+    /// Its id.
+    id: &'a str,
+    /// Why its value is no area.
+    reason: &'a str,
+}
+
+impl<'a> Trigger<'a> {
+    fn new(call: &Call, TriggerInfo { rule, report, missing }: &'a TriggerInfo) -> Self {
+        let (spec, now) = (&rule.spec, call.backend().service.system.clock.wall());
+        let secret = spec.webhook.as_ref().map(|it| &it.secret).filter(|it| !it.is_empty());
+        let retention = humantime::format_duration(Duration::from_millis(spec.retention_ms));
+        let invalid =
+            report.invalid.iter().map(|(id, reason)| InvalidFence { id: id.as_str(), reason });
+        Self {
+            name: &rule.name,
+            subjects: &spec.subjects,
+            fences: &spec.fences,
+            r#where: spec.filter.as_ref().map(|filter| filter.as_str()),
+            kinds: spec.kinds.iter().map(Into::into).collect(),
+            dwell_ms: spec.dwell_ms,
+            exit_buffer: spec.exit_buffer,
+            retention: retention.to_string().replace("days", "d").replace("day", "d"),
+            webhook: spec.webhook.as_ref().map(|webhook| &*webhook.url),
+            secret: secret.map(|secret| format_secret(secret)),
+            ready: report.is_loaded,
+            fence_count: report.fences,
+            invalid_fence_count: report.invalid_count,
+            invalid_fences: invalid.collect(),
+            waiting: report.queue.waiting,
+            lag_ms: report.queue.oldest.map_or(0, |at| now.0.saturating_sub(at.0)),
+            webhook_error: report.queue.error.as_deref(),
+            missing,
+        }
+    }
+}
+
+/// All triggers whose events the caller may have.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TriggerList<'a> {
+    /// Sorted by name.
+    items: Vec<Trigger<'a>>,
+}
+
+/// Events of a trigger.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TriggerEvents<'a> {
+    /// Those of each subject are in order.
+    events: Vec<TriggerEvent<'a>>,
+    /// Whether all nodes that were asked have responded.
+    complete: bool,
+    /// The groups, or members as `group/node`, that have not. Their events come later.
+    missing: &'a [String],
+    /// For recent events, the `since` of the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// The events that a consumer has processed.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Acknowledgement {
+    /// Their ids.
+    #[schema(max_items = 1000)]
+    ids: Vec<String>,
+}
+
+fn read<T: DeserializeOwned>(request: &RestRequest, example: &str) -> Result<T, ApiError> {
+    let body = request.body()?;
+    serde_json::from_slice(&body).map_err(|error| {
+        let tracked = serde_path_to_error::deserialize::<_, T>(
+            &mut serde_json::Deserializer::from_slice(&body),
+        );
+        let path =
+            tracked.err().map(|error| error.path().to_string()).filter(|path| path.len() > 1);
+        let ApiError { detail, .. } = malformed(&error, &format!("Send {example}"));
+        let path = shorten(path.as_deref().unwrap_or("the body")).into_owned();
+        ApiError::invalid("body", format!("{path} is invalid: {detail}"))
+    })
+}
+
+fn events_response(
+    name: &str,
+    EventPage { events, missing }: &EventPage,
+    next: Option<u64>,
+) -> RestResult {
+    let events = events.iter().map(|event| TriggerEvent::new(name, event)).collect();
+    let mut response =
+        response::ok(&TriggerEvents { events, complete: missing.is_empty(), missing, next });
+    response
+        .headers_mut()
+        .insert(http::header::CACHE_CONTROL, http::HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+/// Creates or changes a trigger.
+///
+/// It reports each entry of a subject into a fence and each exit, at least once and in order for each subject.
+/// A subject that is inside a fence already enters it. The response waits up to 3 s until it is `ready`.
+#[utoipa::path(
+    put, path = "/nomad/v1/triggers/{name}", operation_id = "putTrigger", tag = "triggers",
+    params(NamePath), request_body = NewTrigger,
+    responses(
+        (status = 200, description = "The trigger existed", body = Trigger),
+        (status = 201, description = "The trigger was created", body = Trigger),
+        (status = 400), (status = 412), (status = 413), (status = 415), (status = 503)
+    )
+)]
+pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
+    // The audit line must not have the body, with its secret.
+    call.describe(|| request.path_parameter().to_owned());
+    let NamePath { name } = NamePath::read(request)?;
+    let spec =
+        read::<NewTrigger>(request, r#"{"subjects":"vehicle:","fences":"site:"}"#)?.into_spec()?;
+    let new_secret = (0..4).flat_map(|_| OsEntropy.next_u64().to_le_bytes()).collect();
+    let (info, is_new) = call.put_trigger(&name, spec, new_secret).await?;
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(response::json(status, &Trigger::new(call, &info)))
+}
+
+/// Returns a trigger. It needs the grant `events:NAME`.
+#[utoipa::path(
+    get, path = "/nomad/v1/triggers/{name}", operation_id = "getTrigger", tag = "triggers", params(NamePath),
+    responses((status = 200, description = "The trigger", body = Trigger), (status = 400), (status = 404))
+)]
+pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+    let info = call.trigger(&request.name()?).await?;
+    Ok(response::ok(&Trigger::new(call, &info)))
+}
+
+/// Deletes a trigger with its unacknowledged events.
+#[utoipa::path(
+    delete, path = "/nomad/v1/triggers/{name}", operation_id = "deleteTrigger", tag = "triggers", params(NamePath),
+    responses((status = 204, description = "The trigger was deleted"), (status = 400), (status = 404), (status = 412), (status = 503))
+)]
+pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
+    call.delete_trigger(&request.name()?).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Lists the triggers for which the caller has the grant `events:NAME`.
+#[utoipa::path(
+    get, path = "/nomad/v1/triggers", operation_id = "listTriggers", tag = "triggers",
+    responses((status = 200, description = "The triggers", body = TriggerList))
+)]
+pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
+    let all = call.triggers().await?;
+    Ok(response::ok(&TriggerList {
+        items: all.iter().map(|info| Trigger::new(call, info)).collect(),
+    }))
+}
+
+/// Takes unacknowledged events. It needs the grant `events:NAME`.
+///
+/// Acknowledge them within the lease, or they are delivered again. Several consumers can share a trigger: a
+/// subject's later events go to none of them until then.
+#[utoipa::path(
+    get, path = "/nomad/v1/triggers/{name}/events", operation_id = "takeEvents", tag = "triggers",
+    params(NamePath, EventsQuery),
+    responses((status = 200, description = "The events, if any", body = TriggerEvents), (status = 400), (status = 404))
+)]
+pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (name, default) = (request.name()?, EventQuery::default());
+    let EventsQuery { limit, wait_ms, lease_ms } = EventsQuery::read(request)?;
+    let query = EventQuery {
+        limit: limit.map_or(default.limit, |limit| limit as u32),
+        wait_ms: wait_ms.unwrap_or(default.wait_ms),
+        lease_ms: if request.method() == Method::HEAD {
+            0
+        } else {
+            lease_ms.unwrap_or(default.lease_ms)
+        },
+    };
+    events_response(&name, &call.take_events(&name, query).await?, None)
+}
+
+/// Returns the latest events, acknowledged or not, and takes none. It needs the grant `events:NAME`.
+///
+/// This is for display: each node has only its last 256 events, in memory.
+#[utoipa::path(
+    get, path = "/nomad/v1/triggers/{name}/recent", operation_id = "recentEvents", tag = "triggers",
+    params(NamePath, RecentQuery),
+    responses((status = 200, description = "The events, oldest first", body = TriggerEvents), (status = 400), (status = 404))
+)]
+pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (name, since) = (request.name()?, RecentQuery::read(request)?.since.unwrap_or_default());
+    let clock = &request.backend().service.system.clock;
+    let next = clock.wall().0.saturating_sub(clock.skew().max_ms + RECENT_OVERLAP_MS);
+    events_response(&name, &call.recent_events(&name, UnixMs(since)).await?, Some(next))
+}
+
+/// Acknowledges events, which removes them. It needs the grant `events:NAME`.
+///
+/// Events that are gone already are ignored, so the request can be repeated.
+#[utoipa::path(
+    post, path = "/nomad/v1/triggers/{name}/acks", operation_id = "acknowledgeEvents", tag = "triggers",
+    params(NamePath), request_body = Acknowledgement,
+    responses((status = 204, description = "The events are removed"), (status = 400), (status = 404), (status = 413), (status = 415))
+)]
+pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
+    let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
+    call.acknowledge(&request.name()?, event_ids(&ids)?).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}

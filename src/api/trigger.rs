@@ -1,0 +1,71 @@
+//! The JSON form of a trigger's event, which responses and webhooks share.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::rest::object_json::{AsText, Base64, PointJson};
+use nomad_core::trigger::{EventId, SubjectEvent};
+
+/// An event of a trigger.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TriggerEvent<'a> {
+    /// The same in every delivery of this event, and never that of another.
+    #[schema(value_type = String)]
+    id: AsText<EventId>,
+    /// The trigger's name.
+    trigger: &'a str,
+    /// `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+    /// some were dropped at a limit.
+    kind: &'static str,
+    /// The id of the object that the event is about.
+    subject: &'a str,
+    /// The id of the fence; absent for `gap` and `dropped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fence: Option<&'a str>,
+    /// The subject's position at that time, if it had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<PointJson>,
+    /// The payload attached to the position, in standard base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = Byte)]
+    position_detail: Option<Base64<'a>>,
+    /// When it happened, in Unix milliseconds; for a move, its `recordedAt`.
+    time: u64,
+    /// `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or `merged`. For
+    /// `dropped`: `limit`, `retention` or `overlap`.
+    cause: &'static str,
+    /// Counts the events of this subject and trigger from 1.
+    sequence: u64,
+    /// For `dropped`, the number of events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+}
+
+impl<'a> TriggerEvent<'a> {
+    pub fn new(trigger: &'a str, whole: &'a SubjectEvent) -> Self {
+        let SubjectEvent { subject, event } = whole;
+        let detail = event.spot.as_ref().map(|spot| &spot.detail[..]);
+        Self {
+            id: AsText(whole.id()),
+            trigger,
+            kind: event.kind.into(),
+            subject: subject.as_str(),
+            fence: event.fence.as_ref().map(|fence| fence.as_str()),
+            position: event.spot.as_ref().map(PointJson::of),
+            position_detail: detail.filter(|detail| !detail.is_empty()).map(Base64),
+            time: event.time.0,
+            cause: event.cause.into(),
+            sequence: event.sequence,
+            count: (event.count > 0).then_some(event.count),
+        }
+    }
+}
+
+/// Parses the ids of an acknowledgement.
+pub fn event_ids(texts: &[String]) -> Result<Vec<EventId>, nomad_service::ServiceError> {
+    Ok(texts
+        .iter()
+        .map(|text| text.parse())
+        .collect::<Result<_, nomad_core::trigger::TriggerError>>()?)
+}

@@ -1,0 +1,305 @@
+//! `nomad trigger`: creates, lists, follows and deletes triggers.
+
+use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::json;
+
+use super::{
+    args::{ConnectionArgs, Output, ShowArgs, duration},
+    client::{ApiClient, CliRequest, encode},
+    commands::{run_and_print, with_client},
+    error::CliError,
+    filter::WhereArgs,
+    format::{self, columns, one_line, pluralize, print_status, time},
+    objects::pretty,
+    output,
+};
+use nomad_client::wire::{
+    InvalidFence, NewTrigger, Trigger, TriggerEvent, TriggerEvents, TriggerList,
+};
+
+pub(super) const TRIGGER_HELP: &str = "\
+Examples:
+  nomad trigger create visits --subjects vehicle: --fences site:
+  nomad trigger create stops --subjects vehicle: --fences site: --dwell 5m --exit-buffer 30
+  nomad trigger create billing --subjects vehicle: --fences site: --webhook https://example.com/visits
+  nomad trigger list
+  nomad trigger tail visits                  show events, and leave them to their consumers
+  nomad trigger tail visits --ack --output json | ./bill
+  nomad trigger delete visits
+
+A fence is an object whose value is a GeoJSON area. Each entry and exit is stored with its move, and waits
+until it is acknowledged. A webhook's host must be in the configuration key triggers.webhookHosts.";
+
+const PATH: &str = "/nomad/v1/triggers";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A node ends the wait earlier if the request has less time.
+const WAIT: Duration = Duration::from_secs(5);
+
+/// `nomad trigger ..`.
+#[derive(Debug, Subcommand)]
+pub(super) enum TriggerCommand {
+    /// Create a trigger, or replace its options
+    #[command(after_help = TRIGGER_HELP)]
+    Create(CreateArgs),
+    /// List the triggers, with their fences and waiting events
+    #[command(after_help = TRIGGER_HELP)]
+    List(ShowArgs),
+    /// Print a trigger's events as they happen
+    #[command(after_help = TRIGGER_HELP)]
+    Tail(TailArgs),
+    /// Delete a trigger with its waiting events
+    #[command(after_help = TRIGGER_HELP)]
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CreateArgs {
+    /// The trigger's name: letters, digits, - and _
+    name: String,
+    /// The start of the ids of the objects that move
+    #[arg(long, value_name = "PREFIX")]
+    subjects: String,
+    /// The start of the ids of the areas
+    #[arg(long, value_name = "PREFIX")]
+    fences: String,
+    #[command(flatten)]
+    condition: WhereArgs,
+    /// The kinds of events [default: enter,exit, and dwell with --dwell]
+    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell"])]
+    kinds: Option<Vec<String>>,
+    /// Report a visit once it has lasted this long
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    dwell: Option<Duration>,
+    /// How far a subject must be from a fence to have left it; on Earth, in metres
+    #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true, value_parser = distance)]
+    exit_buffer: Option<f64>,
+    /// How long an event waits for its acknowledgement [default: 7d]
+    #[arg(long, value_name = "DURATION")]
+    retention: Option<String>,
+    /// Post each event to this URL
+    #[arg(long, value_name = "URL")]
+    webhook: Option<String>,
+    /// A file with the key of the webhook's signatures [default: the present key, or else a new one]
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TailArgs {
+    /// The trigger's name
+    name: String,
+    /// Take the waiting events, and acknowledge each once it is printed. Without this, only the last 256 of
+    /// each node can be seen
+    #[arg(long)]
+    ack: bool,
+    /// End after this many events
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DeleteArgs {
+    /// The trigger's name
+    name: String,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn distance(text: &str) -> Result<f64, &'static str> {
+    text.parse()
+        .ok()
+        .filter(|it: &f64| it.is_finite() && *it >= 0.0)
+        .ok_or("give a number of at least 0")
+}
+
+#[expect(clippy::boxed_local, reason = "the table of commands boxes its large arguments")]
+pub(super) fn run(command: Box<TriggerCommand>) -> Result<(), CliError> {
+    match *command {
+        TriggerCommand::Create(args) => {
+            run_and_print(&args.show.connection, async |client| create(&client, &args).await)
+        }
+        TriggerCommand::List(args) => run_and_print(&args.connection, async |client| {
+            client.show(CliRequest::get(PATH, "list the triggers"), args.output, page).await
+        }),
+        TriggerCommand::Tail(args) => with_client(&args.show.connection, async |client| {
+            tokio::select! {
+                result = tail(&client, &args) => result,
+                error = output::closed() => Err(error),
+            }
+        }),
+        TriggerCommand::Delete(DeleteArgs { name, connection }) => {
+            run_and_print(&connection, async |client| {
+                client.send(request(Method::DELETE, &name, "", "delete")).await?;
+                Ok(format!("deleted the trigger {name}\n").into_bytes())
+            })
+        }
+    }
+}
+
+fn request(method: Method, name: &str, resource: &str, verb: &str) -> CliRequest {
+    CliRequest::new(
+        method,
+        format!("{PATH}/{}{resource}", encode(name)),
+        format!("{verb} the trigger {name:?}"),
+    )
+}
+
+async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliError> {
+    let read = |path: &PathBuf| {
+        let text = std::fs::read_to_string(path).map_err(|error| CliError::InvalidRequest {
+            what: "--secret-file",
+            reason: format!("{} cannot be read as UTF-8 text: {error}", path.display()),
+        })?;
+        Ok::<_, CliError>(text.trim_start_matches('\u{feff}').trim().to_owned())
+    };
+    let rule = NewTrigger {
+        subjects: args.subjects.clone(),
+        fences: args.fences.clone(),
+        r#where: args.condition.parameter().1,
+        kinds: args.kinds.clone(),
+        dwell_ms: args.dwell.map(|dwell| dwell.as_millis().try_into().unwrap_or(u64::MAX)),
+        exit_buffer: args.exit_buffer,
+        retention: args.retention.clone(),
+        webhook: args.webhook.clone(),
+        secret: args.secret_file.as_ref().map(read).transpose()?,
+    };
+    let response = client
+        .send(request(Method::PUT, &args.name, "", "create").json(json!(rule).to_string()))
+        .await?;
+    if args.show.output == Output::Json {
+        return Ok(pretty(&response.json()?));
+    }
+    let trigger: Trigger = response.json()?;
+    
+    let mut text = format!(
+        "the trigger {} has {}\n",
+        args.name,
+        pluralize(trigger.fence_count, "fence")
+    );
+    if let Some(secret) = trigger.secret.as_ref().filter(|_| args.secret_file.is_none()) {
+        let _ = writeln!(text, "the secret of its webhook: {}", one_line(secret));
+    }
+    Ok((text + &remarks(&trigger)).into_bytes())
+}
+
+/// Returns a line for each of a trigger's problems.
+fn remarks(trigger: &Trigger) -> String {
+    let invalid =
+        |InvalidFence { id, reason }: &InvalidFence| format!("the fence {id} is skipped: {reason}");
+    let mut lines: Vec<_> = trigger.invalid_fences.iter().map(invalid).collect();
+    let more = trigger.invalid_fence_count.saturating_sub(lines.len() as u64);
+    lines.extend((more > 0).then(|| format!("{more} more fences are skipped")));
+    lines.extend(trigger.webhook_error.as_ref().map(|error| format!("its webhook fails: {error}")));
+    if !trigger.missing.is_empty() {
+        lines.push(format!("no response from {}", trigger.missing.join(", ")));
+    } else if !trigger.ready {
+        lines.push("some nodes are still loading its fences".to_owned());
+    }
+    lines.iter().map(|line| one_line(&format!("{}: {line}", trigger.name)) + "\n").collect()
+}
+
+fn page(TriggerList { items }: &TriggerList) -> String {
+    if items.is_empty() {
+        return "there are no triggers\n".to_owned();
+    }
+    let headings =
+        ["trigger", "subjects", "fences", "kinds", "webhook", "valid fences", "waiting", "lag"];
+    let mut rows = vec![headings.map(str::to_owned)];
+    for it in items {
+        let cells = [
+            it.name.clone(),
+            it.r#where
+                .as_ref()
+                .map_or(it.subjects.clone(), |text| format!("{} where {text}", it.subjects)),
+            it.fences.clone(),
+            it.kinds.join(","),
+            it.webhook.clone().unwrap_or_else(|| "-".to_owned()),
+            it.fence_count.to_string(),
+            it.waiting.to_string(),
+            format::duration(it.lag_ms / 1_000),
+        ];
+        rows.push(cells.map(|cell| one_line(&cell)));
+    }
+    columns(&rows, 5).into_iter().chain(items.iter().map(remarks)).collect()
+}
+
+fn line(event: &TriggerEvent, output: Output) -> String {
+    if output == Output::Json {
+        return format!("{}\n", json!(event));
+    }
+    let TriggerEvent { kind, subject, cause, .. } = event;
+    let mut text = format!("{} {kind:<5} {subject}", time(&event.time.into()));
+    text.extend(event.fence.iter().map(|fence| format!(" {fence}")));
+    text.extend(event.count.map(|count| format!(" {}", pluralize(count, "event"))));
+    text.extend(event.position.iter().map(|at| format!(" at {},{}", at.x, at.y)));
+    format!("{} ({cause})\n", one_line(&text))
+}
+
+/// The state of `nomad trigger tail`.
+#[derive(Default)]
+struct Tail {
+    left: u64,
+    /// The ids in the last response. Recent events are repeated until `since` has passed them.
+    shown: BTreeSet<String>,
+    since: Option<u64>,
+    missing: Vec<String>,
+}
+
+/// Once a node has responded, it outlasts that node's outages.
+async fn tail(client: &ApiClient, args: &TailArgs) -> Result<(), CliError> {
+    let mut tail = Tail { left: args.count.unwrap_or(u64::MAX), ..Tail::default() };
+    let (mut has_started, mut is_failing) = (false, false);
+    while tail.left > 0 {
+        match tail.step(client, args).await {
+            Ok(()) => (has_started, is_failing) = (true, false),
+            Err(error) if has_started && (error.is_unreachable() || error.is_transient()) => {
+                if !std::mem::replace(&mut is_failing, true) {
+                    print_status(&format!("{error}; retrying"));
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+impl Tail {
+    async fn step(&mut self, client: &ApiClient, args: &TailArgs) -> Result<(), CliError> {
+        let get = |resource| request(Method::GET, &args.name, resource, "follow");
+        let asked = match args.ack {
+            true => get("/events").query([
+                ("limit", Some(self.left.min(100).to_string())),
+                ("waitMs", Some(WAIT.as_millis().to_string())),
+            ]),
+            false => get("/recent").query([("since", self.since.map(|since| since.to_string()))]),
+        };
+        let TriggerEvents { events, missing, next, .. } =
+            client.send_long_poll(asked, WAIT).await?.json()?;
+        if missing != self.missing && !missing.is_empty() {
+            print_status(&one_line(&format!("events from {} are delayed", missing.join(", "))));
+        }
+        let new = events.iter().filter(|event| !self.shown.contains(&event.id));
+        for event in new.take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
+            output::write(line(event, args.show.output).as_bytes())?;
+            self.left -= 1;
+        }
+        (self.shown, self.since, self.missing) =
+            (events.into_iter().map(|event| event.id).collect(), next, missing);
+        if !args.ack {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        } else if !self.shown.is_empty() {
+            let acks = request(Method::POST, &args.name, "/acks", "acknowledge events of");
+            client.send(acks.json(json!({ "ids": self.shown }).to_string())).await?;
+        }
+        Ok(())
+    }
+}

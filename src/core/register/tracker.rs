@@ -1,0 +1,127 @@
+//! The part of the change function that writes a subject's events with its change (trigger rule 1).
+
+use super::{
+    History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
+    change_function::{Evaluation, TaskTime},
+};
+use crate::{
+    model::{hlc, object::ObjectId, time::UnixMs},
+    trigger::{Advance, Catalog, Cause, Observation, Tracking, TriggerStep},
+};
+
+/// A subject's tracking while a task is applied.
+pub(super) struct Tracker<'a> {
+    catalog: Option<&'a Catalog>,
+    id: &'a ObjectId,
+    pub tracking: Tracking,
+    now: UnixMs,
+    entropy: u64,
+    pub dropped: u64,
+}
+
+impl<'a> Tracker<'a> {
+    /// Starts from the value that a round has found. If that replaces an expired object, its visits end.
+    pub fn new(
+        (step, time): (StepContext<'a>, TaskTime),
+        id: &'a ObjectId,
+        (found, history): (&Value, &History),
+    ) -> Self {
+        let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
+        let (now, entropy) = (time.earliest, step.now.entropy);
+        let mut tracker = Self { catalog, id, tracking, now, entropy, dropped: 0 };
+        if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_visits() {
+            tracker.apply(found, (Cause::Expired, now), Catalog::advance);
+        }
+        tracker
+    }
+
+    /// Adds the events of a change.
+    pub fn observe(&mut self, before: &Value, after: &Value) {
+        if self.catalog.is_none() {
+            return;
+        }
+        let (cause, version) = match (after.position_version(), after.object()) {
+            (_, None) if before.object().is_some() => (Cause::Deleted, after.version()),
+            (moved @ Some(_), _) if moved != before.position_version() => (Cause::Moved, moved),
+            (_, Some(_)) if after.version() != before.version() => (Cause::Filter, after.version()),
+            _ => return,
+        };
+        self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
+    }
+
+    /// Announces that the subject has come without all its events, and evaluates it.
+    pub fn add_gap(&mut self, value: &Value, cause: Cause) {
+        self.apply(value, (cause, self.now), Catalog::add_gap);
+        self.evaluate(value);
+    }
+
+    fn evaluate(&mut self, value: &Value) {
+        let cause = if value.object().is_some() { Cause::Area } else { Cause::Deleted };
+        // This node's clock may be behind the one that has dated the position.
+        let time = value.position_version().map_or(self.now, hlc::to_wall).max(self.now);
+        self.apply(value, (cause, time), Catalog::advance);
+    }
+
+    fn apply(
+        &mut self,
+        value: &Value,
+        (cause, time): (Cause, UnixMs),
+        update: fn(&Catalog, &Tracking, Observation<'_>) -> Advance,
+    ) {
+        let is_known = matches!(value, Value::Live(_) | Value::Tombstone(_));
+        let Some(catalog) = self.catalog.filter(|_| is_known) else { return };
+        let Self { id, now, entropy, .. } = *self;
+        let seen = Observation { id, object: value.object(), cause, time, now, entropy };
+        let Advance { tracking, dropped, .. } = update(catalog, &self.tracking, seen);
+        self.dropped += dropped;
+        if let Some(tracking) = tracking {
+            self.tracking = tracking;
+        }
+    }
+
+    /// Applies a step. The value is written again only if the tracking changes.
+    pub fn step(
+        &mut self,
+        op: OpId,
+        step: &TriggerStep,
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        match step {
+            TriggerStep::Evaluate => self.evaluate(found),
+            TriggerStep::Acknowledge { trigger, keys } => {
+                if let Some(rest) = self.tracking.acknowledged(*trigger, keys) {
+                    self.tracking = rest;
+                }
+            }
+        }
+        let is_changed = self.tracking != *history.tracking() && found.is_readable();
+        let outcome = RegisterOutcome::Tracked(self.tracking.clone());
+        Evaluation {
+            value: is_changed.then(|| found.clone()),
+            ..Evaluation::no_change(op, outcome)
+        }
+    }
+}
+
+impl RegisterOp {
+    /// Returns whether the operation must wait until this node has the object's fences (trigger rule 2).
+    pub fn waits_for(&self, catalog: &Catalog, id: &ObjectId) -> bool {
+        match self {
+            Self::Change(_) | Self::Merge(_) | Self::Salvage(_) => catalog.must_wait(id),
+            Self::Transaction(step) => step.may_write() && catalog.must_wait(id),
+            Self::Create { operation, .. } | Self::Granted { operation, .. } => {
+                operation.waits_for(catalog, id)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Registers {
+    /// Returns whether a tombstone must stay for its events (trigger rule 6).
+    pub(super) fn has_events(&self, step: StepContext<'_>, history: &History) -> bool {
+        let tracking = history.tracking();
+        !self.options.faults().triggers.purges_events
+            && step.env.catalog().map_or(tracking.has_events(), |it| it.has_events(tracking))
+    }
+}

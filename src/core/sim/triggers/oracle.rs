@@ -1,0 +1,214 @@
+//! Checks the events that the consumer has received against the acknowledged changes. It shares no code
+//! with the evaluation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::World;
+use crate::{
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+        position::Position,
+        time::UnixMs,
+    },
+    register::RegisterOutcome,
+    sim::kernel::MS,
+    trigger::{Cause, Event, EventKind, Fence},
+    world::{Bounds, Geometry},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct FenceState {
+    pub version: Version,
+    /// `None` if it is deleted.
+    pub area: Option<Bounds>,
+}
+
+impl FenceState {
+    pub fn to_fence(self, id: &ObjectId) -> Option<Fence> {
+        let corners = self.area?.corners().into_iter().cycle().take(5);
+        let ring: Vec<_> = corners.map(|Position { x, y }| [x, y]).collect();
+        let value = format!(r#"{{"type":"Polygon","coordinates":[{ring:?}]}}"#);
+        Some(Fence::parse((id.clone(), self.version), Geometry::Plane, None, value.as_bytes()))
+    }
+}
+
+/// A client's change. Its index is the detail of its position.
+#[derive(Debug)]
+pub struct Operation {
+    subject: ObjectId,
+    at: Option<Position>,
+    /// For a write, whether its value matches the filter.
+    is_busy: Option<bool>,
+    began: u64,
+    ended: Option<u64>,
+    /// Its version, if it was acknowledged.
+    version: Option<Version>,
+    is_unknown: bool,
+}
+
+impl Operation {
+    pub fn new(
+        subject: &ObjectId,
+        (at, is_busy): (Option<Position>, Option<bool>),
+        began: u64,
+    ) -> Self {
+        Self {
+            subject: subject.clone(),
+            at,
+            is_busy,
+            began,
+            ended: None,
+            version: None,
+            is_unknown: false,
+        }
+    }
+
+    pub fn end(&mut self, now: u64, outcome: &RegisterOutcome) {
+        (self.ended, self.is_unknown) = (Some(now), *outcome == RegisterOutcome::Unknown);
+        if let RegisterOutcome::Written { version, .. } = outcome {
+            self.version = *version;
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Oracle {
+    pub operations: Vec<Operation>,
+    /// Each subject's events without duplicates, in the order of their arrival.
+    received: BTreeMap<ObjectId, Vec<Event>>,
+    /// The ended periods in which all nodes had a fence with this area.
+    settled: Vec<(ObjectId, Bounds, u64, u64)>,
+    /// The starts of the present ones.
+    settled_since: BTreeMap<ObjectId, u64>,
+}
+
+fn index_of(event: &Event) -> Option<usize> {
+    Some(str::from_utf8(&event.spot.as_ref()?.detail).unwrap().parse().unwrap())
+}
+
+/// Returns the fences that a subject is in after these events.
+fn visits<'a>(events: impl Iterator<Item = &'a Event>) -> BTreeSet<&'a ObjectId> {
+    let mut inside = BTreeSet::new();
+    for event in events {
+        let fence = event.fence.as_ref().unwrap();
+        let alternates = if event.kind == EventKind::Enter {
+            inside.insert(fence)
+        } else {
+            inside.remove(fence)
+        };
+        assert!(alternates, "entries and exits do not alternate at {event:?}");
+    }
+    inside
+}
+
+impl Oracle {
+    pub fn is_idle(&self, id: &ObjectId, now: u64) -> bool {
+        let mut own = self.operations.iter().filter(|it| it.subject == *id);
+        own.all(|it| it.ended.is_some_and(|ended| ended + 2 * MS <= now))
+    }
+
+    /// Returns whether the event is new.
+    pub fn receive(&mut self, id: &ObjectId, event: &Event) -> bool {
+        let received = self.received.entry(id.clone()).or_default();
+        if let Some(first) = received.iter().find(|it| it.key == event.key) {
+            assert_eq!(first, event, "two events have one id");
+            return false;
+        }
+        // A purge restarts the sequence.
+        let next = received.last().map_or(1, |last| last.sequence + 1);
+        assert!(
+            [1, next].contains(&event.sequence),
+            "{id} is out of order: {event:?} instead of {next}"
+        );
+        received.push(event.clone());
+        true
+    }
+}
+
+impl World {
+    pub(super) fn note_settled_fences(&mut self) {
+        for (id, state) in &self.fences {
+            if self.nodes.iter().all(|node| node.fences[id] == *state) {
+                self.oracle.settled_since.entry(id.clone()).or_insert(self.now);
+            }
+        }
+    }
+
+    pub(super) fn note_change(&mut self, fence: &ObjectId) {
+        if let Some((since, area)) =
+            self.oracle.settled_since.remove(fence).zip(self.fences[fence].area)
+        {
+            self.oracle.settled.push((fence.clone(), area, since, self.now));
+        }
+    }
+
+    pub(super) fn check(&mut self, id: &ObjectId) {
+        self.note_settled_fences();
+        Vec::from_iter(self.fences.keys().cloned())
+            .iter()
+            .for_each(|fence| self.note_change(fence));
+        let events = self.oracle.received.get(id).cloned().unwrap_or_default();
+        self.check_at_rest(id, &visits(events.iter()));
+        for event in events.iter().filter(|event| event.cause == Cause::Moved) {
+            let operation = &self.oracle.operations[index_of(event).unwrap()];
+            let may_have_run = operation.version.is_some() || operation.is_unknown;
+            assert!(may_have_run && operation.subject == *id, "{event:?} is of no change of {id}");
+        }
+        // `None` after a write with an unknown outcome.
+        let (mut is_busy, has_filter, mut checked) = (None, self.rule.spec.filter.is_some(), 0);
+        for (index, operation) in
+            self.oracle.operations.iter().enumerate().filter(|(_, it)| it.subject == *id)
+        {
+            if operation.is_busy.is_some() && (operation.is_unknown || operation.version.is_some())
+            {
+                is_busy = operation.is_busy.filter(|_| !operation.is_unknown);
+            }
+            let matches = if has_filter { is_busy } else { Some(true) };
+            if let (Some(version), Some(matches)) = (operation.version, matches) {
+                checked += self.check_change(&events, (index, hlc::to_wall(version)), matches);
+            }
+        }
+        *self.counts.entry("checked visits").or_default() += checked;
+    }
+
+    /// Compares the visits after an acknowledged change with the fences that were settled during it. Returns
+    /// their number.
+    fn check_change(&self, events: &[Event], (index, time): (usize, UnixMs), matches: bool) -> u64 {
+        let Operation { subject, at, began, ended, .. } = &self.oracle.operations[index];
+        let is_earlier = |event: &Event| (event.time, index_of(event)) <= (time, Some(index));
+        let len = events.iter().rposition(is_earlier).map_or(0, |last| last + 1);
+        let (inside, mut checked) = (visits(events[..len].iter()), 0);
+        for (fence, area, since, until) in &self.oracle.settled {
+            if since < began && ended.unwrap() + MS < *until {
+                let expected = matches && area.contains(at.unwrap());
+                assert_eq!(
+                    inside.contains(fence),
+                    expected,
+                    "the events differ from change {index} of {subject} for {fence}"
+                );
+                checked += 1;
+            }
+        }
+        checked
+    }
+
+    fn check_at_rest(&self, id: &ObjectId, inside: &BTreeSet<&ObjectId>) {
+        let replicas = self.nodes.iter().filter(|node| node.group == self.homes[id]);
+        let newest =
+            replicas.filter_map(|node| node.registers.get(id)).max_by_key(|it| it.accepted);
+        assert!(
+            !newest.is_some_and(|it| it.history.tracking().has_events()),
+            "{id} has undelivered events"
+        );
+        let object = newest.and_then(|register| register.value.live(self.wall()));
+        let object =
+            object.filter(|it| self.rule.spec.filter.is_none() || it.value.ends_with(b"true}"));
+        let at = object.and_then(|object| Some(object.spot()?.at));
+        let contains =
+            |state: &FenceState| state.area.zip(at).is_some_and(|(area, at)| area.contains(at));
+        let expected =
+            self.fences.iter().filter(|(_, state)| contains(state)).map(|(fence, _)| fence);
+        assert_eq!(*inside, expected.collect(), "the events differ from the state of {id} at rest");
+    }
+}

@@ -1,0 +1,104 @@
+//! Events and effects of the dispatcher.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    model::{
+        object::{Object, ObjectId, Version},
+        time::UnixMs,
+    },
+    state_machine::NoResponse,
+    trigger::{Catalog, Doubt, Event, Rule, Tracking, TriggerStep},
+    world::Bounds,
+};
+
+/// What this node has accepted for a subject. It may not be chosen.
+#[derive(Debug, Clone)]
+pub struct Replica {
+    /// `None` for a tombstone.
+    pub object: Option<Object>,
+    pub tracking: Tracking,
+}
+
+pub trait DispatcherEnv {
+    fn catalog(&self) -> &Catalog;
+
+    /// Reads a subject; `None` unless this node is its replica and this group is its home.
+    fn replica(&self, id: &ObjectId) -> Result<Option<Replica>, NoResponse>;
+
+    /// Returns whether this node is the subject's first live replica.
+    fn is_responsible(&self, id: &ObjectId) -> bool;
+}
+
+/// Local subjects to examine.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Sweep {
+    pub prefix: String,
+    /// `None` includes those without a position, and tombstones.
+    pub within: Option<Bounds>,
+}
+
+/// Where a sweep continues: a shard, and the last id seen there.
+pub type ScanCursor = (u8, Option<ObjectId>);
+
+#[derive(Debug, strum::IntoStaticStr)]
+pub enum DispatcherEvent {
+    /// The store has written the registers of these subjects.
+    Stored(Vec<ObjectId>),
+    /// These rules have changed, their fences are loaded, or writes of their subjects were not reported.
+    Rules(Vec<Arc<Rule>>),
+    /// Fences under a prefix have changed within these rectangles.
+    Fences(String, Vec<Bounds>),
+    /// The replicas of subjects may have changed, or which of them are alive.
+    Members,
+    /// Completion of [`DispatcherEffect::Scan`].
+    Scanned(Result<(Vec<ObjectId>, Option<ScanCursor>), NoResponse>),
+    /// Completion of a task: an evaluation with the chosen tracking, a repair or a confirmation.
+    Finished {
+        id: ObjectId,
+        result: Result<Option<Tracking>, NoResponse>,
+    },
+    /// Completion of an acknowledgement.
+    Acknowledged {
+        id: ObjectId,
+        chosen: Option<Tracking>,
+    },
+    /// Completion of [`DispatcherEffect::Post`]: the events that the receiver has accepted, and why it did
+    /// not accept the next.
+    Posted {
+        trigger: Version,
+        id: ObjectId,
+        accepted: Vec<Event>,
+        error: Option<String>,
+    },
+    Tick,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum DispatcherEffect {
+    /// List the next page of a sweep.
+    Scan(Sweep, ScanCursor),
+    /// Run a round in this group.
+    Run(ObjectId, TriggerStep),
+    /// Write a subject back to all its replicas.
+    Repair(ObjectId),
+    /// Read a fence at its home, and pass the result to [`FenceSet::confirm`](crate::trigger::FenceSet::confirm).
+    Confirm(ObjectId, Doubt),
+    /// Send a subject's events to a webhook, in order, until one fails.
+    Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
+}
+
+/// The events of one trigger that a node is responsible for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueStatus {
+    pub waiting: u64,
+    /// When the oldest was written.
+    pub oldest: Option<UnixMs>,
+    /// Events that the webhook has accepted, and requests to it that have failed.
+    pub posted: u64,
+    pub failures: u64,
+    /// The reason, if the last request has failed.
+    pub error: Option<String>,
+}

@@ -1,0 +1,346 @@
+//! The dispatcher: examines each subject that this node stores, runs the rounds that it needs, and
+//! hands out its events (trigger rules 3 and 5).
+//!
+//! It has no durable state. After a start, a sweep finds everything again.
+
+mod event;
+mod queue;
+mod sweeps;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+pub use self::event::{
+    DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus, Replica, ScanCursor, Sweep,
+};
+use self::{queue::Queue, sweeps::Sweeps};
+use super::{
+    Catalog, Cause, Doubt, Observation, Rule, SubjectEvent, Tracking, TriggerFaults, TriggerStep,
+    fences::widened,
+};
+use crate::{
+    model::{
+        backoff,
+        object::{ObjectId, Version},
+        time::{MonotonicUs, UnixMs},
+    },
+    state_machine::{NoResponse, Now, StateMachine},
+    world::Bounds,
+};
+
+/// Maximum number of tasks in flight, and of the subjects whose timers one step handles.
+const RUNNING_MAX: usize = 128;
+const STEP_SUBJECTS_MAX: usize = 512;
+/// The responsible replica lets the round that it has just accepted end first.
+const FIRST_DELAY_US: u64 = 2_000;
+/// The others leave it this much time.
+const OTHERS_DELAY_US: u64 = 3_000_000;
+/// The time for a fence's change to arrive by itself.
+const DOUBT_DELAY_US: u64 = 1_000_000;
+const RETRY_US: (u64, u64) = (50_000, 5_000_000);
+/// The longest timer, since the wall clock may be set meanwhile.
+const TIMER_MAX_US: u64 = 600_000_000;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Task {
+    /// At the responsible replica, for this many local events, the last with this key.
+    Fetch(usize, u64),
+    Evaluate,
+    /// Makes sure that the responsible replica has the event with this key.
+    Repair(u64),
+    Confirm(Doubt),
+}
+
+/// A subject that has events, a deadline or a task.
+#[derive(Debug, Default)]
+struct Subject {
+    /// The task that is needed, and when it may start.
+    task: Option<(Task, MonotonicUs)>,
+    attempts: u32,
+    running: Option<Task>,
+    /// The key of the last successful [`Task::Repair`].
+    repaired: Option<u64>,
+    /// Its entry in `timers`.
+    due: Option<MonotonicUs>,
+}
+
+#[derive(Debug, Default)]
+pub struct Dispatcher {
+    subjects: BTreeMap<ObjectId, Subject>,
+    timers: BTreeSet<(MonotonicUs, ObjectId)>,
+    running: usize,
+    /// By [`Rule::created`].
+    queues: BTreeMap<Version, Queue>,
+    sweeps: Sweeps,
+    faults: TriggerFaults,
+    out: Vec<DispatcherEffect>,
+}
+
+impl StateMachine for Dispatcher {
+    type Event = DispatcherEvent;
+    type Effect = DispatcherEffect;
+    type Env<'a> = dyn DispatcherEnv + 'a;
+
+    fn step(
+        &mut self,
+        now: Now,
+        event: DispatcherEvent,
+        env: &(dyn DispatcherEnv + '_),
+    ) -> Vec<DispatcherEffect> {
+        self.update_queues(env.catalog());
+        self.handle(now, event, env);
+        let expired: Vec<_> =
+            self.queues.values_mut().flat_map(|it| it.run_timers(now.monotonic)).collect();
+        expired.iter().for_each(|id| self.set_timer(id, Some(now.monotonic)));
+        for _ in 0..STEP_SUBJECTS_MAX {
+            let due = self
+                .timers
+                .first()
+                .filter(|(at, _)| *at <= now.monotonic && self.running < RUNNING_MAX);
+            let Some((_, id)) = due.cloned() else { break };
+            self.examine(now, &id, env);
+        }
+        for rule in env.catalog().triggers().iter().filter(|rule| rule.spec.webhook.is_some()) {
+            if let Some(queue) = self.queues.get_mut(&rule.created) {
+                queue.start_posts(rule, &mut self.out);
+            }
+        }
+        self.out.extend(self.sweeps.start(now.monotonic));
+        std::mem::take(&mut self.out)
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        let subject = self.timers.first().filter(|_| self.running < RUNNING_MAX).map(|(at, _)| *at);
+        let queues = self.queues.values().filter_map(Queue::next_due);
+        queues.chain(subject).chain(self.sweeps.next_due()).min()
+    }
+}
+
+impl Dispatcher {
+    #[cfg(test)]
+    pub(crate) fn with_faults(faults: TriggerFaults) -> Self {
+        Self { faults, ..Self::default() }
+    }
+
+    /// Hands out up to `limit` events. Their subjects are withheld from others until they are acknowledged, or
+    /// until `lease` has passed. A step must follow.
+    pub fn take(
+        &mut self,
+        trigger: Version,
+        limit: usize,
+        lease: Option<MonotonicUs>,
+    ) -> Vec<SubjectEvent> {
+        self.queues.get_mut(&trigger).map(|queue| queue.take(limit, lease)).unwrap_or_default()
+    }
+
+    pub fn has_ready(&self, trigger: Version) -> bool {
+        self.queues.get(&trigger).is_some_and(Queue::has_ready)
+    }
+
+    /// Returns the last events that this node has found, whether or not they are acknowledged.
+    pub fn recent(&self, trigger: Version, since: UnixMs) -> Vec<SubjectEvent> {
+        let recent = self.queues.get(&trigger).into_iter().flat_map(Queue::recent);
+        recent.filter(|it| it.event.stored_at >= since).cloned().collect()
+    }
+
+    /// Takes time in proportion to the number of subjects with events.
+    pub fn status(&self, trigger: Version) -> QueueStatus {
+        self.queues.get(&trigger).map(Queue::status).unwrap_or_default()
+    }
+
+    fn update_queues(&mut self, catalog: &Catalog) {
+        let triggers = || catalog.triggers().iter().map(|rule| rule.created);
+        self.queues.retain(|trigger, _| triggers().any(|it| it == *trigger));
+        for trigger in triggers() {
+            self.queues.entry(trigger).or_insert_with(|| Queue::new(trigger));
+        }
+    }
+
+    fn handle(&mut self, now: Now, event: DispatcherEvent, env: &dyn DispatcherEnv) {
+        match event {
+            DispatcherEvent::Stored(ids) => ids.iter().for_each(|id| self.examine(now, id, env)),
+            DispatcherEvent::Rules(rules) => {
+                for prefix in rules.iter().map(|rule| rule.spec.subjects.clone()) {
+                    self.sweeps.push(Sweep { prefix, within: None });
+                }
+            }
+            DispatcherEvent::Fences(..) if self.faults.no_sweep => {}
+            DispatcherEvent::Fences(prefix, changed) => {
+                self.on_fences(env.catalog(), &prefix, &changed)
+            }
+            DispatcherEvent::Members => {
+                self.subjects.values_mut().for_each(|subject| subject.repaired = None);
+                let ids: Vec<_> = self.subjects.keys().cloned().collect();
+                ids.iter().for_each(|id| self.set_timer(id, Some(now.monotonic)));
+            }
+            DispatcherEvent::Scanned(page) => {
+                page.iter().flat_map(|(ids, _)| ids).for_each(|id| self.examine(now, id, env));
+                self.sweeps.on_scanned(now.monotonic, page.map(|(_, next)| next));
+            }
+            DispatcherEvent::Finished { id, result } => {
+                self.on_finished(now.monotonic, &id, result.is_ok());
+                self.on_chosen(now, &id, result.ok().flatten(), env);
+            }
+            DispatcherEvent::Acknowledged { id, chosen } => self.on_chosen(now, &id, chosen, env),
+            DispatcherEvent::Posted { trigger, id, accepted, error } => {
+                let Some(queue) = self.queues.get_mut(&trigger) else { return };
+                queue.on_posted(now.monotonic, &id, &accepted, error);
+                if !accepted.is_empty() {
+                    let keys = accepted.iter().map(|event| event.key).collect();
+                    self.out.push(DispatcherEffect::Run(
+                        id,
+                        TriggerStep::Acknowledge { trigger, keys },
+                    ));
+                }
+            }
+            DispatcherEvent::Tick => {}
+        }
+    }
+
+    fn on_fences(&mut self, catalog: &Catalog, prefix: &str, changed: &[Bounds]) {
+        let Some(geometry) = catalog.fences(prefix).map(|fences| fences.geometry()) else { return };
+        let is_affected = |rule: &&Arc<Rule>| rule.spec.fences == prefix;
+        for spec in catalog.triggers().iter().filter(is_affected).map(|rule| &rule.spec) {
+            for within in changed.iter().flat_map(|it| widened(geometry, *it, spec.exit_buffer)) {
+                self.sweeps.push(Sweep { prefix: spec.subjects.clone(), within: Some(within) });
+            }
+        }
+    }
+
+    fn on_finished(&mut self, now: MonotonicUs, id: &ObjectId, is_done: bool) {
+        self.running -= 1;
+        let Some(subject) = self.subjects.get_mut(id) else { return };
+        let finished = subject.running.take();
+        if let Some(Task::Repair(key)) = finished.as_ref().filter(|_| is_done) {
+            subject.repaired = Some(*key);
+        }
+        // If it is still needed, it has failed or the local replica lags.
+        if let Some((_, at)) =
+            subject.task.as_mut().filter(|(task, _)| Some(task) == finished.as_ref())
+        {
+            *at = now.plus_us(backoff::exponential(RETRY_US.0, subject.attempts, RETRY_US.1));
+            subject.attempts = subject.attempts.saturating_add(1);
+        }
+    }
+
+    fn on_chosen(
+        &mut self,
+        now: Now,
+        id: &ObjectId,
+        chosen: Option<Tracking>,
+        env: &dyn DispatcherEnv,
+    ) {
+        if let Some(chosen) = chosen.filter(|_| self.subjects.contains_key(id)) {
+            self.queues.values_mut().for_each(|queue| queue.set(now.monotonic, id, &chosen));
+        }
+        self.examine(now, id, env);
+    }
+
+    /// Finds what a subject needs, and starts that or sets its timer.
+    fn examine(&mut self, now: Now, id: &ObjectId, env: &dyn DispatcherEnv) {
+        let (task, deadline) = match env.replica(id) {
+            Ok(Some(replica)) => self.assess(now, id, &replica, env),
+            Ok(None) => {
+                self.queues.values_mut().for_each(|queue| queue.remove(id));
+                (None, None)
+            }
+            Err(NoResponse) => (None, Some(now.monotonic.plus_us(RETRY_US.1))),
+        };
+        if task.is_none()
+            && deadline.is_none()
+            && self.subjects.get(id).is_none_or(|it| it.running.is_none())
+        {
+            self.set_timer(id, None);
+            self.subjects.remove(id);
+            return;
+        }
+        let subject = self.subjects.entry(id.clone()).or_default();
+        subject.plan(task);
+        let is_due = |(_, at): &&(Task, MonotonicUs)| *at <= now.monotonic;
+        let may_start = subject.running.is_none() && self.running < RUNNING_MAX;
+        if let Some((task, _)) = subject.task.as_ref().filter(is_due).filter(|_| may_start) {
+            self.running += 1;
+            subject.running = Some(task.clone());
+            self.out.push(match task {
+                Task::Fetch(..) | Task::Evaluate => {
+                    DispatcherEffect::Run(id.clone(), TriggerStep::Evaluate)
+                }
+                Task::Repair(_) => DispatcherEffect::Repair(id.clone()),
+                Task::Confirm(doubt) => DispatcherEffect::Confirm(id.clone(), doubt.clone()),
+            });
+        }
+        let due = subject.task.as_ref().map(|(_, at)| *at).into_iter().chain(deadline).min();
+        let due = due.filter(|_| subject.running.is_none());
+        self.set_timer(id, due);
+    }
+
+    /// Returns the task that a replica needs with its start, and the next deadline. A subject with events
+    /// has one, that of their retention.
+    fn assess(
+        &mut self,
+        now: Now,
+        id: &ObjectId,
+        Replica { object, tracking }: &Replica,
+        env: &dyn DispatcherEnv,
+    ) -> (Option<(Task, MonotonicUs)>, Option<MonotonicUs>) {
+        let (catalog, time) = (env.catalog(), now.wall);
+        let object = object.as_ref().filter(|object| !object.is_expired(time));
+        let seen = Observation { id, object, cause: Cause::Area, time, now: time, entropy: 0 };
+        let advance = catalog.advance(tracking, seen);
+        let wait_us = |at: UnixMs| at.0.saturating_sub(time.0).saturating_mul(1_000);
+        let deadline = catalog.next_deadline(tracking, object).map(wait_us).map(|wait_us| {
+            now.monotonic.plus_us(if wait_us == 0 { RETRY_US.1 } else { wait_us.min(TIMER_MAX_US) })
+        });
+        let known = self.subjects.get(id).map(|subject| subject.repaired);
+        let (is_stale, logs) =
+            (advance.tracking.is_some(), self.queues.keys().map(|it| tracking.events(*it)));
+        let (count, oldest, newest) = logs.fold((0, 0, 0), |(count, oldest, newest), events| {
+            let key = |event: Option<&super::Event>| event.map_or(0, |event| event.key);
+            (count + events.len(), oldest ^ key(events.first()), newest ^ key(events.last()))
+        });
+        if known.is_none() && !is_stale && count == 0 && advance.doubt.is_none() {
+            return (None, deadline);
+        }
+        let (is_responsible, mut is_current) = (env.is_responsible(id), true);
+        for queue in self.queues.values_mut() {
+            match is_responsible {
+                true => is_current &= queue.reconcile(id, tracking),
+                false => queue.remove(id),
+            }
+        }
+        let task = match advance.doubt {
+            _ if is_responsible && (is_stale || !is_current) => {
+                Some((Task::Fetch(count, newest), FIRST_DELAY_US))
+            }
+            _ if is_stale => Some((Task::Evaluate, OTHERS_DELAY_US)),
+            _ if !is_responsible && count > 0 && known.flatten() != Some(oldest) => {
+                Some((Task::Repair(oldest), OTHERS_DELAY_US))
+            }
+            doubt => doubt.map(|doubt| (Task::Confirm(doubt), DOUBT_DELAY_US)),
+        };
+        (task.map(|(task, delay_us)| (task, now.monotonic.plus_us(delay_us))), deadline)
+    }
+
+    fn set_timer(&mut self, id: &ObjectId, due: Option<MonotonicUs>) {
+        let Some(subject) = self.subjects.get_mut(id).filter(|it| it.due != due) else { return };
+        if let Some(before) = std::mem::replace(&mut subject.due, due) {
+            self.timers.remove(&(before, id.clone()));
+        }
+        self.timers.extend(due.map(|due| (due, id.clone())));
+    }
+}
+
+impl Subject {
+    /// Replaces the task. The same one retains its start, and further events delay no fetch.
+    fn plan(&mut self, task: Option<(Task, MonotonicUs)>) {
+        match (&self.task, task) {
+            (Some((before, _)), Some((task, _))) if *before == task => {}
+            (Some((Task::Fetch(..), before)), Some((task @ Task::Fetch(..), at))) => {
+                (self.task, self.attempts) = (Some((task, at.min(*before))), 0);
+            }
+            (_, task) => (self.task, self.attempts) = (task, 0),
+        }
+    }
+}

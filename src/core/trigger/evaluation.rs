@@ -1,0 +1,351 @@
+//! Compares a subject's state with its visits, and appends the difference as events (trigger rules 1, 3
+//! and 7).
+//!
+//! Invariant: for each fence, the entries and exits in a log alternate.
+
+use std::{borrow::Cow, sync::Arc};
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    Catalog, Cause, Event, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog,
+    rule::RETENTION_MAX_MS,
+    tracking::{EVENT_BYTES_MAX, EVENTS_MAX, EXITS_MAX, VISIT_BYTES_MAX, Visit},
+};
+use crate::model::{
+    object::{Object, ObjectId, Version},
+    position::Position,
+    time::UnixMs,
+};
+
+/// A subject's state, and how it came about.
+#[derive(Debug, Clone, Copy)]
+pub struct Observation<'a> {
+    pub id: &'a ObjectId,
+    /// `None` if it is deleted or has expired.
+    pub object: Option<&'a Object>,
+    /// [`Cause::Area`] if the subject itself has not changed.
+    pub cause: Cause,
+    /// When the change happened.
+    pub time: UnixMs,
+    pub now: UnixMs,
+    /// The seed of the events' keys.
+    pub entropy: u64,
+}
+
+/// A fence of which a register shows a newer version than this node knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Doubt {
+    pub prefix: String,
+    pub fence: ObjectId,
+    pub version: Version,
+}
+
+/// The result of an evaluation.
+#[derive(Debug, Default)]
+pub struct Advance {
+    /// `None` if nothing changes.
+    pub tracking: Option<Tracking>,
+    /// The first fence that was left undecided.
+    pub doubt: Option<Doubt>,
+    /// The number of events that were dropped at a limit.
+    pub dropped: u64,
+}
+
+impl Catalog {
+    /// Evaluates a subject for all triggers. The logs of unknown triggers stay as they are.
+    pub fn advance(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
+        self.update(tracking, seen, |editor| {
+            editor.expire_events();
+            editor.compare(self.loaded_fences(editor.rule));
+        })
+    }
+
+    /// Announces that events may be missing or repeated (trigger rule 7).
+    pub fn add_gap(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
+        self.update(tracking, seen, |editor| {
+            editor.push(EventKind::Gap, seen.cause, None, seen.now);
+        })
+    }
+
+    /// Returns whether a tombstone has events that must still be delivered (trigger rule 6).
+    pub fn has_events(&self, tracking: &Tracking) -> bool {
+        let is_current = |log: &&TriggerLog| !self.rules().has_ended(&log.name, log.created);
+        tracking.logs().iter().filter(is_current).any(|log| !log.events.is_empty())
+    }
+
+    /// Returns the next time at which an unchanged subject gains or loses an event.
+    pub(super) fn next_deadline(
+        &self,
+        tracking: &Tracking,
+        object: Option<&Object>,
+    ) -> Option<UnixMs> {
+        let expiry = object.and_then(|object| object.expires_at).filter(|_| tracking.has_visits());
+        let expiry =
+            expiry.map(|at| UnixMs(at.secs.saturating_mul(1_000).saturating_add(at.ms.into())));
+        let logs =
+            self.triggers().iter().filter_map(|rule| Some((rule, tracking.log(rule.created)?)));
+        let deadlines = logs.flat_map(|(rule, log)| {
+            let dwells = log.visits.iter().filter_map(|visit| visit.dwell_at(rule));
+            dwells.chain(log.events.iter().take(2).map(|event| expires_at(event, rule)))
+        });
+        deadlines.chain(expiry).min()
+    }
+
+    fn update(
+        &self,
+        tracking: &Tracking,
+        seen: Observation<'_>,
+        edit: impl Fn(&mut Editor<'_>),
+    ) -> Advance {
+        let (mut advance, mut changed) = (Advance::default(), Vec::new());
+        for rule in self.covering(seen.id) {
+            let log = tracking.log(rule.created).map(Cow::Borrowed);
+            let mut editor = Editor { rule, seen, log, advance: &mut advance };
+            edit(&mut editor);
+            if let Some(Cow::Owned(log)) = editor.log {
+                changed.push(log);
+            }
+        }
+        let has_ended = |log: &TriggerLog| self.rules().has_ended(&log.name, log.created);
+        if changed.is_empty() && !tracking.logs().iter().any(has_ended) {
+            return advance;
+        }
+        let is_kept = |log: &&TriggerLog| {
+            !has_ended(log) && changed.iter().all(|new| new.created != log.created)
+        };
+        let mut logs: Vec<_> = tracking.logs().iter().filter(is_kept).cloned().collect();
+        logs.append(&mut changed);
+        logs.sort_unstable_by_key(|log| log.created);
+        advance.dropped += enforce_limits(&mut logs, &seen);
+        Advance { tracking: Some(logs.into()), ..advance }
+    }
+}
+
+/// A `dropped` event outlasts the events around it, so that it is seen.
+fn expires_at(event: &Event, rule: &Rule) -> UnixMs {
+    let is_notice = event.kind == EventKind::Dropped;
+    let retention_ms = if is_notice { RETENTION_MAX_MS } else { rule.spec.retention_ms };
+    UnixMs(event.stored_at.0.saturating_add(retention_ms))
+}
+
+/// Drops the oldest events of the logs that are too long. Returns their number.
+fn enforce_limits(logs: &mut [TriggerLog], seen: &Observation<'_>) -> u64 {
+    let mut dropped = 0;
+    for log in logs.iter_mut().filter(|log| log.events.len() > EVENTS_MAX) {
+        dropped += log.drop_oldest(log.events.len() - EVENTS_MAX + 1, Cause::Limit, seen);
+    }
+    while logs.iter().map(TriggerLog::event_bytes).sum::<usize>() > EVENT_BYTES_MAX {
+        let longer = logs.iter_mut().filter(|log| log.events.len() > 1);
+        let Some(log) = longer.max_by_key(|log| log.event_bytes()) else { break };
+        dropped += log.drop_oldest(2, Cause::Limit, seen);
+    }
+    dropped
+}
+
+impl TriggerLog {
+    fn new_event(
+        &self,
+        sequence: u64,
+        (kind, cause): (EventKind, Cause),
+        seen: &Observation<'_>,
+    ) -> Event {
+        let numbers = [self.created.time, sequence, kind as u64].map(u64::to_le_bytes);
+        let seed = xxh3_64_with_seed(seen.id.as_str().as_bytes(), seen.entropy);
+        Event {
+            key: xxh3_64_with_seed(numbers.as_flattened(), seed),
+            sequence,
+            kind,
+            cause,
+            fence: None,
+            spot: None,
+            time: seen.now,
+            stored_at: seen.now,
+            count: 0,
+        }
+    }
+
+    /// Replaces the first `len` events with one that counts them. Returns how many were not counted before.
+    fn drop_oldest(&mut self, len: usize, cause: Cause, seen: &Observation<'_>) -> u64 {
+        let removed: Vec<_> = self.events.drain(..len).collect();
+        let Some(last) = removed.last() else { return 0 };
+        let count =
+            removed.iter().fold(0, |sum: u64, event| sum.saturating_add(event.count.max(1)));
+        let notice = self.new_event(last.sequence, (EventKind::Dropped, cause), seen);
+        self.events.insert(0, Event { count, ..notice });
+        removed.iter().filter(|event| event.kind != EventKind::Dropped).count() as u64
+    }
+}
+
+/// Changes one trigger's log, which is copied at the first change.
+struct Editor<'a> {
+    rule: &'a Arc<Rule>,
+    seen: Observation<'a>,
+    log: Option<Cow<'a, TriggerLog>>,
+    advance: &'a mut Advance,
+}
+
+impl Editor<'_> {
+    fn log_mut(&mut self) -> &mut TriggerLog {
+        self.log.get_or_insert_with(|| Cow::Owned(TriggerLog::new(self.rule))).to_mut()
+    }
+
+    fn visits(&self) -> &[Visit] {
+        self.log.as_ref().map_or(&[], |log| &log.visits)
+    }
+
+    fn push(&mut self, kind: EventKind, cause: Cause, fence: Option<ObjectId>, time: UnixMs) {
+        if kind.is_notice() || self.rule.spec.kinds.contains(&kind) {
+            let (seen, log) = (self.seen, self.log_mut());
+            log.sequence += 1;
+            let spot = seen.object.and_then(Object::spot).cloned();
+            let event =
+                Event { fence, spot, time, ..log.new_event(log.sequence, (kind, cause), &seen) };
+            log.events.reserve_exact(1);
+            log.events.push(event);
+        }
+    }
+
+    fn expire_events(&mut self) {
+        let (rule, seen) = (self.rule, self.seen);
+        let events = self.log.as_ref().map_or(&[][..], |log| &log.events);
+        let is_over = |event: &Event| expires_at(event, rule) <= seen.now;
+        let is_notice = |event: &Event| event.kind == EventKind::Dropped;
+        let len = events.iter().take_while(|event| is_notice(event) || is_over(event)).count();
+        if events.iter().take(len).any(|event| !is_notice(event)) {
+            self.advance.dropped += self.log_mut().drop_oldest(len, Cause::Retention, &seen);
+        } else if events.first().is_some_and(is_over) {
+            self.log_mut().events.remove(0);
+        }
+    }
+
+    /// `fences` is `None` while they are loading. Only what needs none is decided then.
+    fn compare(&mut self, fences: Option<&FenceSet>) {
+        let Observation { id, object, cause, .. } = self.seen;
+        let at = object.and_then(Object::spot).map(|spot| spot.at);
+        let mut inside = at.zip(fences).map(|(at, it)| it.containing(at)).unwrap_or_default();
+        inside.retain(|fence| fence.id != *id);
+        if inside.is_empty() && self.visits().is_empty() {
+            return;
+        }
+        self.add_dwells();
+        let filter = object.zip(self.rule.spec.filter.as_ref());
+        let matches = filter.is_none_or(|(object, filter)| filter.matches(&object.value));
+        match (at, fences) {
+            (Some(_), _) if !matches => self.exit_all(Cause::Filter),
+            (None, _) => self.exit_all(cause),
+            (Some(at), Some(fences)) => {
+                self.add_exits(fences, at, &inside);
+                self.add_entries(fences, &inside);
+            }
+            (Some(_), None) => {}
+        }
+    }
+
+    /// A move counts by its own time, so that a buffered track has the stays that it would have had.
+    fn add_dwells(&mut self) {
+        let (rule, Observation { cause, time, now, .. }) = (self.rule, self.seen);
+        let stayed_at = |visit: &Visit| UnixMs(visit.since.0.saturating_add(rule.spec.dwell_ms));
+        let is_due = |visit: &Visit| {
+            let is_over =
+                |at| if cause == Cause::Moved { stayed_at(visit) <= time } else { at <= now };
+            visit.dwell_at(rule).is_some_and(is_over)
+        };
+        while self.visits().iter().any(is_due) {
+            let Some(visit) = self.log_mut().visits.iter_mut().find(|it| is_due(it)) else { break };
+            visit.has_dwelled = true;
+            let (fence, time) = (visit.fence.clone(), stayed_at(visit));
+            self.push(EventKind::Dwell, Cause::Stayed, Some(fence), time);
+        }
+    }
+
+    fn exit_all(&mut self, cause: Cause) {
+        if !self.visits().is_empty() {
+            self.log_mut().is_overfull = false;
+            for visit in std::mem::take(&mut self.log_mut().visits) {
+                self.push(EventKind::Exit, cause, Some(visit.fence), self.seen.time);
+            }
+        }
+    }
+
+    /// Returns this node's version of a fence, unless that is older than one which has decided before.
+    fn version_since(
+        &mut self,
+        fences: &FenceSet,
+        fence: &ObjectId,
+        version: Version,
+    ) -> Option<Version> {
+        let known = fences.known_version(fence).filter(|known| *known >= version);
+        if known.is_none() {
+            let prefix = self.rule.spec.fences.clone();
+            self.advance.doubt.get_or_insert(Doubt { prefix, fence: fence.clone(), version });
+        }
+        known
+    }
+
+    fn add_exits(&mut self, fences: &FenceSet, at: Position, inside: &[&Fence]) {
+        let buffer = self.rule.spec.exit_buffer;
+        let is_outside = |visit: &&Visit| {
+            inside.iter().all(|fence| fence.id != visit.fence)
+                && (buffer == 0.0
+                    || fences.get(&visit.fence).is_none_or(|it| !it.is_near(at, buffer)))
+        };
+        let left: Vec<_> = self.visits().iter().filter(is_outside).cloned().collect();
+        for Visit { fence, version, .. } in left {
+            let Some(known) = self.version_since(fences, &fence, version) else { continue };
+            let log = self.log_mut();
+            log.visits.retain(|visit| visit.fence != fence);
+            if known > version {
+                log.exits.drain(..log.exits.len().saturating_sub(EXITS_MAX - 1));
+                log.exits.push((fence.clone(), known));
+            }
+            // A new value that still matches is no reason to leave.
+            let is_moved = self.seen.cause == Cause::Moved && fences.get(&fence).is_some();
+            let cause = if is_moved { Cause::Moved } else { Cause::Area };
+            self.push(EventKind::Exit, cause, Some(fence), self.seen.time);
+        }
+    }
+
+    fn add_entries(&mut self, fences: &FenceSet, inside: &[&Fence]) {
+        let Observation { cause, time, now, .. } = self.seen;
+        let is_area = cause == Cause::Filter && self.rule.spec.filter.is_none();
+        let (cause, mut skipped) = (if is_area { Cause::Area } else { cause }, 0);
+        for Fence { id, .. } in inside {
+            if self.visits().iter().any(|visit| visit.fence == *id) {
+                continue;
+            }
+            let exit = self.log.iter().flat_map(|log| &log.exits).find(|(fence, _)| fence == id);
+            let least = exit.map(|(_, version)| *version).unwrap_or_default();
+            let Some(version) = self.version_since(fences, id, least) else { continue };
+            let ids = self.visits().iter().map(|visit| &visit.fence).chain([id]);
+            if ids.map(Visit::size_bytes).sum::<usize>() > VISIT_BYTES_MAX {
+                skipped += 1;
+                continue;
+            }
+            let (fence, log) = (id.clone(), self.log_mut());
+            log.exits.retain(|(fence, _)| fence != id);
+            log.visits.push(Visit {
+                fence,
+                version,
+                since: time,
+                stored_at: now,
+                has_dwelled: false,
+            });
+            self.push(EventKind::Enter, cause, Some(id.clone()), time);
+        }
+        self.set_skipped(skipped);
+    }
+
+    /// Announces it once when entries begin to be skipped.
+    fn set_skipped(&mut self, count: u64) {
+        if self.log.as_ref().is_some_and(|log| log.is_overfull) == (count > 0) {
+            return;
+        }
+        self.log_mut().is_overfull = count > 0;
+        if count > 0 {
+            self.push(EventKind::Dropped, Cause::Overlap, None, self.seen.time);
+            self.log_mut().events.last_mut().into_iter().for_each(|event| event.count = count);
+            self.advance.dropped += count;
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The events of a trigger, and their ids.
+
+use std::{fmt, str::FromStr};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr};
+
+use super::TriggerError;
+use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate};
+
+/// Variant order is part of the format.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    EnumString,
+    IntoStaticStr,
+)]
+#[strum(serialize_all = "lowercase")]
+pub enum EventKind {
+    Enter,
+    Exit,
+    Dwell,
+    /// Events of the subject may be missing or repeated here.
+    Gap,
+    /// Events of the subject were dropped at a limit.
+    Dropped,
+}
+
+impl EventKind {
+    /// Returns whether every trigger reports this kind.
+    pub fn is_notice(self) -> bool {
+        matches!(self, Self::Gap | Self::Dropped)
+    }
+}
+
+/// Variant order is part of the format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
+pub enum Cause {
+    /// The subject's position has changed.
+    Moved,
+    /// Its value has started or stopped to match.
+    Filter,
+    /// The fence or the trigger has changed.
+    Area,
+    Deleted,
+    Expired,
+    /// The dwell time has passed.
+    Stayed,
+    /// The subject was restored from a copy, after the loss of its group.
+    Adopted,
+    /// The subject came from a group that has ended.
+    Merged,
+    /// The subject had too many events.
+    Limit,
+    /// The events were too old.
+    Retention,
+    /// The subject is in too many fences.
+    Overlap,
+}
+
+/// An event as its subject's register stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// Random, so that no id is used again after a purge or an adoption.
+    pub key: u64,
+    /// Counts the subject's events from 1. A `dropped` event has that of the last one that it replaces.
+    pub sequence: u64,
+    pub kind: EventKind,
+    pub cause: Cause,
+    pub fence: Option<ObjectId>,
+    pub spot: Option<Spot>,
+    /// When it happened; for a move, the time of the position's version.
+    pub time: UnixMs,
+    /// When it was written. Retention counts from then.
+    pub stored_at: UnixMs,
+    /// For a `dropped` event, how many were; else 0.
+    pub count: u64,
+}
+
+impl Event {
+    /// Returns an upper bound on the encoded size.
+    pub(super) fn size_bytes(&self) -> usize {
+        let fence = self.fence.as_ref().map_or(0, |fence| fence.as_str().len());
+        80 + fence + self.spot.as_ref().map_or(0, |spot| spot.detail.len())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectEvent {
+    pub subject: ObjectId,
+    pub event: Event,
+}
+
+impl SubjectEvent {
+    pub fn id(&self) -> EventId {
+        EventId { subject: self.subject.clone(), key: self.event.key }
+    }
+}
+
+/// Names an event. It includes the subject, so that any node can route an acknowledgement.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EventId {
+    pub subject: ObjectId,
+    pub key: u64,
+}
+
+impl fmt::Display for EventId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{}", self.key, URL_SAFE_NO_PAD.encode(self.subject.as_str()))
+    }
+}
+
+impl FromStr for EventId {
+    type Err = TriggerError;
+
+    fn from_str(text: &str) -> Result<Self, TriggerError> {
+        let parsed = text.split_once('-').and_then(|(key, subject)| {
+            let subject = ObjectId::parse_bytes(&URL_SAFE_NO_PAD.decode(subject).ok()?).ok()?;
+            Some(Self { subject, key: hex::parse(key, 16)? as u64 })
+        });
+        parsed.ok_or_else(|| {
+            let text = truncate(text, 80);
+            TriggerError::invalid("ids", format!("has {text:?}, which is not the id of an event"))
+        })
+    }
+}

@@ -1,0 +1,222 @@
+//! The fences under one prefix, with an R-tree of their bounding boxes.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use rstar::{AABB, RTree, RTreeObject};
+
+use crate::{
+    model::{
+        object::{ObjectId, Version},
+        position::Position,
+    },
+    world::{Area, Bounds, Circle, Geometry, PreparedArea, Shape, is_geojson_type},
+};
+
+/// Maximum number of versions that are remembered for fences which are gone.
+const CONFIRMED_MAX: usize = 65_536;
+
+/// A version of an object under the prefix.
+#[derive(Debug)]
+pub struct Fence {
+    pub id: ObjectId,
+    pub version: Version,
+    /// The error says why the value is no area.
+    area: Result<PreparedArea, Box<str>>,
+}
+
+impl Fence {
+    /// Parses a shape, or any other value that serves as a geofence.
+    pub fn parse(
+        (id, version): (ObjectId, Version),
+        geometry: Geometry,
+        content_type: Option<&str>,
+        value: &[u8],
+    ) -> Self {
+        let area = match is_geojson_type(content_type) {
+            true => Area::from_any_geojson(geometry, value),
+            false => Area::from_geojson(geometry, value),
+        };
+        Self { id, version, area: area.map(Into::into).map_err(|it| it.to_string().into()) }
+    }
+
+    /// Returns whether a point is in the fence, or at most `distance` from it.
+    pub(super) fn is_near(&self, at: Position, distance: f64) -> bool {
+        let Ok(prepared) = &self.area else { return false };
+        let circle = || {
+            let circle = Shape::Circle(Circle { centre: at, radius: distance });
+            Area::with_geometry(prepared.area().geometry(), circle)
+        };
+        prepared.area().contains(at)
+            || distance > 0.0 && circle().is_ok_and(|it| prepared.intersects(&it.into()))
+    }
+
+    /// Returns rectangles that cover the fence.
+    fn rectangles(&self) -> Vec<Bounds> {
+        self.area.as_ref().map(|it| it.area().rectangles()).unwrap_or_default()
+    }
+}
+
+#[derive(Debug)]
+struct Leaf(AABB<[f64; 2]>, Arc<Fence>);
+
+impl PartialEq for Leaf {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 && Arc::ptr_eq(&self.1, &other.1)
+    }
+}
+
+impl RTreeObject for Leaf {
+    type Envelope = AABB<[f64; 2]>;
+
+    fn envelope(&self) -> Self::Envelope {
+        self.0
+    }
+}
+
+fn envelope(&Bounds { min, max }: &Bounds) -> AABB<[f64; 2]> {
+    AABB::from_corners([min.x, min.y], [max.x, max.y])
+}
+
+fn leaves(fence: &Arc<Fence>) -> impl Iterator<Item = Leaf> {
+    fence.rectangles().into_iter().map(|it| Leaf(envelope(&it), Arc::clone(fence)))
+}
+
+/// Returns rectangles that cover all points within a distance of a rectangle.
+pub(super) fn widened(geometry: Geometry, bounds: Bounds, radius: f64) -> Vec<Bounds> {
+    if radius == 0.0 {
+        return vec![bounds];
+    }
+    let circles = bounds.corners().map(|centre| geometry.circle_bounds(Circle { centre, radius }));
+    let all = Bounds::around(circles.iter().flat_map(|it| [it.min, it.max]));
+    all.map(|all| geometry.rectangles(all)).unwrap_or_default()
+}
+
+/// The R-tree of a set that is about to be used.
+#[derive(Debug)]
+pub struct FenceIndex(Geometry, RTree<Leaf>);
+
+#[derive(Debug, Default)]
+pub struct FenceSet {
+    /// The trigger for which the set was created. It tells the set from an earlier one of its prefix.
+    pub origin: Version,
+    by_id: BTreeMap<ObjectId, Arc<Fence>>,
+    invalid: BTreeMap<ObjectId, Arc<Fence>>,
+    tree: RTree<Leaf>,
+    /// For some ids, a version up to which the set is known to be current.
+    confirmed: BTreeMap<ObjectId, Version>,
+    geometry: Geometry,
+    is_loaded: bool,
+}
+
+impl FenceSet {
+    /// Returns whether the set has been complete once, in this process or an earlier one.
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
+    pub(super) fn new(origin: Version) -> Self {
+        Self { origin, ..Self::default() }
+    }
+
+    /// Indexes the fences that were inserted so far. This is slow, and so needs no exclusive access.
+    pub fn index(&self, geometry: Geometry) -> FenceIndex {
+        FenceIndex(geometry, RTree::bulk_load(self.by_id.values().flat_map(leaves).collect()))
+    }
+
+    /// Takes the set into use. It must not have changed since the index was built.
+    pub fn finish_loading(&mut self, FenceIndex(geometry, tree): FenceIndex) {
+        (self.geometry, self.tree, self.is_loaded) = (geometry, tree, true);
+    }
+
+    pub(super) fn geometry(&self) -> Geometry {
+        self.geometry
+    }
+
+    /// Returns the numbers of valid and of invalid fences.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.by_id.len() - self.invalid.len(), self.invalid.len())
+    }
+
+    /// Returns the objects that are no areas, each with the reason.
+    pub fn invalid(&self) -> impl Iterator<Item = (&ObjectId, &str)> {
+        self.invalid.iter().filter_map(|(id, fence)| Some((id, &**fence.area.as_ref().err()?)))
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = &ObjectId> {
+        self.by_id.keys()
+    }
+
+    pub fn get(&self, id: &ObjectId) -> Option<&Fence> {
+        self.by_id.get(id).map(|fence| &**fence)
+    }
+
+    /// Adds or replaces a fence. Returns the rectangles in which subjects may be affected.
+    pub fn insert(&mut self, fence: Fence) -> Vec<Bounds> {
+        let (mut changed, fence) = (self.take(&fence.id), Arc::new(fence));
+        if self.is_loaded {
+            leaves(&fence).for_each(|leaf| self.tree.insert(leaf));
+            changed.extend(fence.rectangles());
+        }
+        if fence.area.is_err() {
+            self.invalid.insert(fence.id.clone(), Arc::clone(&fence));
+        }
+        self.by_id.insert(fence.id.clone(), fence);
+        changed
+    }
+
+    /// Removes a fence that is deleted. Returns the rectangles in which subjects may be affected.
+    pub fn remove(&mut self, id: &ObjectId) -> Vec<Bounds> {
+        if let Some(version) = self.known_version(id) {
+            self.record(id, Version { time: version.time.saturating_add(1), ..version });
+        }
+        self.take(id)
+    }
+
+    fn take(&mut self, id: &ObjectId) -> Vec<Bounds> {
+        self.invalid.remove(id);
+        let Some(old) = self.by_id.remove(id).filter(|_| self.is_loaded) else { return Vec::new() };
+        leaves(&old).for_each(|leaf| drop(self.tree.remove(&leaf)));
+        old.rectangles()
+    }
+
+    /// Applies a safe read that began after a register had shown the version `doubted`. If it has found
+    /// what the set has, that is no older (trigger rule 3).
+    pub fn confirm(&mut self, id: &ObjectId, doubted: Version, found: Option<Version>) {
+        if self.get(id).map(|fence| fence.version) == found {
+            self.record(id, self.known_version(id).map_or(doubted, |known| known.max(doubted)));
+        }
+    }
+
+    fn record(&mut self, id: &ObjectId, version: Version) {
+        if self.confirmed.len() >= CONFIRMED_MAX {
+            self.confirmed.clear();
+        }
+        self.confirmed.insert(id.clone(), version);
+    }
+
+    /// Returns the version up to which the set knows of a fence's changes, including its deletion.
+    pub(super) fn known_version(&self, id: &ObjectId) -> Option<Version> {
+        self.get(id).map(|fence| fence.version).max(self.confirmed.get(id).copied())
+    }
+
+    /// Returns the fences that contain a point, sorted by id.
+    pub(super) fn containing(&self, at: Position) -> Vec<&Fence> {
+        let leaves = self.tree.locate_in_envelope_intersecting(AABB::from_point([at.x, at.y]));
+        sorted(leaves.map(|leaf| &*leaf.1).filter(|fence| fence.is_near(at, 0.0)).collect())
+    }
+
+    /// Returns the fences within a distance of a point, sorted by id.
+    pub(super) fn near(&self, at: Position, distance: f64) -> Vec<&Fence> {
+        let rectangles = widened(self.geometry, Bounds { min: at, max: at }, distance);
+        let leaves = rectangles
+            .iter()
+            .flat_map(|it| self.tree.locate_in_envelope_intersecting(envelope(it)));
+        sorted(leaves.map(|leaf| &*leaf.1).filter(|fence| fence.is_near(at, distance)).collect())
+    }
+}
+
+fn sorted(mut fences: Vec<&Fence>) -> Vec<&Fence> {
+    fences.sort_unstable_by_key(|fence| &fence.id);
+    fences.dedup_by_key(|fence| fence.id.clone());
+    fences
+}

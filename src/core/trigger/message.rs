@@ -1,0 +1,99 @@
+//! Requests about triggers to a member, or to a group, which passes them on to its members. They exist
+//! since wire version 9.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, QueueStatus, Rule, SubjectEvent};
+use crate::model::{
+    object::{ObjectId, Version},
+    time::UnixMs,
+};
+
+/// Maximum number of events in a response.
+pub const PAGE_EVENTS_MAX: usize = 1_000;
+/// Maximum number of invalid fences that a report names.
+const NAMED_FENCES_MAX: usize = 20;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::IntoStaticStr)]
+pub enum TriggerRequest {
+    /// Stores these rules. The response has all of the receiver's, unless they have this digest.
+    Exchange { rules: Vec<Arc<Rule>>, digest: u64 },
+    /// Asks for a report on each of these triggers.
+    Report(Vec<Version>),
+    /// Asks whether events are available, and waits this long until some are.
+    Wait { trigger: Version, wait_ms: u64 },
+    /// Takes events. With a lease of 0 they stay available.
+    Take { trigger: Version, limit: u32, lease_ms: u64 },
+    /// Asks for the last events that were written from this time on.
+    Recent { trigger: Version, since: UnixMs },
+}
+
+/// Each request sets its own fields.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct TriggerResponse {
+    /// For `Wait`, whether events are available. For `Exchange`, whether the rules are known.
+    pub is_ready: bool,
+    pub rules: Option<Vec<Arc<Rule>>>,
+    pub reports: Vec<TriggerReport>,
+    pub events: Vec<SubjectEvent>,
+    /// The groups, or members as `group/node`, that have not responded.
+    pub missing: Vec<String>,
+}
+
+/// The state of a trigger at one node, or at several.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TriggerReport {
+    /// Whether the nodes have the rule and its fences.
+    pub is_loaded: bool,
+    pub fences: u64,
+    pub invalid_count: u64,
+    /// The first objects that are no areas, each with the reason.
+    pub invalid: Vec<(ObjectId, String)>,
+    pub queue: QueueStatus,
+}
+
+impl TriggerReport {
+    pub fn new(catalog: &Catalog, trigger: Version, queue: QueueStatus) -> Self {
+        let rule = catalog.triggers().iter().find(|rule| rule.created == trigger);
+        let Some(set) = rule.and_then(|rule| catalog.fences(&rule.spec.fences)) else {
+            return Self::default();
+        };
+        let ((fences, invalid_count), named) = (set.counts(), set.invalid().take(NAMED_FENCES_MAX));
+        Self {
+            is_loaded: set.is_loaded(),
+            fences: fences as u64,
+            invalid_count: invalid_count as u64,
+            invalid: named.map(|(id, reason)| (id.clone(), reason.to_owned())).collect(),
+            queue,
+        }
+    }
+
+    /// Adds another node's report. The number of fences is that of the node which has the fewest.
+    fn add(&mut self, other: Self) {
+        self.is_loaded &= other.is_loaded;
+        self.fences = self.fences.min(other.fences);
+        let (queue, more) = (&mut self.queue, other.queue);
+        queue.waiting = queue.waiting.saturating_add(more.waiting);
+        queue.oldest = queue.oldest.into_iter().chain(more.oldest).min();
+        queue.posted = queue.posted.saturating_add(more.posted);
+        queue.failures = queue.failures.saturating_add(more.failures);
+        queue.error = queue.error.take().or(more.error);
+    }
+}
+
+impl TriggerResponse {
+    /// Adds another node's response to the same request.
+    pub fn add(&mut self, mut other: Self) {
+        self.is_ready |= other.is_ready;
+        self.events.append(&mut other.events);
+        self.missing.append(&mut other.missing);
+        match self.reports.is_empty() {
+            true => self.reports = other.reports,
+            false => {
+                self.reports.iter_mut().zip(other.reports).for_each(|(own, more)| own.add(more))
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! A trigger's definition, and the set of rules that all nodes converge on (trigger rule 2).
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::EventKind;
+use crate::{
+    filter::Filter,
+    model::{
+        object::{ObjectId, Version},
+        truncate::truncate,
+    },
+};
+
+/// Maximum number of triggers in a network.
+pub const TRIGGERS_MAX: usize = 32;
+/// Maximum number of rules, including deleted ones. The oldest deletions are forgotten.
+pub const RULES_MAX: usize = 512;
+const NAME_BYTES_MAX: usize = 64;
+const DAY_MS: u64 = 86_400_000;
+pub const RETENTION_DEFAULT_MS: u64 = 7 * DAY_MS;
+const RETENTION_MIN_MS: u64 = 1_000;
+pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
+const EXIT_BUFFER_MAX: f64 = 1e6;
+
+/// What a trigger reports, and where to.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TriggerSpec {
+    /// The prefix of the objects that move.
+    pub subjects: String,
+    /// The prefix of the objects whose values are the areas.
+    pub fences: String,
+    /// A subject whose value does not match is in no fence.
+    pub filter: Option<Filter>,
+    /// The kinds of events to store, of `enter`, `exit` and `dwell`.
+    pub kinds: Vec<EventKind>,
+    /// The stay after which a visit has a `dwell` event; 0 = never.
+    pub dwell_ms: u64,
+    /// How far a subject must be from a fence to have left it.
+    pub exit_buffer: f64,
+    pub retention_ms: u64,
+    pub webhook: Option<Webhook>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Webhook {
+    pub url: String,
+    /// The key of the signatures.
+    pub secret: Vec<u8>,
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").finish_non_exhaustive()
+    }
+}
+
+/// The last change of a trigger.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rule {
+    pub name: Arc<str>,
+    /// Identifies the trigger. One that is created again under its name is another.
+    pub created: Version,
+    pub version: Version,
+    pub is_deleted: bool,
+    pub spec: TriggerSpec,
+}
+
+/// The reason why a request about a trigger failed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TriggerError {
+    /// `field` is the name in the APIs.
+    #[error("{field} {reason}")]
+    Invalid { field: &'static str, reason: String },
+    #[error("there is no trigger {name:?}; `nomad trigger list` shows those that there are")]
+    Missing { name: String },
+    #[error("the network has {TRIGGERS_MAX} triggers, which is the limit; delete one first")]
+    Full,
+    #[error(
+        "the trigger {name:?} exists with the subjects {subjects:?} and the fences {fences:?}, \
+         which cannot change; delete it first, which drops its events, or use another name"
+    )]
+    OtherPrefixes { name: String, subjects: String, fences: String },
+    #[error(
+        "no majority of this group responds, so no trigger can change; try again when it is back"
+    )]
+    NoMajority,
+    #[error(
+        "no majority of this group has confirmed the change, so it may not last; repeat the request"
+    )]
+    Unconfirmed,
+}
+
+impl TriggerError {
+    pub fn invalid(field: &'static str, reason: impl Into<String>) -> Self {
+        Self::Invalid { field, reason: reason.into() }
+    }
+}
+
+/// Checks the name of a trigger, which is part of URLs and of metrics.
+pub fn check_name(name: &str) -> Result<(), TriggerError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    let name = truncate(name, 80);
+    let reason = format!("is {name:?}; use 1 to {NAME_BYTES_MAX} ASCII letters, digits, - and _");
+    Err(TriggerError::invalid("name", reason))
+}
+
+impl TriggerSpec {
+    /// Returns a trigger for entries and exits, with the default retention.
+    pub fn new(subjects: impl Into<String>, fences: impl Into<String>) -> Self {
+        Self {
+            subjects: subjects.into(),
+            fences: fences.into(),
+            filter: None,
+            kinds: vec![EventKind::Enter, EventKind::Exit],
+            dwell_ms: 0,
+            exit_buffer: 0.0,
+            retention_ms: RETENTION_DEFAULT_MS,
+            webhook: None,
+        }
+    }
+
+    /// Validates all but the webhook, which depends on the node's configuration.
+    pub fn check(&self) -> Result<(), TriggerError> {
+        let invalid = |field, reason: String| Err(TriggerError::invalid(field, reason));
+        for (field, prefix) in [("subjects", &self.subjects), ("fences", &self.fences)] {
+            if prefix.is_empty() {
+                return invalid(field, "is missing; give the start of the objects' ids".into());
+            }
+            if let Err(error) = ObjectId::parse(prefix) {
+                return invalid(field, format!("cannot start an id: {error}"));
+            }
+        }
+        let Self { dwell_ms, exit_buffer, retention_ms, .. } = *self;
+        if self.kinds.is_empty() || self.kinds.iter().any(|kind| kind.is_notice()) {
+            return invalid("kinds", "must have some of enter, exit and dwell".into());
+        }
+        if self.kinds.contains(&EventKind::Dwell) != (dwell_ms > 0) {
+            return invalid("kinds", "must have dwell exactly if dwellMs is given".into());
+        }
+        if dwell_ms > RETENTION_MAX_MS {
+            return invalid("dwellMs", format!("is {dwell_ms}; at most {RETENTION_MAX_MS}"));
+        }
+        if !(0.0..=EXIT_BUFFER_MAX).contains(&exit_buffer) {
+            return invalid("exitBuffer", format!("is {exit_buffer}; give 0 to {EXIT_BUFFER_MAX}"));
+        }
+        if !(RETENTION_MIN_MS..=RETENTION_MAX_MS).contains(&retention_ms) {
+            return invalid("retention", format!("is {retention_ms} ms; give 1s to 30d"));
+        }
+        Ok(())
+    }
+
+    pub fn covers(&self, id: &ObjectId) -> bool {
+        id.as_str().starts_with(&self.subjects)
+    }
+}
+
+/// The newest rule of each name. Merging is commutative, associative and idempotent.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct RuleSet(BTreeMap<Arc<str>, Arc<Rule>>);
+
+impl RuleSet {
+    /// Returns the rules of all names, including deleted triggers.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Rule>> {
+        self.0.values()
+    }
+
+    pub fn triggers(&self) -> impl Iterator<Item = &Arc<Rule>> {
+        self.all().filter(|rule| !rule.is_deleted)
+    }
+
+    pub fn trigger(&self, name: &str) -> Result<&Arc<Rule>, TriggerError> {
+        let rule = self.0.get(name).filter(|rule| !rule.is_deleted);
+        rule.ok_or_else(|| TriggerError::Missing { name: truncate(name, 80).into_owned() })
+    }
+
+    /// Returns a hash that differs between sets with other rules.
+    pub fn digest(&self) -> u64 {
+        let numbers =
+            |rule: &Arc<Rule>| [rule.version.time, rule.version.node].map(u64::to_le_bytes);
+        self.all().fold(0, |sum, rule| xxh3_64_with_seed(numbers(rule).as_flattened(), sum))
+    }
+
+    fn version(&self, name: &str) -> Option<Version> {
+        self.0.get(name).map(|rule| rule.version)
+    }
+
+    /// Returns whether a trigger is known to be deleted or replaced.
+    pub(super) fn has_ended(&self, name: &str, created: Version) -> bool {
+        let rule = self.0.get(name).filter(|rule| rule.version > created);
+        rule.is_some_and(|rule| rule.is_deleted || rule.created != created)
+    }
+
+    /// Takes the valid rules that are newer. Returns those, and the ones that they replace.
+    pub fn merge(&mut self, rules: impl IntoIterator<Item = Arc<Rule>>) -> Vec<Arc<Rule>> {
+        let mut changed = Vec::new();
+        for rule in rules {
+            let is_valid = check_name(&rule.name).and(rule.spec.check()).is_ok();
+            if is_valid && self.version(&rule.name) < Some(rule.version) {
+                changed.extend(self.0.insert(Arc::clone(&rule.name), Arc::clone(&rule)));
+                changed.push(rule);
+            }
+        }
+        while self.0.len() > RULES_MAX {
+            let oldest = self.all().min_by_key(|rule| (!rule.is_deleted, rule.version)).cloned();
+            let Some(oldest) = oldest else { break };
+            self.0.remove(&oldest.name);
+            changed.retain(|rule| *rule != oldest);
+        }
+        changed
+    }
+
+    /// Returns the rule that creates or changes a trigger. `version` must be above all in the set.
+    pub fn put(
+        &self,
+        name: &str,
+        spec: TriggerSpec,
+        version: Version,
+    ) -> Result<Rule, TriggerError> {
+        check_name(name).and(spec.check())?;
+        let Ok(rule) = self.trigger(name) else {
+            let new =
+                Rule { name: name.into(), created: version, version, is_deleted: false, spec };
+            return (self.triggers().count() < TRIGGERS_MAX)
+                .then_some(new)
+                .ok_or(TriggerError::Full);
+        };
+        let TriggerSpec { subjects, fences, .. } = rule.spec.clone();
+        if (&subjects, &fences) != (&spec.subjects, &spec.fences) {
+            return Err(TriggerError::OtherPrefixes { name: name.to_owned(), subjects, fences });
+        }
+        let version = if spec == rule.spec { rule.version } else { version };
+        Ok(Rule { version, spec, ..Rule::clone(rule) })
+    }
+
+    /// Returns the rule that deletes a trigger. It retains only the prefixes.
+    pub fn delete(&self, name: &str, version: Version) -> Result<Rule, TriggerError> {
+        let rule = self.trigger(name)?;
+        let spec = TriggerSpec::new(&rule.spec.subjects, &rule.spec.fences);
+        Ok(Rule { version, is_deleted: true, spec, ..Rule::clone(rule) })
+    }
+}

@@ -1,0 +1,293 @@
+//! Tests of rules, of the evaluation and of its limits. `sim/triggers` tests them with rounds and faults.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    filter::Filter,
+    fixtures::{catalog, id, square},
+    model::{
+        object::{Object, ObjectId, Version},
+        position::{ObjectPosition, Position, Spot},
+        time::{UnixMs, UnixSecs},
+    },
+    world::Geometry,
+};
+
+fn version(time: u64) -> Version {
+    Version { time, node: 1 }
+}
+
+fn spec() -> TriggerSpec {
+    TriggerSpec::new("s", "f")
+}
+
+struct Subject {
+    catalog: Catalog,
+    tracking: Tracking,
+    value: &'static str,
+    now: u64,
+    dropped: u64,
+    doubt: Option<Doubt>,
+}
+
+impl Subject {
+    /// The fence `f1` reaches from 0 to 10.
+    fn new(spec: TriggerSpec) -> Self {
+        Self {
+            catalog: catalog(spec),
+            tracking: Tracking::default(),
+            value: "{}",
+            now: 1_000,
+            dropped: 0,
+            doubt: None,
+        }
+    }
+
+    fn fences(&mut self) -> &mut FenceSet {
+        self.catalog.fences_mut("f").unwrap()
+    }
+
+    /// Evaluates the subject at `x`, and returns the new events.
+    fn see(&mut self, x: f64, cause: Cause, time: u64) -> Vec<String> {
+        let (id, spot) = (id("s1"), Spot::of(Position { x, y: 5.0 }));
+        let position = Some(Box::new(ObjectPosition::new(&id, Some(spot), version(1))));
+        let object = Object {
+            position,
+            ..Object::plain(id.clone(), Bytes::from(self.value), version(1), UnixSecs(1))
+        };
+        let (time, now) = (UnixMs(time), UnixMs(self.now));
+        let seen =
+            Observation { id: &id, object: Some(&object), cause, time, now, entropy: self.now };
+        let known: Vec<_> = self.events().iter().map(|event| event.key).collect();
+        let advance = self.catalog.advance(&self.tracking, seen);
+        self.tracking = advance.tracking.unwrap_or(self.tracking.clone());
+        (self.dropped, self.doubt) = (self.dropped + advance.dropped, advance.doubt);
+        assert!(self.tracking.is_valid());
+        let new = self.events().iter().filter(|event| !known.contains(&event.key));
+        new.map(|it| format!("{} {} {}", <&str>::from(it.kind), <&str>::from(it.cause), it.time.0))
+            .collect()
+    }
+
+    fn move_to(&mut self, x: f64) -> Vec<String> {
+        self.now += 1;
+        self.see(x, Cause::Moved, self.now)
+    }
+
+    fn events(&self) -> &[Event] {
+        self.tracking.events(version(1))
+    }
+}
+
+const NONE: [&str; 0] = [];
+
+#[test]
+fn subject_that_never_enters_has_no_tracking() {
+    let mut subject = Subject::new(spec());
+    assert_eq!(subject.move_to(11.0), NONE);
+    assert!(subject.tracking.is_empty());
+}
+
+#[test]
+fn exit_needs_the_buffer_and_entry_does_not() {
+    let mut subject = Subject::new(TriggerSpec { exit_buffer: 2.0, ..spec() });
+    assert_eq!(subject.move_to(11.0), NONE);
+    assert_eq!(subject.move_to(9.0), ["enter moved 1002"]);
+    assert_eq!(subject.move_to(11.9), NONE);
+    assert_eq!(subject.move_to(12.1), ["exit moved 1004"]);
+    let at = |x| Some(Position { x, y: 5.0 });
+    let is_same = |a, b| subject.catalog.is_same_place(&id("s1"), at(a), at(b));
+    assert_eq!(
+        [is_same(1.0, 9.0), is_same(9.0, 11.0), is_same(11.0, 13.0), is_same(13.0, 20.0)],
+        [true, false, false, true]
+    );
+}
+
+#[test]
+fn filter_ends_and_begins_visits() {
+    let mut subject =
+        Subject::new(TriggerSpec { filter: Some(Filter::parse("on = true").unwrap()), ..spec() });
+    assert_eq!(subject.move_to(5.0), NONE);
+    subject.value = r#"{"on":true}"#;
+    assert_eq!(subject.see(5.0, Cause::Filter, 7), ["enter filter 7"]);
+    subject.value = "{}";
+    assert_eq!(subject.see(5.0, Cause::Filter, 8), ["exit filter 8"]);
+}
+
+#[test]
+fn buffered_track_dwells_by_its_own_times_and_a_parked_subject_by_the_clock() {
+    let kinds = vec![EventKind::Dwell, EventKind::Exit];
+    let mut subject = Subject::new(TriggerSpec { dwell_ms: 100, kinds, ..spec() });
+    assert_eq!(subject.see(5.0, Cause::Moved, 10), NONE);
+    assert_eq!(subject.see(5.0, Cause::Area, 1_000), NONE);
+    assert_eq!(subject.see(20.0, Cause::Moved, 109), ["exit moved 109"]);
+    subject.see(5.0, Cause::Moved, 200);
+    assert_eq!(subject.see(20.0, Cause::Moved, 400), ["dwell stayed 300", "exit moved 400"]);
+    subject.see(5.0, Cause::Moved, 500);
+    assert_eq!(subject.catalog.next_deadline(&subject.tracking, None), Some(UnixMs(1_100)));
+    subject.now = 1_100;
+    assert_eq!(subject.see(5.0, Cause::Area, 1_100), ["dwell stayed 600"]);
+    assert_eq!(subject.see(5.0, Cause::Area, 1_100), NONE);
+}
+
+#[test]
+fn node_with_an_older_fence_does_not_undo_what_a_newer_one_has_decided() {
+    let (mut ahead, mut behind) = (Subject::new(spec()), Subject::new(spec()));
+    ahead.fences().insert(square("f1", 2, 20.0));
+    assert_eq!(ahead.move_to(15.0).len(), 1);
+    behind.tracking = ahead.tracking.clone();
+    assert_eq!(behind.move_to(15.0), NONE);
+    assert_eq!(behind.doubt.take().unwrap().version, version(2));
+
+    ahead.fences().remove(&id("f1"));
+    assert_eq!(ahead.see(5.0, Cause::Area, 9), ["exit area 9"]);
+    behind.tracking = ahead.tracking.clone();
+    assert_eq!(behind.move_to(5.0), NONE);
+
+    // The fence's home has lost its later versions.
+    let doubt = behind.doubt.take().unwrap();
+    behind.fences().confirm(&doubt.fence, doubt.version, Some(version(1)));
+    assert_eq!(behind.move_to(5.0).len(), 1);
+}
+
+#[test]
+fn oldest_events_are_replaced_by_their_count_at_the_limit_and_after_the_retention() {
+    let mut subject = Subject::new(TriggerSpec { retention_ms: 5_000, ..spec() });
+    (0..EVENTS_MAX).for_each(|index| drop(subject.move_to([5.0, 15.0][index % 2])));
+    assert_eq!((subject.events().len(), subject.dropped), (EVENTS_MAX, 0));
+    subject.move_to(5.0);
+    subject.move_to(15.0);
+    let Event { kind, cause, count, sequence, .. } = subject.events()[0];
+    assert_eq!((kind, cause, count, sequence), (EventKind::Dropped, Cause::Limit, 3, 3));
+    assert_eq!((subject.events().len(), subject.dropped), (EVENTS_MAX, 3));
+
+    subject.now += 5_000;
+    assert_eq!(subject.see(15.0, Cause::Area, 0).len(), 1);
+    let [Event { cause, count, .. }] = *subject.events() else { panic!("more than the notice") };
+    assert_eq!((cause, count, subject.dropped), (Cause::Retention, 1_002, 1_002));
+    subject.now += 31 * 86_400_000;
+    subject.see(15.0, Cause::Area, 0);
+    assert!(!subject.tracking.has_events());
+}
+
+#[test]
+fn longest_ids_stay_within_the_size_limits_and_skipped_entries_are_announced_once() {
+    let mut subject = Subject::new(spec());
+    for index in 0..10 {
+        subject.fences().insert(square(
+            &format!("f{index}{}", "x".repeat(ObjectId::BYTES_MAX - 2)),
+            1,
+            10.0,
+        ));
+    }
+    assert_eq!(subject.move_to(5.0).last().unwrap(), "dropped overlap 1001");
+    assert_eq!(subject.events().len() as u64 - 1 + subject.dropped, 11);
+    assert_eq!(subject.move_to(6.0), NONE);
+    (0..100).for_each(|index| drop(subject.move_to([15.0, 5.0][index % 2])));
+    assert!(postcard::to_stdvec(&subject.tracking).unwrap().len() <= subject.tracking.size_bytes());
+    assert!(subject.tracking.size_bytes() < 270 << 10);
+    assert_eq!(subject.events()[0].cause, Cause::Limit);
+}
+
+#[test]
+fn invalid_fence_is_named_and_contains_nothing() {
+    let mut subject = Subject::new(spec());
+    subject.move_to(5.0);
+    subject.fences().insert(Fence::parse((id("f1"), version(2)), Geometry::Plane, None, b"{}"));
+    assert_eq!(subject.fences().counts(), (0, 1));
+    assert_eq!(subject.fences().invalid().next().unwrap().0.as_str(), "f1");
+    assert_eq!(subject.see(5.0, Cause::Area, 3), ["exit area 3"]);
+}
+
+#[test]
+fn log_of_a_deleted_trigger_is_dropped_and_that_of_an_unknown_one_stays() {
+    let mut subject = Subject::new(spec());
+    subject.move_to(5.0);
+    let mut other = Subject {
+        catalog: Catalog::default(),
+        tracking: subject.tracking.clone(),
+        ..Subject::new(spec())
+    };
+    other.move_to(15.0);
+    assert!(other.tracking == subject.tracking && other.catalog.has_events(&other.tracking));
+
+    let deleted = subject.catalog.rules().delete("t", version(2)).unwrap();
+    subject.catalog.merge(vec![Arc::new(deleted)], None);
+    assert!(!subject.catalog.has_events(&subject.tracking));
+    subject.move_to(15.0);
+    assert!(subject.tracking.is_empty());
+}
+
+#[test]
+fn only_a_node_that_learns_of_a_trigger_at_once_serves_subjects_while_loading() {
+    let rule = Arc::new(RuleSet::default().put("t", spec(), version(0)).unwrap());
+    for (learned_at, waits) in
+        [(Some(UnixMs(9_999)), false), (Some(UnixMs(10_000)), true), (None, true)]
+    {
+        let mut catalog = Catalog::default();
+        catalog.merge(vec![Arc::clone(&rule)], learned_at);
+        assert_eq!((catalog.must_wait(&id("s1")), catalog.must_wait(&id("other"))), (waits, false));
+        let fences = catalog.fences_mut("f").unwrap();
+        fences.finish_loading(fences.index(Geometry::Plane));
+        assert!(!catalog.must_wait(&id("s1")));
+    }
+}
+
+#[test]
+fn invalid_rules_name_their_field() {
+    let cases = [
+        ("subjects", TriggerSpec::new("", "f")),
+        ("fences", TriggerSpec::new("s", "\u{1}")),
+        ("kinds", TriggerSpec { kinds: vec![EventKind::Gap], ..spec() }),
+        ("kinds", TriggerSpec { dwell_ms: 5, ..spec() }),
+        ("exitBuffer", TriggerSpec { exit_buffer: f64::NAN, ..spec() }),
+        ("retention", TriggerSpec { retention_ms: 0, ..spec() }),
+    ];
+    for (name, spec) in cases {
+        assert!(
+            matches!(spec.check(), Err(TriggerError::Invalid { field, .. }) if field == name),
+            "{name}"
+        );
+    }
+    assert!(["", "a/b", "..", &"a".repeat(65)].iter().all(|name| check_name(name).is_err()));
+}
+
+#[test]
+fn changed_rule_stays_the_same_trigger_and_the_limits_hold() {
+    let mut rules = RuleSet::default();
+    for index in 1..=(RULES_MAX + 10) as u64 {
+        let name = format!("t{index}");
+        rules.merge([Arc::new(rules.put(&name, spec(), version(index)).unwrap())]);
+        if index >= TRIGGERS_MAX as u64 {
+            assert_eq!(rules.put("more", spec(), version(index)), Err(TriggerError::Full));
+            rules.merge([Arc::new(rules.delete(&name, version(index + 1)).unwrap())]);
+        }
+    }
+    assert_eq!((rules.all().count(), rules.triggers().count()), (RULES_MAX, TRIGGERS_MAX - 1));
+    assert_eq!(rules.put("t1", spec(), version(9_999)).unwrap().version, version(1));
+    let changed =
+        rules.put("t1", TriggerSpec { exit_buffer: 1.0, ..spec() }, version(9_999)).unwrap();
+    assert_eq!((changed.created, changed.version), (version(1), version(9_999)));
+    assert!(matches!(
+        rules.put("t1", TriggerSpec::new("x", "f"), version(9_999)),
+        Err(TriggerError::OtherPrefixes { .. })
+    ));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn event_ids_round_trip_and_other_text_does_not_panic(subject in "\\PC{1,40}", key: u64, text in ".{0,40}") {
+        if let Ok(subject) = ObjectId::parse(&subject) {
+            let id = EventId { subject, key };
+            prop_assert!(id.to_string().bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it)));
+            prop_assert_eq!(id.to_string().parse(), Ok(id));
+        }
+        let other = format!("z{text}");
+        prop_assert!(other.parse::<EventId>().is_err());
+    }
+}

@@ -1,0 +1,153 @@
+//! What a subject's register stores for the triggers: its visits, and its unacknowledged events
+//! (trigger rule 1).
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Event, Rule};
+use crate::model::{
+    object::{ObjectId, Version},
+    position::Spot,
+    time::UnixMs,
+};
+
+/// Maximum number of a subject's unacknowledged events for one trigger.
+pub const EVENTS_MAX: usize = 1_000;
+/// Maximum size of its events for all triggers together.
+pub(super) const EVENT_BYTES_MAX: usize = 256 << 10;
+/// Maximum size of its visits for one trigger.
+pub(super) const VISIT_BYTES_MAX: usize = 8 << 10;
+/// Number of exits for which the fence's version is retained.
+pub(super) const EXITS_MAX: usize = 4;
+/// Above all of these for twice the number of triggers, and below what a message may have beside its value.
+const TRACKING_BYTES_MAX: usize = 1_536 << 10;
+
+/// A subject's logs, one for each trigger that has had an event. Clones share them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tracking(Option<Arc<Vec<TriggerLog>>>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TriggerLog {
+    pub name: Arc<str>,
+    /// See [`Rule::created`].
+    pub created: Version,
+    /// That of the last event.
+    pub sequence: u64,
+    pub(super) visits: Vec<Visit>,
+    /// The last fences that the subject has left under a newer version than it had entered.
+    pub(super) exits: Vec<(ObjectId, Version)>,
+    /// Whether the subject is in more fences than `visits` has room for.
+    pub(super) is_overfull: bool,
+    /// Oldest first.
+    pub events: Vec<Event>,
+}
+
+/// A subject's stay in a fence.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Visit {
+    pub fence: ObjectId,
+    /// The version of the fence that decided the entry.
+    pub version: Version,
+    pub since: UnixMs,
+    /// When the entry was written, which is later for a buffered move.
+    pub stored_at: UnixMs,
+    pub has_dwelled: bool,
+}
+
+impl Visit {
+    pub fn size_bytes(fence: &ObjectId) -> usize {
+        40 + fence.as_str().len()
+    }
+
+    /// Returns when the visit counts as a stay although no further move has come.
+    pub fn dwell_at(&self, rule: &Rule) -> Option<UnixMs> {
+        let at = self.stored_at.max(self.since).0.saturating_add(rule.spec.dwell_ms);
+        (rule.spec.dwell_ms > 0 && !self.has_dwelled).then_some(UnixMs(at))
+    }
+}
+
+/// A round that changes only the tracking. Each is idempotent, and ends with the chosen tracking.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+pub enum TriggerStep {
+    /// Adds the events that changed fences and passed deadlines call for.
+    Evaluate,
+    /// Removes the events with these keys.
+    Acknowledge { trigger: Version, keys: Vec<u64> },
+}
+
+impl TriggerLog {
+    pub(super) fn new(rule: &Rule) -> Self {
+        let (name, created) = (Arc::clone(&rule.name), rule.created);
+        let (visits, exits, events) = Default::default();
+        Self { name, created, sequence: 0, visits, exits, is_overfull: false, events }
+    }
+
+    pub(super) fn event_bytes(&self) -> usize {
+        self.events.iter().map(Event::size_bytes).sum()
+    }
+}
+
+impl From<Vec<TriggerLog>> for Tracking {
+    fn from(logs: Vec<TriggerLog>) -> Self {
+        Self((!logs.is_empty()).then(|| Arc::new(logs)))
+    }
+}
+
+impl Tracking {
+    pub const NONE: &Self = &Self(None);
+
+    pub fn logs(&self) -> &[TriggerLog] {
+        self.0.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    pub fn log(&self, trigger: Version) -> Option<&TriggerLog> {
+        self.logs().iter().find(|log| log.created == trigger)
+    }
+
+    /// Returns the unacknowledged events for a trigger.
+    pub fn events(&self, trigger: Version) -> &[Event] {
+        self.log(trigger).map_or(&[], |log| &log.events)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub fn has_events(&self) -> bool {
+        self.logs().iter().any(|log| !log.events.is_empty())
+    }
+
+    pub fn has_visits(&self) -> bool {
+        self.logs().iter().any(|log| !log.visits.is_empty())
+    }
+
+    /// Returns the tracking without these events; `None` if it has none of them.
+    pub fn acknowledged(&self, trigger: Version, keys: &[u64]) -> Option<Self> {
+        self.events(trigger).iter().find(|event| keys.contains(&event.key))?;
+        let mut logs = self.logs().to_vec();
+        for log in logs.iter_mut().filter(|log| log.created == trigger) {
+            log.events.retain(|event| !keys.contains(&event.key));
+            log.events.shrink_to_fit();
+        }
+        Some(logs.into())
+    }
+
+    /// Returns an upper bound on the encoded size.
+    pub fn size_bytes(&self) -> usize {
+        let size = |log: &TriggerLog| {
+            let fences =
+                log.visits.iter().map(|it| &it.fence).chain(log.exits.iter().map(|it| &it.0));
+            48 + log.name.len() + fences.map(Visit::size_bytes).sum::<usize>() + log.event_bytes()
+        };
+        self.logs().iter().map(size).sum()
+    }
+
+    /// Checks a tracking from another node.
+    pub fn is_valid(&self) -> bool {
+        let events = self.logs().iter().flat_map(|log| &log.events);
+        self.size_bytes() <= TRACKING_BYTES_MAX
+            && self.logs().iter().all(|log| log.sequence < u64::MAX / 2)
+            && events.flat_map(|event| &event.spot).all(Spot::is_valid)
+    }
+}
