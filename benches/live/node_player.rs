@@ -2,13 +2,6 @@
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use nomad::proto::{
-    models::Position,
-    spatial::{
-        Area, Around, Event, Move, PositionAck, PositionBatch, Start, WatchRequest, area::Shape,
-        event::Kind, watch_request::Request,
-    },
-};
 use prost::Message as _;
 
 use super::{
@@ -18,6 +11,13 @@ use super::{
     stream::{Field, MessageStream, Transport, next_field},
 };
 use crate::positions::name;
+use nomad::proto::{
+    models::Position,
+    spatial::{
+        Area, Around, Event, Move, PositionAck, PositionBatch, Start, WatchRequest, area::Shape,
+        event::Kind, watch_request::Request,
+    },
+};
 
 /// Field numbers in `WatchResponse`, `Event` and `GameObjectGrpc`.
 const EVENTS: u64 = 1;

@@ -8,6 +8,14 @@ use std::{
 
 use anyhow::Result;
 use futures::stream::Empty;
+use rstar::{RTree, primitives::GeomWithData};
+use tonic::{
+    Request, Response, Status, Streaming,
+    transport::{Server, server::TcpIncoming},
+};
+
+use super::{initial_position, name};
+use crate::support;
 use nomad::proto::{
     models::Position,
     spatial::{
@@ -17,14 +25,6 @@ use nomad::proto::{
         spatial_service_server::{SpatialService, SpatialServiceServer},
     },
 };
-use rstar::{RTree, primitives::GeomWithData};
-use tonic::{
-    Request, Response, Status, Streaming,
-    transport::{Server, server::TcpIncoming},
-};
-
-use super::{initial_position, name};
-use crate::support;
 
 /// Placeholders of the same length as a node's values.
 const VERSION: &str = "0000019b4a1d0000-0123456789abcdef";

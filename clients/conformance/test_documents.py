@@ -135,3 +135,11 @@ def test_fleet_enters_and_exits_its_geofence(earth):
             watchdog.cancel()
             fleet.kill()
     assert all(seen[:2] == ["enters", "exits"] for seen in kinds.values()), kinds
+
+
+def test_fleet_of_the_manual_verifies_its_webhook_with_a_stock_library(earth):
+    page = "docs/concepts/triggers.md"
+    [program], [expected] = blocks(page, "python"), blocks(page, "text")
+    assert len(program.splitlines()) <= 30
+    command = [sys.executable, "-c", program.replace("localhost:8080", earth.address)]
+    assert subprocess.check_output(command, text=True, timeout=PATIENCE_S) == expected

@@ -79,6 +79,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is fenced: its data directory was rolled back or cloned, or is corrupt"
+      - alert: NomadTriggerLag
+        expr: nomad_trigger_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "events of the trigger {{ $labels.trigger }} have waited for {{ $value | humanizeDuration }}"
+      - alert: NomadTriggerDropped
+        expr: increase(nomad_trigger_dropped_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped events of triggers"
+      - alert: NomadTriggerNotReady
+        expr: nomad_trigger_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not loaded the fences of the trigger {{ $labels.trigger }}"
       - alert: NomadRestarts
         expr: resets(nomad_store_batches_total[30m]) > 2
         labels: {severity: warning}

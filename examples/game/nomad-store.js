@@ -359,7 +359,8 @@ var TYPES = {
   maxZ: "number",
   maxHz: "number",
   margin: "number",
-  dwellMs: "number"
+  dwellMs: "number",
+  recordedAt: "number"
 };
 var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
 var FILTER = ["prefix", "where", "minZ", "maxZ"];
@@ -380,7 +381,7 @@ var OPTIONS = {
   increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
-  move: ["ttl", "upsert", "detail"],
+  move: ["ttl", "upsert", "detail", "recordedAt"],
   list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
@@ -389,7 +390,10 @@ var OPTIONS = {
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
-  send: ["detail"]
+  send: ["detail"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
+  deleteTrigger: [],
+  events: ["pageSize", "leaseMs"]
 };
 function inheritedOptions(call) {
   if (call === "view") return OPTIONS.watch;
@@ -1218,6 +1222,45 @@ var Transport = class {
   }
 };
 
+// src/triggers.ts
+var WAIT_MS = 1e4;
+function triggerPath(name) {
+  if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a trigger must have only ASCII letters, digits, - and _");
+  return `/nomad/v1/triggers/${name}`;
+}
+function encodeTrigger({ subjects, fences, where, kinds, dwellMs, exitBuffer, retentionMs, webhook, secret }) {
+  const retention = retentionMs === void 0 ? void 0 : `${checkInteger("retentionMs", retentionMs, 1)}ms`;
+  return { subjects, fences, where, kinds, dwellMs, exitBuffer, retention, webhook, secret };
+}
+function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }) {
+  return { id, kind, subject, fence: fence ?? void 0, position: position ? decodePoint(position) : void 0, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? void 0 };
+}
+async function* consume(transport, name, options) {
+  const query = { limit: checkInteger("pageSize", options.pageSize ?? 100, 1), leaseMs: checkInteger("leaseMs", options.leaseMs ?? 3e4, 1), waitMs: WAIT_MS };
+  const take = { method: "GET", path: withQuery(`${triggerPath(name)}/events`, query), decode: parseJson };
+  const acknowledge = { method: "POST", path: `${triggerPath(name)}/acks`, headers: { "Content-Type": "application/json" }, decode: () => {
+  } };
+  let processed = [], hasStarted = false, failures = 0;
+  while (!hasStarted || !transport.scope.isClosed) {
+    let page;
+    try {
+      if (processed.length > 0) await transport.call({ ...acknowledge, body: toBytes(toJson({ ids: processed })) }, transport.deadline(options));
+      processed = [];
+      page = await transport.call(take, transport.deadline(options));
+    } catch (error) {
+      if (!hasStarted || !(error instanceof Unavailable || transport.scope.isClosed)) throw error;
+      await transport.scope.sleep(backoffMs(++failures));
+      continue;
+    }
+    hasStarted = true;
+    failures = 0;
+    for (const event of page.events) {
+      yield decodeEvent(event);
+      processed.push(event.id);
+    }
+  }
+}
+
 // src/hub.ts
 var SILENCE_MAX_MS = 3e4;
 var MESSAGE_BYTES_MAX = 4 * 1024 * 1024;
@@ -1359,7 +1402,7 @@ var Channel = class {
 var KINDS_WITH_VALUE = ["put", "enter", "inside"];
 var abandoned = new FinalizationRegistry((scope) => scope.close());
 var copyOf = (members) => JSON.parse(toJson(members));
-function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted }, hasValues = false) {
+function decodeEvent2({ kind, id, object, distance, cause, missing, valueOmitted }, hasValues = false) {
   return withDecoders({
     kind,
     ...id && { id },
@@ -1438,7 +1481,7 @@ var Watch = class {
             if (error instanceof Unavailable && error.message.includes("limits.connectionWatches")) channel.retire();
             dialer.onFailure(channel, error);
           }
-          if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent({ kind: "disconnected" });
+          if (this.#isAccepted && !this.#scope.isClosed) yield decodeEvent2({ kind: "disconnected" });
         }
       }
     } finally {
@@ -1458,10 +1501,10 @@ var Watch = class {
         const startsAgain = isGap && !this.#isAccepted;
         this.#hasStarted = this.#isAccepted = true;
         dialer.onStarted();
-        if (startsAgain) yield decodeEvent({ kind: "gap" });
+        if (startsAgain) yield decodeEvent2({ kind: "gap" });
         if (event.kind === "snapshotEnd") dialer.onProgress();
         if (event.kind === "gap" || event.kind === "bookmark") this.#bookmark = event.token ?? void 0;
-        if (event.kind !== "bookmark") yield decodeEvent(event, this.#hasValues);
+        if (event.kind !== "bookmark") yield decodeEvent2(event, this.#hasValues);
         else if (event.message) warn(event.message);
       }
     }
@@ -1672,10 +1715,28 @@ var BaseClient = class {
   async move(id, position, options = {}) {
     checkOptions("move", options);
     const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
-    const body = { x, y, z, detail: encodeDetail(options.detail) };
+    const body = { x, y, z, detail: encodeDetail(options.detail), recordedAt: options.recordedAt };
     const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || void 0 });
     await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {
     });
+  }
+  /** Creates or changes a trigger. The result has its webhook's secret. */
+  async putTrigger(name, options) {
+    checkOptions("putTrigger", options);
+    return await this.#call({ ...jsonRequest("PUT", triggerPath(name), encodeTrigger(options)), resend: "untilDeadline" }, options, parseJson);
+  }
+  /** Deletes a trigger with its events, and returns whether it existed. */
+  async deleteTrigger(name, options = {}) {
+    checkOptions("deleteTrigger", options);
+    return await this.#call({ method: "DELETE", path: triggerPath(name), resend: "untilDeadline" }, options, () => true).catch(ifAbsent(false));
+  }
+  /**
+   * Iterates over a trigger's events until the client is closed: at least once, and in order for each subject.
+   * A page is acknowledged when the event after it is requested.
+   */
+  async *events(trigger, options = {}) {
+    checkOptions("events", options);
+    yield* consume(this.#transport, trigger, options);
   }
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options = {}) {

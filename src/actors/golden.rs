@@ -28,6 +28,7 @@ use nomad_core::{
     register::{RegisterMessage, shard_of},
     repair::{RepairRequest, RepairResponse},
     spatial::{GroupSpatialRequest, GroupSpatialResponse},
+    trigger::{TriggerRequest, TriggerResponse},
 };
 use nomad_doubles::golden::{all_versions, check_type};
 
@@ -117,4 +118,10 @@ fn network_table_and_directory_entries_match_and_decode() {
     assert!(all_versions("network-table").iter().all(|it| SignedTable::decode(it).is_some()));
     check_type("directory-entry", ENTRY_FORMAT, |entry: DirectoryEntry| entry.encode());
     assert!(all_versions("directory-entry").iter().all(|it| DirectoryEntry::decode(it).is_some()));
+}
+
+#[test]
+fn trigger_messages_match() {
+    check::<NeighbourRequest<TriggerRequest>>("trigger-request", ENCODING);
+    check::<NeighbourResponse<TriggerResponse>>("trigger-response", ENCODING);
 }

@@ -3,8 +3,6 @@
 //! Drives [`LivePositions`]. Its moves are in memory only: a killed actor loses those that are not
 //! persisted, and has the feed's subscribers resynchronise.
 
-use crate::triggers::SharedCatalog;
-use nomad_core::trigger::Catalog;
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
@@ -19,6 +17,7 @@ use crate::{
         group_server::GroupService,
     },
     shared::group_view::GroupView,
+    triggers::SharedCatalog,
 };
 use nomad_core::{
     home::GroupName,
@@ -35,6 +34,7 @@ use nomad_core::{
     },
     register::ReplicaSet,
     state_machine::NoResponse,
+    trigger::Catalog,
 };
 use nomad_ports::{Clock, ObjectStore, PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
@@ -133,6 +133,7 @@ pub struct LivePositionsActor {
 
 impl Drop for LivePositionsActor {
     fn drop(&mut self) {
+        self.args.catalog.live_crossings().clear();
         if self.driver.machine().stats().objects > 0 {
             self.args.feed.report_loss();
         }
@@ -238,6 +239,12 @@ impl LivePositionsActor {
                 for part in moves.chunks(MESSAGE_MOVES_MAX) {
                     cx.tasks.spawn_to_completion(homes.forward(Arc::clone(&home), part.to_vec()));
                 }
+            }
+            LiveEffect::Crossings { id, has_any: true } => {
+                _ = self.args.catalog.live_crossings().insert(id)
+            }
+            LiveEffect::Crossings { id, has_any: false } => {
+                _ = self.args.catalog.live_crossings().remove(&id)
             }
             LiveEffect::Persist { id, spot, version } => {
                 let round = homes.persist(id.clone(), spot, version).map(Ok::<_, NoResponse>);

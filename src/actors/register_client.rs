@@ -1,6 +1,5 @@
 //! The register operations of background work: repair, garbage collection and publication.
 
-use nomad_core::trigger::TriggerStep;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
@@ -22,6 +21,7 @@ use nomad_core::{
         trace::TraceContext,
     },
     register::{RegisterOp, RegisterOutcome},
+    trigger::TriggerStep,
 };
 use nomad_ports::{Clock, RegisterClient};
 use nomad_runtime::{Address, RequestContext};

@@ -4,9 +4,6 @@
 //! operation. Each result has the status that the resource API returns for the same call.
 
 use http::StatusCode;
-use nomad_core::model::position::Spot;
-use nomad_core::model::time::{Expiry, UnixMs};
-use nomad_service::RecordedMove;
 
 use super::{
     backend::Call,
@@ -19,10 +16,13 @@ use nomad_core::{
     model::{
         change::{Change, Condition, Content, Written},
         object::{Object, ObjectId, Version},
+        position::Spot,
+        time::{Expiry, UnixMs},
     },
 };
 use nomad_service::{
     BATCH_MAX, BatchOperation, BatchOutput, BatchResult, DurabilityGuarantee, DurabilityScope,
+    RecordedMove,
 };
 
 pub type BatchItem = (ObjectId, BatchOperation);

@@ -1,17 +1,19 @@
 //! Moves in mode `live`, shared by REST, gRPC and the streams.
 
-use crate::batch;
 use http::{HeaderMap, HeaderValue};
-use nomad_core::group::StorageMode;
-use nomad_core::model::time::UnixMs;
 
 use crate::{
     backend::Call,
+    batch,
     error::{ApiError, ErrorCode},
 };
-use nomad_core::model::{
-    object::{ObjectId, Version},
-    position::Spot,
+use nomad_core::{
+    group::StorageMode,
+    model::{
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+    },
 };
 use nomad_service::ServiceError;
 

@@ -23,7 +23,7 @@ pub struct TriggerEvent<'a> {
     /// The id of the fence; absent for `gap` and `dropped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     fence: Option<&'a str>,
-    /// The subject's position at that time, if it had one.
+    /// The subject's position at that time, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<PointJson>,
     /// The payload attached to the position, in standard base64.

@@ -120,7 +120,6 @@ fn distance(text: &str) -> Result<f64, &'static str> {
         .ok_or("give a number of at least 0")
 }
 
-#[expect(clippy::boxed_local, reason = "the table of commands boxes its large arguments")]
 pub(super) fn run(command: Box<TriggerCommand>) -> Result<(), CliError> {
     match *command {
         TriggerCommand::Create(args) => {
@@ -178,12 +177,9 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         return Ok(pretty(&response.json()?));
     }
     let trigger: Trigger = response.json()?;
-    
-    let mut text = format!(
-        "the trigger {} has {}\n",
-        args.name,
-        pluralize(trigger.fence_count, "fence")
-    );
+
+    let mut text =
+        format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"));
     if let Some(secret) = trigger.secret.as_ref().filter(|_| args.secret_file.is_none()) {
         let _ = writeln!(text, "the secret of its webhook: {}", one_line(secret));
     }

@@ -7,8 +7,6 @@ use crate::{
         time::UnixSecs,
     },
     read::listing::ListingQuery,
-};
-use crate::{
     trigger::{Catalog, Fence, RuleSet, TriggerSpec},
     world::Geometry,
 };

@@ -3,9 +3,9 @@
 //! Writes are *submitted*: the store evaluates each against the current state, makes the batch
 //! durable, and only then responds. Reads do not wait for writes.
 
-use bytes::Bytes;
 use std::fmt;
 
+use bytes::Bytes;
 use thiserror::Error;
 
 use super::{

@@ -3,8 +3,6 @@
 //! A batch is not a transaction: each operation succeeds or fails on its own, and other clients see
 //! the intermediate states. Operations on the same object run in order; all others in any order.
 
-use crate::RecordedMove;
-use nomad_core::model::object::Version;
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed},
@@ -19,12 +17,13 @@ use futures::{
 use super::{
     DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome,
 };
+use crate::RecordedMove;
 use nomad_core::{
     access::Verb,
     group::{RetrievalMode, StorageMode},
     model::{
         change::{Change, Written},
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId, Tier, Version},
         position::Spot,
         time::Expiry,
     },

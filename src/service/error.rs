@@ -1,7 +1,6 @@
 //! The error type of all requests. It tells what failed, whether anything may have changed, and
 //! when to retry.
 
-use nomad_core::trigger::TriggerError;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use thiserror::Error;
@@ -23,6 +22,7 @@ use nomad_core::{
     register::error::ReplicationError,
     revocation::RevocationError,
     transaction::TransactionError,
+    trigger::TriggerError,
     watch::WatchError,
     world::{AreaError, PositionError},
 };
@@ -320,8 +320,7 @@ impl ServiceError {
             Self::Trigger(error) => match error {
                 TriggerError::Invalid { .. } => Kind::Invalid,
                 TriggerError::Missing { .. } => Kind::Missing,
-                TriggerError::Full => Kind::Unmet,
-                TriggerError::OtherPrefixes { .. } => Kind::Exists,
+                TriggerError::Full | TriggerError::OtherPrefixes { .. } => Kind::Unmet,
                 TriggerError::NoMajority => Kind::Unavailable,
                 _ => Kind::OutcomeUnknown,
             },

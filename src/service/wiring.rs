@@ -1,7 +1,6 @@
 //! Creates and connects the storage actors (replication, transactions, expiry, ledger and repair) and the read
 //! and write paths. Nothing runs until a supervisor starts the children.
 
-use nomad_actors::triggers::{SharedCatalog, TriggersMsg, load_catalog};
 use std::{sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
@@ -32,6 +31,7 @@ use nomad_actors::{
     shared::group_view::GroupView,
     starts::SharedBootRegistry,
     transactions::{TransactionsActor, TransactionsArgs},
+    triggers::{SharedCatalog, TriggersMsg, load_catalog},
 };
 use nomad_core::{
     feed::FeedOptions, outbox::OutboxLimits, register::SHARDS, transaction::TransactionStats,

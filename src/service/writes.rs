@@ -1,7 +1,6 @@
 //! The write path: safe writes go to a quorum of the object's replicas, and fast writes to this
 //! node's outbox, which replicates them in the background.
 
-use nomad_actors::triggers::SharedCatalog;
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
@@ -16,6 +15,7 @@ use nomad_actors::{
     outbox::{OutboxError, OutboxMsg},
     settler::TransferFn,
     shared::group_view::GroupView,
+    triggers::SharedCatalog,
 };
 use nomad_core::{
     group::{StorageMode, view::RoleState},
@@ -59,6 +59,18 @@ pub struct WritePath {
     pub(super) idempotency: IdempotencyCache,
 }
 
+/// Waits for the earlier changes of a subject.
+async fn await_order(is_pending: impl Fn() -> bool) -> Result<(), ServiceError> {
+    let replicated = async {
+        while is_pending() {
+            sleep(OWN_WRITE_INTERVAL).await;
+        }
+    };
+    timeout(SUBJECT_TIMEOUT, replicated)
+        .await
+        .map_err(|_| ServiceError::Outbox(OutboxRefusal::Unordered))
+}
+
 impl WritePath {
     /// Returns the callback that transfers an object to another group.
     pub fn transfer_fn(&self) -> TransferFn {
@@ -81,9 +93,12 @@ impl WritePath {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
         };
-        let is_move = change.is_move();
+        let (is_move, is_subject) = (change.is_move(), self.catalog.is_subject(id));
+        if is_subject && self.catalog.has_live_crossings(id) {
+            Box::pin(await_order(|| self.catalog.has_live_crossings(id))).await?;
+        }
         let outcome = if mode == StorageMode::Safe || is_standalone {
-            if self.catalog.is_subject(id) {
+            if is_subject {
                 Box::pin(self.await_subject(id)).await?;
             } else if change.reads_value() && !is_move && self.has_fast_write(id) {
                 Box::pin(self.await_fast_writes([id].into_iter())).await;
@@ -128,7 +143,9 @@ impl WritePath {
     pub(crate) async fn await_fast_writes(&self, ids: impl Iterator<Item = &ObjectId>) {
         let replicated = async {
             for id in ids {
-                while self.has_fast_write(id) {
+                let has_moves =
+                    || self.catalog.has_live_crossings(id) || self.has_fast_write(&id.of_move());
+                while self.has_fast_write(id) || self.catalog.is_subject(id) && has_moves() {
                     sleep(OWN_WRITE_INTERVAL).await;
                 }
             }
@@ -138,16 +155,9 @@ impl WritePath {
 
     /// Waits until this node's fast changes of a subject are replicated, so that a safe one does not overtake
     /// them (trigger rule 4).
-    async fn await_subject(&self, id: &ObjectId) -> Result<(), ServiceError> {
+    pub(crate) async fn await_subject(&self, id: &ObjectId) -> Result<(), ServiceError> {
         let moved = id.of_move();
-        let replicated = async {
-            while self.has_fast_write(id) || self.has_fast_write(&moved) {
-                sleep(OWN_WRITE_INTERVAL).await;
-            }
-        };
-        timeout(SUBJECT_TIMEOUT, replicated)
-            .await
-            .map_err(|_| ServiceError::Outbox(OutboxRefusal::Unordered))
+        await_order(|| self.has_fast_write(id) || self.has_fast_write(&moved)).await
     }
 
     fn write_safe(

@@ -103,3 +103,12 @@ test("the map draws shapes, and filters them and the objects by their values", a
   await page.press("#where", "Enter");
   await shows(page, "#trouble", "column 5");
 });
+
+test("the demo on Earth has vehicles and sites, and the map shows their events", async (t) => {
+  const demo = await startDev(["--demo", "--earth"]);
+  t.after(() => demo.stop());
+  const page = await openTab(t, browser, `${demo.origin}/nomad/world`);
+  await shows(page, "#summary", "320 objects in view, 12 shapes");
+  await shows(page, "#visits", /vehicle:\d+: enter site:\d+/);
+  await shows(page, "#visits", /vehicle:\d+: exit site:\d+/);
+});

@@ -104,6 +104,7 @@ mod tls_limits;
 mod transactions;
 mod transactions_bank;
 mod transactions_crash;
+mod triggers;
 mod watch_edges;
 mod watch_network;
 mod watches;

@@ -8,6 +8,8 @@ use std::{
     path::Path,
 };
 
+use serde_json::Value;
+
 use crate::support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     eventually,
@@ -16,7 +18,6 @@ use crate::support::{
     objects::resource_path,
     unique,
 };
-use serde_json::Value;
 
 const MEMBERS: usize = 3;
 
@@ -81,6 +82,9 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     const ACTORS: &str = "src/runtime/supervisor.rs";
     const WATCHED: Expectation =
         TestedBy("tests/it/watch_edges.rs", "metrics_and_status_count_watches_and_live_moves");
+    // It also checks the metrics that exist only for a trigger.
+    const TRIGGERED: Expectation =
+        TestedBy("tests/it/triggers/mod.rs", "metrics_count_what_waits_is_late_or_is_dropped");
     const BALANCED: Expectation = TestedBy(
         "tests/it/balance.rs",
         "second_group_gets_half_of_the_objects_once_the_mode_allows_it",
@@ -372,6 +376,9 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("live_objects", Exactly(0.0)),
         ("live_moves", WATCHED),
         ("live_persists", WATCHED),
+        ("trigger_rounds", TRIGGERED),
+        ("trigger_dropped", TRIGGERED),
+        ("late_moves", TRIGGERED),
         ("security_enforced", SECURED),
         ("security_refusals", SECURED),
         ("security_plain_connections", SECURED),

@@ -1,8 +1,9 @@
 //! A holder's location records and the publisher's checkpoint: they survive a restart, and the
 //! records are bounded in size.
 
-use crate::stores::*;
 use bytes::Bytes;
+
+use crate::stores::*;
 use nomad_core::{
     group::credentials::GroupCertificate,
     home::{

@@ -13,6 +13,8 @@ use libp2p::{
     swarm::{NetworkBehaviour, SwarmEvent},
     tcp, yamux,
 };
+use tokio::{sync::mpsc, task::JoinHandle};
+
 use nomad_core::{
     group::{
         credentials::{GroupCredentials, certificate_payload},
@@ -34,7 +36,6 @@ use nomad_core::{
     },
 };
 use nomad_ports::{Clock as _, SystemClock};
-use tokio::{sync::mpsc, task::JoinHandle};
 
 const VERSION: u8 = nomad_core::model::wire::ENCODING;
 /// The value of every forged object.

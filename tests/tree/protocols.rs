@@ -14,7 +14,7 @@ struct Protocol {
     fault_flags: (&'static str, &'static str),
 }
 
-const PROTOCOLS: [Protocol; 5] = [
+const PROTOCOLS: [Protocol; 6] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
@@ -39,6 +39,11 @@ const PROTOCOLS: [Protocol; 5] = [
         file: "transaction/transactions.md",
         rule: "Transaction rule",
         fault_flags: ("TransactionFaults", "register/intent/faults.rs"),
+    },
+    Protocol {
+        file: "trigger/triggers.md",
+        rule: "Trigger rule",
+        fault_flags: ("TriggerFaults", "trigger/mod.rs"),
     },
 ];
 
@@ -77,6 +82,7 @@ fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
             "network" | "Network" => "Network rule",
             "watch" | "Watch" => "Watch rule",
             "transaction" | "Transaction" => "Transaction rule",
+            "trigger" | "Trigger" => "Trigger rule",
             _ => "Rule",
         };
         let is_wanted = mem::replace(&mut cited, next) == rule;

@@ -7,16 +7,17 @@ use std::{
 };
 
 use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
+
 use nomad_client::{
     Area, Client, Entry, Error, EventKind, Events, Mode, Object, OperationResult, Position,
     Positions, Query, Selector, View, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
 };
-use parking_lot::Mutex;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]

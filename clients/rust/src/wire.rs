@@ -707,7 +707,7 @@ pub struct TriggerEvent {
     /// `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here;
     /// `dropped` if some were dropped at a limit.
     pub kind: String,
-    /// The subject's position at that time, if it had one.
+    /// The subject's position at that time, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Point>,
     /// The payload attached to the position, in standard base64.

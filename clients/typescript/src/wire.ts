@@ -344,6 +344,13 @@ export interface components {
         };
         /** @description An integer, as a number or a string of digits */
         Integer: number | string;
+        /** @description An object that is skipped as a fence. */
+        InvalidFence: {
+            /** @description Its id. */
+            id: string;
+            /** @description Why its value is no area. */
+            reason: string;
+        };
         /** @description A group that does not respond. */
         LostGroupStatus: {
             /** @description The group's name. */
@@ -491,6 +498,12 @@ export interface components {
              */
             detail?: string | null;
             /**
+             * Format: int64
+             * @description When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
+             *     The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
+             */
+            recordedAt?: number | null;
+            /**
              * Format: double
              * @description On Earth, the longitude. A request may name it `lon` instead.
              */
@@ -509,6 +522,42 @@ export interface components {
         NewPut: components["schemas"]["NewObject"] & {
             /** @description Store the object only if it does not exist; default false */
             create?: boolean;
+        };
+        /**
+         * @description The definition of a trigger.
+         * @example {
+         *       "fences": "site:",
+         *       "subjects": "vehicle:"
+         *     }
+         */
+        NewTrigger: {
+            /**
+             * Format: int64
+             * @description The stay after which a visit has a `dwell` event; at most 30 days.
+             */
+            dwellMs?: number | null;
+            /**
+             * Format: double
+             * @description How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+             */
+            exitBuffer?: number | null;
+            /** @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. */
+            fences: string;
+            /** @description The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell` with `dwellMs`. */
+            kinds?: string[] | null;
+            /** @description How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`. */
+            retention?: string | null;
+            /**
+             * @description The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one, or
+             *     else a new one.
+             */
+            secret?: string | null;
+            /** @description The prefix of the objects that move. It cannot change. */
+            subjects: string;
+            /** @description The URL to which each event is posted. Its host must be in `triggers.webhookHosts`. */
+            webhook?: string | null;
+            /** @description A condition on a subject's value, as in a query. One that does not meet it is in no fence. */
+            where?: string | null;
         };
         /** @description The metadata of an object. */
         ObjectItem: {
@@ -715,6 +764,8 @@ export interface components {
             field?: string | null;
             /** @description In a pipeline, the group that is probably the object's home, if there are several groups. */
             home?: string | null;
+            /** @description In a pipeline, whether a move has changed nothing, because the position is newer than its `recordedAt`. */
+            ignored?: boolean;
             /**
              * Format: int64
              * @description The number after an increment.
@@ -762,6 +813,119 @@ export interface components {
         TransactionPut: components["schemas"]["NewPut"] & components["schemas"]["Existence"];
         TransactionRead: components["schemas"]["ReadObject"] & components["schemas"]["Existence"];
         TransactionTouch: components["schemas"]["BatchTouch"] & components["schemas"]["Existence"];
+        /** @description A trigger, and its state in the whole network. */
+        Trigger: {
+            /**
+             * Format: int64
+             * @description The stay after which a visit has a `dwell` event; 0 = never.
+             */
+            dwellMs: number;
+            /**
+             * Format: double
+             * @description How far a subject must be from a fence to have left it.
+             */
+            exitBuffer: number;
+            /**
+             * Format: int64
+             * @description The number of valid fences.
+             */
+            fenceCount: number;
+            /** @description The prefix of the objects whose values are the areas. */
+            fences: string;
+            /**
+             * Format: int64
+             * @description The number of objects with the prefix of the fences that are no areas, and are skipped.
+             */
+            invalidFenceCount: number;
+            /** @description The first 20 of them. */
+            invalidFences: components["schemas"]["InvalidFence"][];
+            /** @description The kinds of events, besides `gap` and `dropped`. */
+            kinds: string[];
+            /**
+             * Format: int64
+             * @description The age of the oldest of them.
+             */
+            lagMs: number;
+            /** @description The groups, or members as `group/node`, that these numbers lack. */
+            missing: string[];
+            /** @description Its name. */
+            name: string;
+            /** @description Whether every node has the trigger and its fences. */
+            ready: boolean;
+            /** @description How long an event waits for its acknowledgement. */
+            retention: string;
+            /** @description The key of the webhook's signatures. Only the response to a PUT has it. */
+            secret?: string | null;
+            /** @description The prefix of the objects that move. */
+            subjects: string;
+            /**
+             * Format: int64
+             * @description The number of unacknowledged events.
+             */
+            waiting: number;
+            /** @description The URL to which each event is posted. Only an admin sees it. */
+            webhook?: string | null;
+            /** @description Why the last request to the webhook has failed, unless one has succeeded since. */
+            webhookError?: string | null;
+            /** @description The condition on a subject's value. */
+            where?: string | null;
+        };
+        /** @description An event of a trigger. */
+        TriggerEvent: {
+            /**
+             * @description `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or `merged`. For
+             *     `dropped`: `limit`, `retention` or `overlap`.
+             */
+            cause: string;
+            /**
+             * Format: int64
+             * @description For `dropped`, the number of events.
+             */
+            count?: number | null;
+            /** @description The id of the fence; absent for `gap` and `dropped`. */
+            fence?: string | null;
+            /** @description The same in every delivery of this event, and never that of another. */
+            id: string;
+            /**
+             * @description `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+             *     some were dropped at a limit.
+             */
+            kind: string;
+            position?: components["schemas"]["Point"] | null;
+            /**
+             * Format: byte
+             * @description The payload attached to the position, in standard base64.
+             */
+            positionDetail?: string | null;
+            /**
+             * Format: int64
+             * @description Counts the events of this subject and trigger from 1.
+             */
+            sequence: number;
+            /** @description The id of the object that the event is about. */
+            subject: string;
+            /**
+             * Format: int64
+             * @description When it happened, in Unix milliseconds; for a move, its `recordedAt`.
+             */
+            time: number;
+            /** @description The trigger's name. */
+            trigger: string;
+        };
+        /** @description Events of a trigger. */
+        TriggerEvents: {
+            /** @description Whether all nodes that were asked have responded. */
+            complete: boolean;
+            /** @description Those of each subject are in order. */
+            events: components["schemas"]["TriggerEvent"][];
+            /** @description The groups, or members as `group/node`, that have not. Their events come later. */
+            missing: string[];
+            /**
+             * Format: int64
+             * @description For recent events, the `since` of the next request.
+             */
+            next?: number | null;
+        };
         /** @description An event of a watch. */
         WatchEvent: {
             /**

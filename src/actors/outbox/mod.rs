@@ -9,8 +9,6 @@ mod in_flight;
 #[cfg(test)]
 mod tests;
 
-use crate::triggers::SharedCatalog;
-use nomad_core::trigger::Catalog;
 use std::{mem, sync::Arc};
 
 use futures::{
@@ -22,6 +20,9 @@ use smallvec::SmallVec;
 use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
+
+use crate::triggers::SharedCatalog;
+use nomad_core::trigger::Catalog;
 
 pub use self::in_flight::{ActiveMerges, MergeSink, PendingMerge};
 use nomad_core::{

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use nomad_ports::spawn_blocking;
 
 use super::{
     PublisherArgs,
@@ -22,7 +21,7 @@ use nomad_core::{
     model::{hlc, object::ObjectId, trace::TraceContext},
     register::{Register, RegisterOp, RegisterOutcome},
 };
-use nomad_ports::{Clock, LocationStore};
+use nomad_ports::{Clock, LocationStore, spawn_blocking};
 
 /// Objects read at once.
 const READS_MAX: usize = 16;

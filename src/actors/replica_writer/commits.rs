@@ -1,9 +1,8 @@
 //! Collects the commits of an actor's shards into one job of the store, which returns one message.
 
-use super::ReplicaWriterArgs;
 use std::{mem, sync::Arc};
 
-use super::{ReplicaWriterMsg, WriterCx};
+use super::{ReplicaWriterArgs, ReplicaWriterMsg, WriterCx};
 use nomad_core::{group::table::Configuration, model::time::MonotonicUs, state_machine::Ticket};
 use nomad_ports::{
     Clock,

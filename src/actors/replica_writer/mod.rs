@@ -22,7 +22,6 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
-use crate::triggers::SharedCatalog;
 use std::sync::{Arc, atomic::AtomicU64};
 
 use tokio::sync::watch;
@@ -47,6 +46,7 @@ use super::{
     shared::group_view::GroupView,
     starts::{BootAcks, BootEvent},
 };
+use crate::triggers::SharedCatalog;
 use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg, rpc::group_client::LINK};
 use nomad_core::register::{RegisterEvent, SHARDS, shard_of};
 use nomad_ports::{ObjectStore, PeerTransport};

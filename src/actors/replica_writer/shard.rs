@@ -1,6 +1,5 @@
 //! One shard within its actor: drives [`Registers`], and executes its effects.
 
-use nomad_core::trigger::Catalog;
 use std::{
     mem,
     sync::{
@@ -26,6 +25,7 @@ use nomad_core::{
         Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
         RegisterOp, RegisterOutcome, RegisterWrites, Registers, ShardState,
     },
+    trigger::Catalog,
 };
 use nomad_ports::{
     ObjectStore, PeerTransport,

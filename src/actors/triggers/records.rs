@@ -124,3 +124,23 @@ pub(super) async fn purge(store: &Arc<dyn ObjectStore>, prefix: &str) -> Result<
         write(&**store, page.into_iter().map(|(key, _)| (key, None)).collect()).await?;
     }
 }
+
+#[cfg(test)]
+mod golden {
+    use super::*;
+    use nomad_doubles::golden::{all_versions, check_type};
+
+    #[test]
+    fn records_match_and_decode() {
+        check_type("trigger-rules", FORMAT, |rules: Vec<Arc<Rule>>| {
+            codec::encode(FORMAT, &rules).unwrap()
+        });
+        assert!(
+            all_versions("trigger-rules").iter().all(|it| decode::<Vec<Arc<Rule>>>(it).is_some())
+        );
+        check_type("trigger-fence", FORMAT, |fence: FenceRecord| {
+            codec::encode(FORMAT, &fence).unwrap()
+        });
+        assert!(all_versions("trigger-fence").iter().all(|it| decode::<FenceRecord>(it).is_some()));
+    }
+}

@@ -14,8 +14,9 @@ use nomad_core::{
 
 /// The interval of anti-entropy.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How long a member waits for another's rules before it goes by its own.
-const FIRST_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member waits for another's rules before it goes by its own. Changes wait meanwhile, so this is
+/// less than the time of a round.
+const FIRST_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const CHANGE_POLL: Duration = Duration::from_millis(200);
 
@@ -161,12 +162,17 @@ impl TriggerPeers {
             let peers: Vec<_> = others.take(3).chain(self.pick(self.groups())).collect();
             let is_joining = table.configuration().is_federated()
                 && network.is_some_and(|it| it.table.is_none());
-            if peers.is_empty() && !is_joining {
-                return;
-            }
-            let results: FuturesUnordered<_> =
+            let mut results: FuturesUnordered<_> =
                 peers.iter().map(|peer| self.exchange(peer)).collect();
-            if results.any(|result| std::future::ready(result == Ok(true))).await {
+            // After a cold start, all may be waiting, and none has any rules.
+            let mut has_asked_all = !is_joining;
+            while let Some(result) = results.next().await {
+                if result == Ok(true) {
+                    return;
+                }
+                has_asked_all &= result.is_ok();
+            }
+            if has_asked_all {
                 return;
             }
             sleep(RETRY_DELAY).await;

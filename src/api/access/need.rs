@@ -15,6 +15,8 @@ pub enum Need {
     Credential,
     /// One of these verbs, on some id.
     Objects(&'static [Verb]),
+    /// `events`, on some trigger.
+    Events,
     Metrics,
     Admin,
     /// `admin`, and the call leaves an audit line.
@@ -42,6 +44,7 @@ impl Need {
                 let missing = verbs.first().filter(|_| !is_granted);
                 missing.map_or(Ok(()), |verb| access.check_any(*verb))
             }
+            Self::Events => access.check_any_events(),
             Self::Metrics => access.check_metrics(),
             Self::Admin | Self::AdminChange | Self::Node => access.check_admin(),
         }

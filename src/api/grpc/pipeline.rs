@@ -1,6 +1,5 @@
 //! `GroupStorageService.pipeline`: conversion between its messages and [`crate::pipeline`].
 
-use crate::live;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Streaming};
@@ -15,6 +14,7 @@ use super::{
 use crate::{
     batch,
     error::ApiError,
+    live,
     pipeline::{Key, Operation, Output, Pipeline, RequestMessage, Results, Tag, Work},
     server::session::SessionContext,
     spatial::Search,

@@ -2,7 +2,7 @@
 
 use crate::access::need::{
     DELETE, MOVE,
-    Need::{self, Admin, AdminChange, Credential, Node, Probe, Public},
+    Need::{self, Admin, AdminChange, Credential, Events, Node, Probe, Public},
     OPERATE, READ, READ_OR_MOVE, WRITE,
 };
 
@@ -99,7 +99,7 @@ pub static STORAGE: &[Route] = routes! {
     "nomad.spatial.v1.SpatialService" => SpatialSession {
         Watch: READ_OR_MOVE,
         StreamPositions: MOVE,
-        TriggerEvents: Credential,
+        TriggerEvents: Events,
     }
     "grpc.health.v1.Health" => Health {
         Check: Probe as health,

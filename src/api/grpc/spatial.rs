@@ -1,7 +1,5 @@
 //! `SpatialService`: spatial queries, moves, watches and the world map.
 
-use nomad_core::group::StorageMode;
-use nomad_service::RecordedMove;
 use tonic::{Request, Streaming};
 
 use super::{
@@ -18,6 +16,7 @@ use crate::{
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
 use nomad_core::{
+    group::StorageMode,
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Tier, Version},
@@ -30,6 +29,7 @@ use nomad_proto::spatial::{
     SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, WatchRequest, WatchResponse,
     WithinRequest, World, area::Shape, spatial_service_server::SpatialService,
 };
+use nomad_service::RecordedMove;
 
 unary_service! {
     SpatialService, ctx {

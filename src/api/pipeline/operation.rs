@@ -1,6 +1,5 @@
 //! One operation of a pipeline, which is a request of its own.
 
-use nomad_core::model::time::UnixMs;
 use std::{sync::Arc, time::Duration};
 
 use http::StatusCode;
@@ -19,6 +18,7 @@ use nomad_core::{
         change::Change,
         object::ObjectId,
         position::Spot,
+        time::UnixMs,
         trace::{IdempotencyKey, TraceContext, TraceId},
     },
 };

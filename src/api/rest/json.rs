@@ -3,14 +3,13 @@
 //! Members retain their original form, so that an error can name the member and its value. Nested
 //! arrays are skipped; `serde_json` bounds the depth of nested objects.
 
-use nomad_core::model::time::UnixMs;
 use std::{borrow::Cow, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::error::ApiError;
-use nomad_core::model::{byte_order_mark, truncate};
+use nomad_core::model::{byte_order_mark, time::UnixMs, truncate};
 
 /// Maximum members of an object, known or not.
 const MEMBERS_MAX: usize = 64;

@@ -123,6 +123,7 @@ fn denial(need: Need) -> Option<String> {
         Need::Objects(verbs) => {
             verbs.iter().map(ToString::to_string).collect::<Vec<_>>().join("` or `")
         }
+        Need::Events => "events:NAME".into(),
         Need::Metrics => "metrics".into(),
         Need::Admin | Need::AdminChange | Need::Node => "admin".into(),
     };

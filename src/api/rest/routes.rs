@@ -23,7 +23,7 @@ use crate::access::{
     bearer::Fallback,
     need::{
         DELETE, MOVE,
-        Need::{Admin, AdminChange, Credential, Metrics, Probe, Public},
+        Need::{Admin, AdminChange, Credential, Events, Metrics, Probe, Public},
         OPERATE, READ, READ_OR_MOVE, WRITE,
     },
 };
@@ -129,12 +129,11 @@ routes! {
         POST: READ => watch::watch_area,
     }
     "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE => pipeline::pipeline }
-    // The service checks the grant `events` for each name.
-    "/nomad/v1/triggers/{name}/events".query(&[triggers::EventsQuery::NAMES]) { GET: Credential => triggers::events }
-    "/nomad/v1/triggers/{name}/acks".body(Batch) { POST: Credential => triggers::acks }
-    "/nomad/v1/triggers/{name}/recent".query(&[triggers::RecentQuery::NAMES]) { GET: Credential => triggers::recent }
+    "/nomad/v1/triggers/{name}/events".query(&[triggers::EventsQuery::NAMES]) { GET: Events => triggers::events }
+    "/nomad/v1/triggers/{name}/acks".body(Batch) { POST: Events => triggers::acks }
+    "/nomad/v1/triggers/{name}/recent".query(&[triggers::RecentQuery::NAMES]) { GET: Events => triggers::recent }
     "/nomad/v1/triggers/{name}".body(Small).except_suffixes(&["/events", "/acks", "/recent"]) {
-        GET: Credential => triggers::get,
+        GET: Events => triggers::get,
         PUT: AdminChange => triggers::put,
         DELETE: AdminChange => triggers::delete,
     }

@@ -313,7 +313,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::json(status, &Trigger::new(call, &info)))
 }
 
-/// Returns a trigger. It needs the grant `events:NAME`.
+/// Returns a trigger.
 #[utoipa::path(
     get, path = "/nomad/v1/triggers/{name}", operation_id = "getTrigger", tag = "triggers", params(NamePath),
     responses((status = 200, description = "The trigger", body = Trigger), (status = 400), (status = 404))
@@ -345,7 +345,7 @@ pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
     }))
 }
 
-/// Takes unacknowledged events. It needs the grant `events:NAME`.
+/// Takes unacknowledged events.
 ///
 /// Acknowledge them within the lease, or they are delivered again. Several consumers can share a trigger: a
 /// subject's later events go to none of them until then.
@@ -369,7 +369,7 @@ pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
     events_response(&name, &call.take_events(&name, query).await?, None)
 }
 
-/// Returns the latest events, acknowledged or not, and takes none. It needs the grant `events:NAME`.
+/// Returns the latest events, acknowledged or not, and takes none.
 ///
 /// This is for display: each node has only its last 256 events, in memory.
 #[utoipa::path(
@@ -384,7 +384,7 @@ pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
     events_response(&name, &call.recent_events(&name, UnixMs(since)).await?, Some(next))
 }
 
-/// Acknowledges events, which removes them. It needs the grant `events:NAME`.
+/// Acknowledges events, which removes them.
 ///
 /// Events that are gone already are ignored, so the request can be repeated.
 #[utoipa::path(

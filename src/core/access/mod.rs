@@ -227,6 +227,10 @@ impl Access {
         self.require(self.triggers.contains(name), format_args!("events:{name}"))
     }
 
+    pub fn check_any_events(&self) -> Result<(), Denied> {
+        self.require(!self.triggers.is_empty(), "events on any trigger")
+    }
+
     pub fn check_admin(&self) -> Result<(), Denied> {
         self.require(self.is_admin, "admin")
     }

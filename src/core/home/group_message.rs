@@ -3,7 +3,6 @@
 //! Any member of a group can serve a request, because the group's register decides. The link
 //! authenticates the sending group; the content is as untrusted as client input.
 
-use crate::trigger::{EVENTS_MAX, Tracking, TriggerStep};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -24,6 +23,7 @@ use crate::{
         GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp,
         RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
     },
+    trigger::{EVENTS_MAX, Tracking, TriggerStep},
     world::Position,
 };
 

@@ -5,7 +5,6 @@
 //! and which [`GroupCertificate`] binds to its name. So any node can verify a [`PublishedObject`],
 //! no matter who relays it (home rule 21).
 
-use crate::trigger::Tracking;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use thiserror::Error;
@@ -24,6 +23,7 @@ use crate::{
         object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs},
     },
+    trigger::Tracking,
 };
 
 /// Number of holders per object (home rule 15).

@@ -12,9 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::trigger::Catalog;
-use std::collections::VecDeque;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use slab::Slab;
@@ -31,6 +29,7 @@ use crate::{
         time::{MonotonicUs, UnixMs},
     },
     state_machine::{Now, StateMachine},
+    trigger::Catalog,
     world::Position,
 };
 
@@ -145,6 +144,8 @@ pub enum LiveEffect {
     Report(Vec<LiveMove>),
     /// Send these moves to the other replicas, or to any member of another group. They may be lost.
     Send { home: Option<GroupName>, moves: Vec<LiveMove> },
+    /// From now on, a subject has crossings that are not persisted, or has none.
+    Crossings { id: ObjectId, has_any: bool },
     /// Move the object at its home, with this version. Completes with [`LiveEvent::Persisted`].
     Persist { id: ObjectId, spot: Spot, version: Version },
 }
@@ -196,6 +197,8 @@ pub struct LivePositions {
     timers: BTreeSet<(MonotonicUs, usize)>,
     /// The moves that must be persisted before the newest, oldest first. No queue is empty.
     crossings: BTreeMap<usize, VecDeque<(Spot, Version)>>,
+    /// The effects for the queues that have begun or ended since the last step.
+    crossing_changes: Vec<LiveEffect>,
     unreported: Vec<LiveMove>,
     unsent: Vec<usize>,
     send_at: MonotonicUs,
@@ -233,6 +236,7 @@ impl StateMachine for LivePositions {
         }
         self.run_timers(time);
         self.start_persists(time, &mut effects);
+        effects.append(&mut self.crossing_changes);
         effects
     }
 
@@ -254,6 +258,7 @@ impl LivePositions {
             objects: Slab::new(),
             timers: BTreeSet::new(),
             crossings: BTreeMap::new(),
+            crossing_changes: Vec::new(),
             unreported: Vec::new(),
             unsent: Vec::new(),
             send_at: MonotonicUs(0),
@@ -316,7 +321,11 @@ impl LivePositions {
         let Some(&slot) = self.slots.get(id) else { return };
         let queue = self.crossings.entry(slot).or_default();
         queue.push_back(crossing);
-        let timer_at = self.objects.get(slot).filter(|_| queue.len() == 1).map(|it| it.timer_at);
+        if queue.len() > 1 {
+            return;
+        }
+        self.crossing_changes.push(LiveEffect::Crossings { id: id.clone(), has_any: true });
+        let timer_at = self.objects.get(slot).map(|it| it.timer_at);
         if timer_at.is_some_and(|at| self.timers.remove(&(at, slot))) {
             self.set_timer(slot, now);
         }
@@ -460,7 +469,7 @@ impl LivePositions {
                 if let Some(queue) = self.crossings.get_mut(&slot) {
                     queue.pop_front_if(|(_, crossing)| *crossing <= version);
                     if queue.is_empty() {
-                        self.crossings.remove(&slot);
+                        self.end_crossings(slot, id);
                     }
                 }
                 self.set_timer(slot, now);
@@ -490,7 +499,13 @@ impl LivePositions {
     fn remove(&mut self, slot: usize) {
         if let Some(object) = self.objects.try_remove(slot) {
             self.slots.remove(&object.newest.id);
-            self.crossings.remove(&slot);
+            self.end_crossings(slot, &object.newest.id);
+        }
+    }
+
+    fn end_crossings(&mut self, slot: usize, id: &ObjectId) {
+        if self.crossings.remove(&slot).is_some() {
+            self.crossing_changes.push(LiveEffect::Crossings { id: id.clone(), has_any: false });
         }
     }
 }

@@ -44,7 +44,7 @@ impl Harness {
     fn step(&mut self, event: LiveEvent) {
         for effect in self.live.step(self.now(), event, &()) {
             match effect {
-                LiveEffect::Report(_) => {}
+                LiveEffect::Report(_) | LiveEffect::Crossings { .. } => {}
                 LiveEffect::Send { home, moves } => {
                     self.sent.extend(moves.iter().map(|taken| (home.clone(), taken.spot.at.x)));
                 }
@@ -166,4 +166,35 @@ fn stop_persists_every_move_at_once() {
         (&harness.persisted[..], harness.live.stats().objects),
         (&[(0, 1.0), (0, 2.0)][..], 0)
     );
+}
+
+/// A replica at a node that has a trigger.
+struct WithTrigger(Catalog);
+
+impl LiveEnv for WithTrigger {
+    fn replica(&self, _: &ObjectId) -> Option<KnownObject> {
+        Some(KnownObject::default())
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        Some(&self.0)
+    }
+}
+
+#[test]
+fn each_crossing_of_a_subject_is_persisted_at_once_and_in_order() {
+    let env = WithTrigger(crate::fixtures::catalog(crate::trigger::TriggerSpec::new("s", "f")));
+    let (mut harness, id) = (Harness::new(), "s1".parse().unwrap());
+    let take = |harness: &mut Harness, x| {
+        harness.live.take(harness.now(), (&id, &Spot::of(Position { x, y: 5.0 })), None, &env)
+    };
+    for x in [20.0, 19.0, 9.0, 8.0, 12.0, 13.0] {
+        take(&mut harness, x).unwrap();
+    }
+    harness.wait(100);
+    assert_eq!(Vec::from_iter(harness.persisted.iter().map(|(_, x)| *x)), [20.0, 9.0, 12.0]);
+
+    let mut track = [5.0, 15.0].into_iter().cycle();
+    assert!(track.by_ref().take(CROSSINGS_MAX).all(|x| take(&mut harness, x).is_ok()));
+    assert_eq!(take(&mut harness, 5.0), Err(LiveRefusal::Behind));
 }

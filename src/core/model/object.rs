@@ -1,6 +1,5 @@
 //! Objects, ids and versions, with the rules for valid ids and for expiry.
 
-use super::position::Spot;
 use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use serde::{
 };
 use thiserror::Error;
 
+use super::position::Spot;
 use crate::model::{
     checksum::Checksum,
     hex,

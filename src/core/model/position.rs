@@ -4,7 +4,6 @@
 //! Invariant: of two positions of an object, the one with the higher version wins, on every member
 //! and in any order of delivery.
 
-use super::{hlc, time::UnixMs};
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
@@ -13,7 +12,9 @@ use thiserror::Error;
 
 use super::{
     checksum::Checksum,
+    hlc,
     object::{ObjectId, Version, plain_bytes},
+    time::UnixMs,
     truncate::truncate,
 };
 

@@ -1,6 +1,5 @@
 //! Events and effects of the outbox.
 
-use crate::trigger::Catalog;
 use thiserror::Error;
 
 use super::OutboxLimits;
@@ -14,6 +13,7 @@ use crate::{
     },
     register::{GroupVersionVector, OpId, RegisterOutcome, Value},
     state_machine::Ticket,
+    trigger::Catalog,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +180,7 @@ pub enum OutboxRefusal {
     Late(Version),
     /// The change must not replace or overtake the subject's last one (trigger rule 4).
     #[error(
-        "the object's earlier fast writes are not replicated yet, and a trigger would miss their \
+        "the object's earlier fast or live changes are not replicated yet, and a trigger would miss their \
          events; try again when its group has a quorum"
     )]
     Unordered,

@@ -120,3 +120,88 @@ impl Unreplicated<'_> {
         is_safe.then_some(()).ok_or(OutboxRefusal::Unordered)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixtures::{catalog, id},
+        model::time::UnixSecs,
+        outbox::position_update,
+        trigger::TriggerSpec,
+        world::Position,
+    };
+
+    fn version(time: u64) -> Version {
+        Version { time, node: 1 }
+    }
+
+    fn spot(x: f64) -> Option<Spot> {
+        Some(Spot::of(Position { x, y: 5.0 }))
+    }
+
+    fn object(id: &ObjectId, x: f64) -> Object {
+        let position = Some(Box::new(ObjectPosition::new(id, spot(x), version(1))));
+        Object { position, ..Object::plain(id.clone(), Bytes::new(), version(1), UnixSecs(1)) }
+    }
+
+    /// Queues moves of a subject that starts outside the fence, and returns the x of those that are merged.
+    fn merged_moves(track: &[f64]) -> Result<Vec<f64>, OutboxRefusal> {
+        let (catalog, id) = (catalog(TriggerSpec::new("s", "f")), id("s1"));
+        let (mut entry, mut last_move, mut x_before) = (Value::Absent, None, 20.0);
+        for (time, &x) in (2..).zip(track) {
+            let (current, crossings) = (Some(object(&id, x_before)), crossings(&entry));
+            let subject = Unreplicated {
+                catalog: &catalog,
+                id: &id,
+                current,
+                has_write: false,
+                last_move,
+                crossings,
+            };
+            let (moved, queued) = ((spot(x), version(time)), version(time));
+            let value = subject.after_move(moved.clone(), queued)?;
+            entry = position_update::entry(&id, moved, value, (queued, UnixSecs(1)));
+            (last_move, x_before) = (Some(Crossing { spot: spot(x), version: queued, queued }), x);
+        }
+        let last = position_update::as_move(&id.of_move(), &entry).unwrap().1;
+        Ok(earlier_moves(&entry)
+            .iter()
+            .chain([&last])
+            .map(|change| change.spot().unwrap().at.x)
+            .collect())
+    }
+
+    #[test]
+    fn only_moves_in_the_same_fences_are_coalesced() {
+        assert_eq!(merged_moves(&[19.0, 18.0, 17.0]), Ok(vec![17.0]));
+        assert_eq!(merged_moves(&[9.0, 8.0, 7.0, 12.0, 13.0, 14.0]), Ok(vec![9.0, 12.0, 14.0]));
+    }
+
+    #[test]
+    fn crossing_beyond_the_limit_is_refused() {
+        let track: Vec<_> = [5.0, 15.0].into_iter().cycle().take(CROSSINGS_MAX + 1).collect();
+        assert_eq!(merged_moves(&track[..CROSSINGS_MAX]).as_deref(), Ok(&track[..CROSSINGS_MAX]));
+        assert_eq!(merged_moves(&track), Err(OutboxRefusal::Unordered));
+    }
+
+    #[test]
+    fn write_replaces_a_queued_one_only_if_no_trigger_can_tell() {
+        let (catalog, id) = (catalog(TriggerSpec::new("s", "f")), id("s1"));
+        let check = |next: Value| {
+            let (current, crossings) = (Some(object(&id, 5.0)), Vec::new());
+            Unreplicated {
+                catalog: &catalog,
+                id: &id,
+                current,
+                has_write: true,
+                last_move: None,
+                crossings,
+            }
+            .check_write(&next, true)
+        };
+        assert_eq!(check(Value::Live(object(&id, 6.0))), Ok(()));
+        assert_eq!(check(Value::Live(object(&id, 16.0))), Err(OutboxRefusal::Unordered));
+        assert_eq!(check(Value::Absent), Err(OutboxRefusal::Unordered));
+    }
+}

@@ -1,20 +1,22 @@
 //! The CASPaxos change function: applies a task to the value that phase 1 found.
 
-use super::tracker::Tracker;
 use super::{
     GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
     RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
     intent::Intent,
     round::{Outcomes, PendingOp, RoundTask},
+    tracker::Tracker,
 };
-use crate::model::{
-    change::{Change, WriteDecision, WriteRefusal},
-    hlc::{self, Skew},
-    object::{ObjectId, Version},
-    time::UnixMs,
-    trace::IdempotencyKey,
+use crate::{
+    model::{
+        change::{Change, WriteDecision, WriteRefusal},
+        hlc::{self, Skew},
+        object::{ObjectId, Version},
+        time::UnixMs,
+        trace::IdempotencyKey,
+    },
+    trigger::{Cause, Tracking},
 };
-use crate::trigger::{Cause, Tracking};
 
 /// The clocks used to evaluate a task.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,5 @@
 //! Events and effects of a register shard.
 
-use crate::state_machine::NoResponse;
-use crate::trigger::{Catalog, Tracking, TriggerStep};
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -23,7 +21,8 @@ use crate::{
         trace::TraceContext,
         wire::CommonVersion,
     },
-    state_machine::Ticket,
+    state_machine::{NoResponse, Ticket},
+    trigger::{Catalog, Tracking, TriggerStep},
 };
 
 /// Identifies a local operation within one shard.

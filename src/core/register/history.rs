@@ -10,17 +10,19 @@
 //! The history also holds the register's cross-group state, its intent and its tracking, which therefore travel
 //! with every promise and accept.
 
-use crate::trigger::Tracking;
 use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
 use super::{Ballot, GroupVersionVector, Ownership, RegisterOutcome, Value, intent::Intent};
-use crate::model::{
-    HomeEpoch, hlc,
-    object::Version,
-    trace::{IdempotencyKey, KeyDigest},
+use crate::{
+    model::{
+        HomeEpoch, hlc,
+        object::Version,
+        trace::{IdempotencyKey, KeyDigest},
+    },
+    trigger::Tracking,
 };
 
 /// Maximum number of proposers whose last effect is recorded.

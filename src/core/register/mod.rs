@@ -101,12 +101,6 @@ pub use version_vector::{GroupVersionVector, SalvagedValue};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use crate::{
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
-    state_machine::{Now, Ticket},
-};
 use counters::ReservedCounters;
 use eligibility::{BootAcks, Lease};
 use last_written::LastWritten;
@@ -116,6 +110,12 @@ use promises::Promises;
 use reconfiguration::Reconfiguration;
 use rescan::ShardRescan;
 use round::{ObjectQueue, PendingOp};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
+    state_machine::{Now, Ticket},
+};
 
 /// Number of register shards per node, each with its own worker. Part of the disk format: it must
 /// never change.

@@ -1,8 +1,10 @@
 //! Options of a register shard: owner, limits, timing and fault flags.
 
 use super::intent::TransactionFaults;
-use crate::model::{GroupName, node_id::NodeId, wire::CommonVersion};
-use crate::trigger::TriggerFaults;
+use crate::{
+    model::{GroupName, node_id::NodeId, wire::CommonVersion},
+    trigger::TriggerFaults,
+};
 
 /// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,16 +4,18 @@
 //! Invariant: if this group is not an object's home, only an ownership change reads or changes its
 //! register.
 
-use super::tracker::Tracker;
 use super::{
     History, IdempotencyRecord, OpId, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
     RegisterOutcome, Registers, Value,
     change_function::Evaluation,
     intent::LockedObject,
     round::{PendingOp, ReadResponse},
+    tracker::Tracker,
 };
-use crate::model::{HomeEpoch, object::ObjectId};
-use crate::trigger::{Cause, Tracking};
+use crate::{
+    model::{HomeEpoch, object::ObjectId},
+    trigger::{Cause, Tracking},
+};
 
 impl Registers {
     /// Returns the ownership recorded in the register.

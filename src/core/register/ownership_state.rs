@@ -6,13 +6,15 @@
 //! Pure. A round applies a transition to the state that a quorum has, so each transition is atomic
 //! within the group. Transitions are idempotent: each one consumes the epoch that it names.
 
-use crate::trigger::Tracking;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{GroupVersionVector, IdempotencyRecord, Value};
-use crate::model::{GroupName, HomeEpoch, object::Version, time::UnixMs};
+use crate::{
+    model::{GroupName, HomeEpoch, object::Version, time::UnixMs},
+    trigger::Tracking,
+};
 
 const NAME_BYTES_MAX: usize = 255;
 /// Maximum number of unreleased receipts. At the limit, the object cannot arrive again.

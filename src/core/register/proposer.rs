@@ -11,13 +11,13 @@ use super::{
         Outcomes, PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask,
     },
 };
-use crate::trigger::TriggerStep;
 use crate::{
     group::table::Configuration,
     model::{
         backoff, change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs,
         trace::TraceContext,
     },
+    trigger::TriggerStep,
 };
 
 /// Maximum number of resends under one ballot before the round restarts, or a cleanup is given up.

@@ -1,6 +1,5 @@
 //! Rounds, their tallies, and the per-object queue of rounds and reads.
 
-use crate::trigger::TriggerStep;
 use std::collections::VecDeque;
 
 use smallvec::SmallVec;
@@ -13,12 +12,15 @@ use super::{
     placement::{ReplicaMask, ReplicaSet},
     position_delta::Base,
 };
-use crate::model::{
-    HomeEpoch, TableVersion,
-    change::Change,
-    object::{ObjectId, Version},
-    time::{MonotonicUs, UnixMs},
-    trace::{IdempotencyKey, TraceContext},
+use crate::{
+    model::{
+        HomeEpoch, TableVersion,
+        change::Change,
+        object::{ObjectId, Version},
+        time::{MonotonicUs, UnixMs},
+        trace::{IdempotencyKey, TraceContext},
+    },
+    trigger::TriggerStep,
 };
 
 /// The changes of a round, and their outcomes. Most rounds have one.

@@ -1,5 +1,10 @@
 //! The shard's step function: dispatches an event and returns the effects.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use smallvec::smallvec;
+
 use super::{
     Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
     RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask,
@@ -23,9 +28,6 @@ use crate::{
     },
     state_machine::StateMachine,
 };
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
-use smallvec::smallvec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 impl StateMachine for Registers {
     type Event = RegisterEvent;

@@ -1,7 +1,6 @@
 //! The acceptor's persistent state, per object and per shard. It is durable before any response
 //! depends on it.
 
-use crate::trigger::Replica;
 use serde::{Deserialize, Serialize};
 
 use super::{Ballot, History};
@@ -13,6 +12,7 @@ use crate::{
         position::ObjectPosition,
         time::UnixMs,
     },
+    trigger::Replica,
 };
 
 /// The value of a register.

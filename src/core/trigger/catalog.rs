@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Fence, FenceSet, Rule, RuleSet};
+use super::{FenceSet, Rule, RuleSet};
 use crate::model::{
     hlc,
     object::{Object, ObjectId, Version},
@@ -99,13 +99,7 @@ impl Catalog {
     pub fn is_same_place(&self, id: &ObjectId, a: Option<Position>, b: Option<Position>) -> bool {
         let is_same = |rule: &Arc<Rule>| {
             let Some(fences) = self.loaded_fences(rule) else { return false };
-            let buffer = rule.spec.exit_buffer;
-            let are_same = |find: &dyn Fn(Position) -> Vec<ObjectId>| {
-                a.map(find).unwrap_or_default() == b.map(find).unwrap_or_default()
-            };
-            let ids = |found: Vec<&Fence>| found.iter().map(|fence| fence.id.clone()).collect();
-            are_same(&|at| ids(fences.containing(at)))
-                && (buffer == 0.0 || are_same(&|at| ids(fences.near(at, buffer))))
+            fences.is_same_place(a, b, rule.spec.exit_buffer)
         };
         a == b || self.covering(id).all(is_same)
     }

@@ -198,7 +198,9 @@ impl Editor<'_> {
         if kind.is_notice() || self.rule.spec.kinds.contains(&kind) {
             let (seen, log) = (self.seen, self.log_mut());
             log.sequence += 1;
-            let spot = seen.object.and_then(Object::spot).cloned();
+            // A move that shows a stay is later than the end of the dwell time, and may lie outside.
+            let is_current = kind != EventKind::Dwell || seen.cause != Cause::Moved;
+            let spot = seen.object.and_then(Object::spot).filter(|_| is_current).cloned();
             let event =
                 Event { fence, spot, time, ..log.new_event(log.sequence, (kind, cause), &seen) };
             log.events.reserve_exact(1);

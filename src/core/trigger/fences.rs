@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rstar::{AABB, RTree, RTreeObject};
+use rstar::{AABB, Envelope as _, RTree, RTreeObject, SelectionFunction};
 
 use crate::{
     model::{
@@ -205,13 +205,40 @@ impl FenceSet {
         sorted(leaves.map(|leaf| &*leaf.1).filter(|fence| fence.is_near(at, 0.0)).collect())
     }
 
-    /// Returns the fences within a distance of a point, sorted by id.
-    pub(super) fn near(&self, at: Position, distance: f64) -> Vec<&Fence> {
-        let rectangles = widened(self.geometry, Bounds { min: at, max: at }, distance);
-        let leaves = rectangles
-            .iter()
-            .flat_map(|it| self.tree.locate_in_envelope_intersecting(envelope(it)));
-        sorted(leaves.map(|leaf| &*leaf.1).filter(|fence| fence.is_near(at, distance)).collect())
+    /// Returns whether two positions are in the same fences, and within `distance` of the same.
+    pub(super) fn is_same_place(
+        &self,
+        a: Option<Position>,
+        b: Option<Position>,
+        distance: f64,
+    ) -> bool {
+        let is_alike = |Leaf(_, fence): &Leaf, distance| {
+            let is_near = |at| fence.is_near(at, distance);
+            a.is_some_and(is_near) == b.is_some_and(is_near)
+        };
+        let around = |at| widened(self.geometry, Bounds { min: at, max: at }, distance);
+        self.tree
+            .locate_with_selection_function(ContainsAny([a, b]))
+            .all(|leaf| is_alike(leaf, 0.0))
+            && (distance == 0.0
+                || a.into_iter().chain(b).flat_map(around).all(|it| {
+                    self.tree
+                        .locate_in_envelope_intersecting(envelope(&it))
+                        .all(|leaf| is_alike(leaf, distance))
+                }))
+    }
+}
+
+/// Selects for two points in one descent, since successive positions share most of their path.
+struct ContainsAny([Option<Position>; 2]);
+
+impl SelectionFunction<Leaf> for ContainsAny {
+    fn should_unpack_parent(&self, envelope: &AABB<[f64; 2]>) -> bool {
+        self.0.iter().flatten().any(|at| envelope.contains_point(&[at.x, at.y]))
+    }
+
+    fn should_unpack_leaf(&self, leaf: &Leaf) -> bool {
+        self.should_unpack_parent(&leaf.0)
     }
 }
 

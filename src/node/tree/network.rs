@@ -1,8 +1,6 @@
 //! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
 //! `balancer`, `live_positions`, `watcher`, `revocations`, `fence_watcher` and `triggers`.
 
-use nomad_api::webhook::WebhookSender;
-use nomad_service::Triggers;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -23,7 +21,7 @@ use nomad_actors::{
     },
     settler::{GroupExtent, SelectorProvider, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
-use nomad_api::backend::realtime_options;
+use nomad_api::{backend::realtime_options, webhook::WebhookSender};
 use nomad_config::SpatialConfig;
 use nomad_core::{
     balance::balancer::BalancerOptions, group::advert_cache::ReceivedAdvert,
@@ -33,7 +31,7 @@ use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
 use nomad_service::{
     GroupReadRpcHandler, Realtime, RemoteGroups, RevocationsHandle, SpatialRpcHandler, Storage,
-    WorldMap,
+    Triggers, WorldMap,
 };
 
 /// The children, and the state that they share with other parts of the node.

@@ -1,12 +1,11 @@
 //! The path of a live move: from a request to the `live_positions` actor, and from there to the
 //! object's home.
 
-use nomad_core::outbox::OutboxRefusal;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 
-use crate::{HomePath, ServiceCall, ServiceError, Source};
+use crate::{ServiceCall, ServiceError, Source, writes::WritePath};
 use nomad_actors::live_positions::{LiveHomes, LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
     access::Verb,
@@ -17,7 +16,7 @@ use nomad_core::{
         object::{ObjectId, Version},
         position::Spot,
     },
-    outbox::MergeOutcome,
+    outbox::{MergeOutcome, OutboxRefusal},
 };
 use nomad_runtime::{ActorSystem, RequestContext};
 
@@ -130,13 +129,13 @@ impl ServiceCall {
 #[derive(Clone)]
 pub(super) struct MovePath {
     system: ActorSystem,
-    homes: HomePath,
+    writes: Arc<WritePath>,
     from: Arc<str>,
 }
 
 impl MovePath {
-    pub fn new(system: ActorSystem, homes: HomePath) -> Self {
-        Self { system, homes, from: "live_positions".into() }
+    pub fn new(system: ActorSystem, writes: WritePath) -> Self {
+        Self { system, writes: Arc::new(writes), from: "live_positions".into() }
     }
 
     fn context(&self, timeout_us: u64) -> RequestContext {
@@ -155,7 +154,13 @@ impl LiveHomes for MovePath {
         let (path, cx) = (self.clone(), self.context(PERSIST_TIMEOUT_US));
         let operation = ObjectOp::Change(Change::Move { spot: Some(spot), version: Some(version) });
         let outcome = async move {
-            let Ok((ended, provenance)) = path.homes.run(&path.from, cx, &id, operation).await
+            if path.writes.catalog.is_subject(&id)
+                && Box::pin(path.writes.await_subject(&id)).await.is_err()
+            {
+                return PersistOutcome::Failed;
+            }
+            let Ok((ended, provenance)) =
+                path.writes.homes.run(&path.from, cx, &id, operation).await
             else {
                 return PersistOutcome::Failed;
             };
@@ -172,7 +177,7 @@ impl LiveHomes for MovePath {
     }
 
     fn forward(&self, home: GroupName, moves: Vec<LiveMove>) -> BoxFuture<'static, ()> {
-        let (homes, cx) = (self.homes.clone(), self.context(FORWARD_TIMEOUT_US));
+        let (homes, cx) = (self.writes.homes.clone(), self.context(FORWARD_TIMEOUT_US));
         let sent = async move {
             if let Some(remote) = homes.remote() {
                 let _ = remote.live_moves.ask::<_, ()>(cx, &home, &moves).await;

@@ -61,7 +61,7 @@ impl Realtime {
             view: Arc::clone(view),
             feed: feed.clone(),
             catalog: writes.catalog.clone(),
-            homes: Arc::new(MovePath::new(system.clone(), writes.homes.clone())),
+            homes: Arc::new(MovePath::new(system.clone(), writes.clone())),
             status_cell: Arc::clone(&live_stats),
         };
         let (live, live_spec) =

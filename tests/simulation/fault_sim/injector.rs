@@ -64,7 +64,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    async fn run_rounds(&self, duration: Duration) {
+    pub async fn run_rounds(&self, duration: Duration) {
         let end = self.world.elapsed() + duration;
         while self.world.elapsed() < end && self.clients.result().is_ok() {
             sleep(self.random.millis(0..3_000)).await;

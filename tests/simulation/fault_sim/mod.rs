@@ -23,6 +23,7 @@ mod starts;
 mod transfers;
 mod vehicles;
 mod visibility;
+mod visits;
 mod watchers;
 mod zones;
 
@@ -62,6 +63,13 @@ struct Summary {
 }
 
 fn run_seed(seed: u64) -> Result<Summary, String> {
+    run_with(seed, scenario)
+}
+
+fn run_with(
+    seed: u64,
+    scenario: impl AsyncFnOnce(u64, World) -> Result<Summary, String> + panic::UnwindSafe,
+) -> Result<Summary, String> {
     let side_ms = [0.0, 4.0, 20.0, 80.0][seed as usize % 4];
     let conditions = Conditions { base_ms: 1.0, side_ms, jitter: 0.5, loss: 0.0 };
     let main = async |world: World| {
@@ -92,6 +100,24 @@ async fn scenario(seed: u64, world: World) -> Result<Summary, String> {
     if table.is_some_and(|table| table.live_groups().any(|(_, it)| it.assignment.is_some())) {
         clients.count("balanced");
     }
+    Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
+}
+
+/// Only the even seeds lose nodes and groups for good.
+async fn trigger_scenario(seed: u64, world: World) -> Result<Summary, String> {
+    let config = setup::start_network(&world).await?;
+    let (clients, has_losses) = (Clients::new(&world), seed.is_multiple_of(2));
+    let (creates, visits) =
+        (Creates::start(&clients).await?, visits::Visits::start(&clients, !has_losses).await?);
+    let injector = Injector::new(&clients, &creates, config);
+    match has_losses {
+        true => injector.run(seed, FAULTS_DURATION).await?,
+        false => injector.run_rounds(FAULTS_DURATION).await,
+    }
+    clients.stop().await;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await?;
+    visits.check().await?;
+    clients.result()?;
     Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
 }
 
@@ -132,7 +158,15 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 /// Runs seeds on all cores, and returns the sums of their counts.
-fn check_seeds(seeds: Vec<u64>) -> BTreeMap<&'static str, u64> {
+fn check_seeds(
+    count: u64,
+    run_seed: fn(u64) -> Result<Summary, String>,
+) -> BTreeMap<&'static str, u64> {
+    let seeds: Vec<_> = match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
+        (Some(first), count) => (0..count.unwrap_or(1)).map(|n| first.wrapping_add(n)).collect(),
+        (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
+        _ => (0..count).collect(),
+    };
     let (seeds, results) = (Mutex::new(seeds.into_iter()), Mutex::new(Vec::new()));
     let next = || seeds.lock().next();
     thread::scope(|scope| {
@@ -159,11 +193,7 @@ fn check_seeds(seeds: Vec<u64>) -> BTreeMap<&'static str, u64> {
 #[test]
 fn guarantees_hold_under_random_faults() {
     let is_long = number("NOMAD_LONG").is_some();
-    let counts = check_seeds(match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
-        (Some(first), count) => (0..count.unwrap_or(1)).map(|n| first.wrapping_add(n)).collect(),
-        (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
-        _ => (0..if is_long { 16 } else { 4 }).collect(),
-    });
+    let counts = check_seeds(if is_long { 16 } else { 4 }, run_seed);
     assert!(
         counts.get("succeeded") > counts.get("unavailable"),
         "the checks had too little to check"
@@ -174,6 +204,16 @@ fn guarantees_hold_under_random_faults() {
         assert!(missing.is_empty(), "no seed has injected {missing:?}");
         assert!(counts.contains_key("balanced"), "no seed has made a plan");
     }
+}
+
+#[test]
+fn events_of_a_trigger_match_the_moves_under_random_faults() {
+    let count = if number("NOMAD_LONG").is_some() { 6 } else { 2 };
+    let counts = check_seeds(count, |seed| run_with(seed, trigger_scenario));
+    assert!(
+        counts.contains_key("exit") && counts.contains_key("duplicate"),
+        "the checks had too little to check"
+    );
 }
 
 #[test]

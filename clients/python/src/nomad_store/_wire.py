@@ -5,6 +5,10 @@ from __future__ import annotations
 from typing import Any, NotRequired, TypeAlias, TypedDict
 
 
+class Acknowledgement(TypedDict):
+    ids: list[str]
+
+
 class AdoptionItem(TypedDict):
     cause: str
     id: str
@@ -142,6 +146,11 @@ class IntentItem(TypedDict):
     write: bool
 
 
+class InvalidFence(TypedDict):
+    id: str
+    reason: str
+
+
 class Killed(TypedDict):
     killed: str
 
@@ -200,6 +209,7 @@ class MoveResult(TypedDict):
     code: NotRequired[str | None]
     detail: NotRequired[str | None]
     durability: str
+    ignored: NotRequired[bool]
     positionVersion: NotRequired[str | None]
     status: int
     warnings: NotRequired[list[str]]
@@ -249,6 +259,7 @@ class NewIncrement(TypedDict):
 class NewMove(TypedDict):
     detail: NotRequired[str | None]
     id: str
+    recordedAt: NotRequired[int | None]
     x: float
     y: float
     z: NotRequired[float | None]
@@ -278,6 +289,7 @@ class NewPoint(TypedDict):
 
 class NewPosition(TypedDict):
     detail: NotRequired[str | None]
+    recordedAt: NotRequired[int | None]
     x: float
     y: float
     z: NotRequired[float | None]
@@ -294,6 +306,18 @@ class NewRevocation(TypedDict):
 
 class NewStorageMode(TypedDict):
     mode: str
+
+
+class NewTrigger(TypedDict):
+    dwellMs: NotRequired[int | None]
+    exitBuffer: NotRequired[float | None]
+    fences: str
+    kinds: NotRequired[list[str] | None]
+    retention: NotRequired[str | None]
+    secret: NotRequired[str | None]
+    subjects: str
+    webhook: NotRequired[str | None]
+    where: NotRequired[str | None]
 
 
 class ObjectItem(TypedDict):
@@ -536,6 +560,52 @@ class TransactionRead(ReadObject, Existence):
 
 class TransactionTouch(BatchTouch, Existence):
     pass
+
+
+class Trigger(TypedDict):
+    dwellMs: int
+    exitBuffer: float
+    fenceCount: int
+    fences: str
+    invalidFenceCount: int
+    invalidFences: list[InvalidFence]
+    kinds: list[str]
+    lagMs: int
+    missing: list[str]
+    name: str
+    ready: bool
+    retention: str
+    secret: NotRequired[str | None]
+    subjects: str
+    waiting: int
+    webhook: NotRequired[str | None]
+    webhookError: NotRequired[str | None]
+    where: NotRequired[str | None]
+
+
+class TriggerEvent(TypedDict):
+    cause: str
+    count: NotRequired[int | None]
+    fence: NotRequired[str | None]
+    id: str
+    kind: str
+    position: NotRequired[Point | None]
+    positionDetail: NotRequired[str | None]
+    sequence: int
+    subject: str
+    time: int
+    trigger: str
+
+
+class TriggerEvents(TypedDict):
+    complete: bool
+    events: list[TriggerEvent]
+    missing: list[str]
+    next: NotRequired[int | None]
+
+
+class TriggerList(TypedDict):
+    items: list[Trigger]
 
 
 class WatchStatus(TypedDict):
@@ -804,6 +874,7 @@ class ShownResult(TypedDict):
     durability: str
     field: NotRequired[str | None]
     home: NotRequired[str | None]
+    ignored: NotRequired[bool]
     number: NotRequired[int | None]
     numberText: NotRequired[str | None]
     object: NotRequired[GameObject | None]

@@ -48,10 +48,11 @@ fn is_open(need: Need) -> bool {
 
 /// Returns the least grant that meets a need, and all those that must not.
 fn grants(need: Need) -> (String, String) {
-    let all = ["read:*", "write:*", "move:*", "delete:*", "metrics"];
+    let all = ["read:*", "write:*", "move:*", "delete:*", "events:*", "metrics"];
     let enough: Vec<_> = match need {
         Need::Probe | Need::Public | Need::Credential => Vec::new(),
         Need::Objects(verbs) => verbs.iter().map(|verb| format!("{verb}:*")).collect(),
+        Need::Events => vec!["events:*".into()],
         Need::Metrics => vec!["metrics".into()],
         Need::Admin | Need::AdminChange | Need::Node => vec!["admin".into()],
     };
@@ -243,6 +244,8 @@ async fn verbs_admit_no_call_about_the_node() {
         "PUT /nomad/v1/position",
         "GroupLedger",
         "PeerService/",
+        "/triggers/",
+        "TriggerEvents",
     ];
     for (_, call) in rows() {
         let is_about_node = about_node.iter().any(|part| call.contains(part)) || is_for_nodes(call);

@@ -1,6 +1,5 @@
 //! Lookup state: an operation's findings about its object since its last (re)start.
 
-use crate::trigger::Tracking;
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch,
@@ -11,6 +10,7 @@ use crate::{
     model::{object::Version, time::UnixMs},
     network::TableVersion,
     register::{Tombstone, Value},
+    trigger::Tracking,
 };
 
 #[derive(Debug, Default)]

@@ -3,16 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::host::{Job, PendingRequest};
 use crate::{
     model::{
         change::WriteRefusal,
         object::{Object, ObjectId, Version},
     },
     register::{Ballot, PaxosMessage, Register, RegisterOutcome, Value},
+    sim::linearizability::{Action, History, Operation, Outcome, Seen, Token, Verdict},
 };
-
-use super::host::{Job, PendingRequest};
-use crate::sim::linearizability::{Action, History, Operation, Outcome, Seen, Token, Verdict};
 
 /// Step limit of the search for a linearization.
 const SEARCH_MAX: usize = 200_000;

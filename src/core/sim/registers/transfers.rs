@@ -7,6 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+
+use super::{MS, Plan, PlantedBugs, S, World, clients, host::PendingRequest, object};
 use crate::{
     group::table::TableCommand,
     home::{HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt},
@@ -16,11 +19,8 @@ use crate::{
         time::UnixMs,
     },
     register::{IdempotencyRecord, RegisterOp, RegisterOutcome, Tombstone, Value},
+    sim::linearizability::Action,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
-
-use super::{MS, Plan, PlantedBugs, S, World, clients, host::PendingRequest, object};
-use crate::sim::linearizability::Action;
 
 const OTHER: &str = "group-y";
 /// Maximum number of operations in an object's history.

@@ -187,7 +187,7 @@ impl World {
 
     fn send(&mut self, from: usize, to: usize, message: RegisterMessage) {
         let is_disturbed = self.is_faulty && self.rng.random_bool(self.plan.loss);
-        if !self.cuts.contains(&pair(from, to)) && !(is_disturbed && self.rng.random_bool(0.5)) {
+        if !(self.cuts.contains(&pair(from, to)) || is_disturbed && self.rng.random_bool(0.5)) {
             let within_us = if is_disturbed { 2_500 * MS } else { self.plan.delay_us };
             self.post(within_us, to, SimEvent::Register(from, message));
         }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::*;
-use crate::overlay::{codec::PACKET_BYTES_MAX, holder_service::HolderCall};
 use futures::FutureExt as _;
 use libp2p_identity::ed25519;
+
+use super::*;
+use crate::overlay::{codec::PACKET_BYTES_MAX, holder_service::HolderCall};
 use nomad_core::{
     group::credentials::certificate_payload,
     home::{

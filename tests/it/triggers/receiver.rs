@@ -1,0 +1,110 @@
+//! A receiver of webhooks on loopback.
+
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+};
+
+use crate::support::{RESPONSE_TIMEOUT, eventually};
+
+#[derive(Debug, Clone)]
+pub enum Behaviour {
+    Accept,
+    Refuse,
+    Hang,
+    /// Accepts, with a body that never ends.
+    Flood,
+    Redirect(String),
+}
+
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    head: String,
+    pub body: Vec<u8>,
+}
+
+impl Delivery {
+    pub fn header(&self, name: &str) -> &str {
+        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap()
+    }
+
+    pub fn event(&self) -> Value {
+        serde_json::from_slice(&self.body).unwrap()
+    }
+}
+
+type State = Arc<Mutex<(Behaviour, Vec<Delivery>)>>;
+
+pub struct Receiver {
+    pub url: String,
+    state: State,
+    _task: JoinSet<()>,
+}
+
+impl Receiver {
+    pub async fn start(behaviour: Behaviour) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/hook", listener.local_addr().unwrap());
+        let state = Arc::new(Mutex::new((behaviour, Vec::new())));
+        let shared = Arc::clone(&state);
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                connections.spawn(serve(listener.accept().await.unwrap().0, Arc::clone(&shared)));
+            }
+        });
+        Self { url, state, _task: task }
+    }
+
+    /// Changes the behaviour, and forgets the deliveries.
+    pub fn set(&self, behaviour: Behaviour) {
+        *self.state.lock().unwrap() = (behaviour, Vec::new());
+    }
+
+    pub fn deliveries(&self) -> Vec<Delivery> {
+        self.state.lock().unwrap().1.clone()
+    }
+
+    pub async fn wait_for(&self, count: usize) -> Vec<Delivery> {
+        let enough = async || Some(self.deliveries()).filter(|all| all.len() >= count);
+        eventually(&format!("{count} deliveries"), RESPONSE_TIMEOUT, enough).await
+    }
+}
+
+async fn serve(stream: TcpStream, state: State) -> Option<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let mut delivery = Delivery { head: String::new(), body: Vec::new() };
+        while !delivery.head.ends_with("\r\n\r\n") {
+            stream.read_line(&mut delivery.head).await.ok().filter(|len| *len > 0)?;
+        }
+        delivery.body = vec![0; delivery.header("content-length").parse().unwrap()];
+        stream.read_exact(&mut delivery.body).await.ok()?;
+        let behaviour = {
+            let mut state = state.lock().unwrap();
+            state.1.push(delivery);
+            state.0.clone()
+        };
+        let head = match &behaviour {
+            Behaviour::Accept => "204 No Content".to_owned(),
+            Behaviour::Refuse => "500 Error\r\ncontent-length: 0".to_owned(),
+            Behaviour::Hang => std::future::pending().await,
+            Behaviour::Flood => "200 OK\r\nconnection: close".to_owned(),
+            Behaviour::Redirect(url) => {
+                format!("307 Moved\r\nlocation: {url}\r\ncontent-length: 0")
+            }
+        };
+        stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.ok()?;
+        if matches!(behaviour, Behaviour::Flood) {
+            let chunk = vec![b'x'; 1 << 16];
+            loop {
+                stream.write_all(&chunk).await.ok()?;
+            }
+        }
+    }
+}
