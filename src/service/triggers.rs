@@ -298,13 +298,15 @@ impl ServiceCall {
 
     /// Removes events. Those that are gone already are ignored, so a request can be repeated.
     pub async fn acknowledge(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
-        let trigger = self.rule(name).await?.created;
+        let rule = self.rule(name).await?;
+        let trigger = rule.created;
         if ids.len() > PAGE_EVENTS_MAX {
             let reason = format!("has {} ids; at most {PAGE_EVENTS_MAX}", ids.len());
             return Err(TriggerError::invalid("ids", reason).into());
         }
         let mut by_subject = BTreeMap::<ObjectId, Vec<u64>>::new();
         ids.into_iter()
+            .filter(|id| rule.spec.covers(&id.subject))
             .for_each(|EventId { subject, key }| by_subject.entry(subject).or_default().push(key));
         let mut cx = self.cx;
         cx.trace.idempotency_key = None;

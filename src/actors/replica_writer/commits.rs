@@ -91,7 +91,7 @@ impl CommitBuffer {
         let Self { writes, commits, .. } = mem::replace(self, Self { last_len, ..Self::default() });
         let (to, clock) = (cx.me.clone(), Arc::clone(&cx.system.clock));
         let mut guard = JobGuard { to, clock, generation, commits };
-        let report = catalog.on_written(writes.iter().flat_map(|it| &it.writes).map(|(id, _)| id));
+        let report = catalog.on_written(writes.iter().flat_map(|it| &it.writes));
         let done = Box::new(move |result| {
             guard.complete(result);
             report.into_iter().for_each(|report| report());

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use super::TriggersMsg;
 use nomad_core::{
     model::object::ObjectId,
+    register::Register,
     trigger::{Catalog, DispatcherEvent},
 };
 use nomad_runtime::{Address, RequestContext};
@@ -79,10 +80,13 @@ impl SharedCatalog {
     /// Returns a function to call once the store has written these registers; `None` if none is a subject's.
     pub(crate) fn on_written<'a>(
         &self,
-        ids: impl Iterator<Item = &'a ObjectId>,
+        writes: impl Iterator<Item = &'a (ObjectId, Option<Register>)>,
     ) -> Option<Box<dyn FnOnce() + Send>> {
         let catalog = self.read()?;
-        let subjects: Vec<_> = ids.filter(|id| catalog.is_subject(id)).cloned().collect();
+        let has_events = |register: &Register| register.history.tracking().has_events();
+        let subjects = writes.filter(|(id, _)| catalog.is_subject(id));
+        let subjects: Vec<_> =
+            subjects.map(|(id, it)| (id.clone(), it.as_ref().is_some_and(has_events))).collect();
         let shared = (!subjects.is_empty()).then(|| self.clone())?;
         Some(Box::new(move || shared.notify(DispatcherEvent::Stored(subjects))))
     }

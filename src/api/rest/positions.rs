@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     backend::{Call, WARNING},
-    batch::{self, WarnedItem},
+    batch,
     error::{ApiError, ErrorCode},
     live::{self, LiveMove, MOVES_MAX},
     request_id::KeyHeaders,
@@ -33,7 +33,7 @@ use nomad_core::{
         change::{Change, Written},
         object::{ObjectId, Tier, Version},
         position::Spot,
-        time::{Expiry, UnixMs},
+        time::UnixMs,
     },
     world::Position,
 };
@@ -324,11 +324,23 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     let (is_live, mode, body) = (is_live(request)?, write_mode(request)?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
     let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, request.new_expiry()?);
-    if is_live && moves.iter().all(|it| it.instant("recordedAt") == Ok(None)) {
-        return move_many_live(call, &moves, is_upsert, use_ndjson).await;
+    let mut is_recorded = false;
+    let parsed = moves.iter().map(|members| {
+        let (item, recorded_at, warnings) = read_move(members)?;
+        is_recorded |= recorded_at.is_some();
+        Ok(((item, recorded_at), warnings))
+    });
+    let (items, warnings) = batch::split_warnings(parsed);
+    if is_live && !is_recorded {
+        let items = items.into_iter().map(|item| item.map(|(item, _)| item));
+        return Ok(live_response(
+            &live::move_all(call, items, is_upsert).await?,
+            warnings,
+            use_ndjson,
+        ));
     }
-    let (items, warnings) =
-        batch::split_warnings(moves.iter().map(|it| read_operation(it, expiry, is_upsert)));
+    let operation = |((id, spot), at)| (id, batch::move_to(spot, at, expiry, is_upsert));
+    let items = items.into_iter().map(|item| item.map(operation)).collect();
     let results = batch::run_all(call, items, mode).await?;
     let shown = results.iter().zip(warnings).map(|(result, warnings)| MoveResult {
         warnings,
@@ -349,24 +361,11 @@ fn read_move(members: &Members<'_>) -> Result<(LiveMove, Option<UnixMs>, Vec<Str
     Ok(((id, Spot { at: Position { x, y }, z, detail: detail.into() }), recorded_at, warnings))
 }
 
-fn read_operation(
-    members: &Members<'_>,
-    expiry: Option<Option<Expiry>>,
-    is_upsert: bool,
-) -> Result<WarnedItem, ApiError> {
-    let ((id, spot), recorded_at, warnings) = read_move(members)?;
-    Ok(((id, batch::move_to(spot, recorded_at, expiry, is_upsert)), warnings))
-}
-
-async fn move_many_live(
-    call: &mut Call,
-    moves: &[Members<'_>],
-    is_upsert: bool,
+fn live_response(
+    results: &[Result<Version, ApiError>],
+    warnings: Vec<Vec<String>>,
     use_ndjson: bool,
-) -> RestResult {
-    let parsed = moves.iter().map(|it| read_move(it).map(|(item, _, warnings)| (item, warnings)));
-    let (items, warnings) = batch::split_warnings(parsed);
-    let results = live::move_all(call, items.into_iter(), is_upsert).await?;
+) -> Response {
     let shown = results.iter().zip(warnings).map(|(result, warnings)| {
         let error = result.as_ref().err();
         MoveResult {
@@ -379,7 +378,7 @@ async fn move_many_live(
             detail: error.map(|error| &*error.detail),
         }
     });
-    Ok(with_live_durability(results_response(shown, use_ndjson)))
+    with_live_durability(results_response(shown, use_ndjson))
 }
 
 fn results_response<'a>(

@@ -133,7 +133,7 @@ const SEARCHES: [&str; 3] = [
 ];
 
 #[tokio::test]
-async fn long_adoption_report_and_searches_are_refused_until_all_nodes_are_upgraded() {
+async fn long_adoption_report_searches_and_triggers_are_refused_until_all_nodes_are_upgraded() {
     if crate::support::skip_long() {
         return;
     }
@@ -145,6 +145,7 @@ async fn long_adoption_report_and_searches_are_refused_until_all_nodes_are_upgra
     network.kill(lost);
     let path = format!("/nomad/v1/groups/{}", network.name(lost));
     let members = network.groups[root].nodes.clone();
+    let trigger = serde_json::json!({ "subjects": "van:", "fences": "site:" });
     let cluster = &mut network.cluster;
 
     for number in members.clone() {
@@ -166,6 +167,8 @@ async fn long_adoption_report_and_searches_are_refused_until_all_nodes_are_upgra
             (response.status == 503 && response.text().contains("finish the upgrade")).then_some(())
         };
         cluster.eventually("a refusal with the reason", CONVERGE_TIMEOUT, is_refused).await;
+        let refused = http.put("/nomad/v1/triggers/visits", &trigger).await;
+        assert!(refused.problem(503, "UNAVAILABLE").contains("finish the upgrade"));
         for search in SEARCHES {
             assert!(
                 http.get(search).await.problem(503, "UNAVAILABLE").contains("finish the upgrade"),
@@ -180,4 +183,5 @@ async fn long_adoption_report_and_searches_are_refused_until_all_nodes_are_upgra
         let is_served = async || (http.get(search).await.status == 200).then_some(());
         cluster.eventually(search, CONVERGE_TIMEOUT, is_served).await;
     }
+    http.put("/nomad/v1/triggers/visits", &trigger).await.expect(201);
 }

@@ -3,6 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::clients::Clients;
+use crate::machine::Machine;
 use nomad_core::{
     group::StorageMode,
     model::{object::ObjectId, position::Spot, time::UnixMs},
@@ -10,11 +15,6 @@ use nomad_core::{
     world::Position,
 };
 use nomad_service::{EventQuery, RecordedMove, WriteOptions};
-use parking_lot::Mutex;
-use tokio::time::sleep;
-
-use super::clients::Clients;
-use crate::machine::Machine;
 
 const TRIGGER: &str = "visits";
 /// The sites are strips across the world, of width 1 and at a distance of 1.

@@ -215,12 +215,16 @@ impl World {
     }
 
     /// Makes a job durable. Returns its completion, and the objects that it has written.
-    fn store(&mut self, n: usize, job: RegisterEffect) -> (RegisterEvent, Vec<ObjectId>) {
+    fn store(&mut self, n: usize, job: RegisterEffect) -> (RegisterEvent, Vec<(ObjectId, bool)>) {
         let node = &mut self.nodes[n];
         match job {
             RegisterEffect::Persist { ticket, state, writes } => {
                 node.state = state.or(node.state.take());
-                let ids = writes.iter().map(|(id, _)| id.clone()).collect();
+                let has_events = |it: &Register| it.history.tracking().has_events();
+                let ids = writes
+                    .iter()
+                    .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(has_events)))
+                    .collect();
                 for (id, register) in writes {
                     match register {
                         Some(register) => node.registers.insert(id, register),

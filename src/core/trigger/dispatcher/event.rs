@@ -45,8 +45,8 @@ pub type ScanCursor = (u8, Option<ObjectId>);
 
 #[derive(Debug, strum::IntoStaticStr)]
 pub enum DispatcherEvent {
-    /// The store has written the registers of these subjects.
-    Stored(Vec<ObjectId>),
+    /// The store has written the registers of these subjects. Each comes with whether it has events.
+    Stored(Vec<(ObjectId, bool)>),
     /// These rules have changed, their fences are loaded, or writes of their subjects were not reported.
     Rules(Vec<Arc<Rule>>),
     /// Fences under a prefix have changed within these rectangles.

@@ -12,6 +12,9 @@ use std::{
     sync::Arc,
 };
 
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
+
 pub use self::event::{
     DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus, Replica, ScanCursor, Sweep,
 };
@@ -37,6 +40,9 @@ const STEP_SUBJECTS_MAX: usize = 512;
 const FIRST_DELAY_US: u64 = 2_000;
 /// The others leave it this much time.
 const OTHERS_DELAY_US: u64 = 3_000_000;
+/// A write without events only has to be checked against this node's fences. Those of this period are examined
+/// together, so that a subject which keeps moving costs one examination in it.
+const CHECK_DELAY_US: u64 = 2_000_000;
 /// The time for a fence's change to arrive by itself.
 const DOUBT_DELAY_US: u64 = 1_000_000;
 const RETRY_US: (u64, u64) = (50_000, 5_000_000);
@@ -71,6 +77,10 @@ pub struct Dispatcher {
     subjects: BTreeMap<ObjectId, Subject>,
     timers: BTreeSet<(MonotonicUs, ObjectId)>,
     running: usize,
+    /// The subjects that wait for [`CHECK_DELAY_US`], the end of that wait, and those for which it has ended.
+    unchecked: IndexSet<ObjectId, FxBuildHasher>,
+    check_at: Option<MonotonicUs>,
+    checking: Vec<ObjectId>,
     /// By [`Rule::created`].
     queues: BTreeMap<Version, Queue>,
     sweeps: Sweeps,
@@ -102,6 +112,7 @@ impl StateMachine for Dispatcher {
             let Some((_, id)) = due.cloned() else { break };
             self.examine(now, &id, env);
         }
+        self.run_checks(now, env);
         for rule in env.catalog().triggers().iter().filter(|rule| rule.spec.webhook.is_some()) {
             if let Some(queue) = self.queues.get_mut(&rule.created) {
                 queue.start_posts(rule, &mut self.out);
@@ -114,7 +125,8 @@ impl StateMachine for Dispatcher {
     fn next_due(&self) -> Option<MonotonicUs> {
         let subject = self.timers.first().filter(|_| self.running < RUNNING_MAX).map(|(at, _)| *at);
         let queues = self.queues.values().filter_map(Queue::next_due);
-        queues.chain(subject).chain(self.sweeps.next_due()).min()
+        let checks = if self.checking.is_empty() { self.check_at } else { Some(MonotonicUs(0)) };
+        queues.chain(subject).chain(checks).chain(self.sweeps.next_due()).min()
     }
 }
 
@@ -160,7 +172,16 @@ impl Dispatcher {
 
     fn handle(&mut self, now: Now, event: DispatcherEvent, env: &dyn DispatcherEnv) {
         match event {
-            DispatcherEvent::Stored(ids) => ids.iter().for_each(|id| self.examine(now, id, env)),
+            DispatcherEvent::Stored(subjects) => {
+                for (id, has_events) in subjects {
+                    if has_events || self.subjects.contains_key(&id) {
+                        self.examine(now, &id, env);
+                    } else {
+                        self.unchecked.insert(id);
+                        self.check_at.get_or_insert(now.monotonic.plus_us(CHECK_DELAY_US));
+                    }
+                }
+            }
             DispatcherEvent::Rules(rules) => {
                 for prefix in rules.iter().map(|rule| rule.spec.subjects.clone()) {
                     self.sweeps.push(Sweep { prefix, within: None });
@@ -196,6 +217,15 @@ impl Dispatcher {
                 }
             }
             DispatcherEvent::Tick => {}
+        }
+    }
+
+    fn run_checks(&mut self, now: Now, env: &dyn DispatcherEnv) {
+        if self.checking.is_empty() && self.check_at.take_if(|at| *at <= now.monotonic).is_some() {
+            self.checking = std::mem::take(&mut self.unchecked).into_iter().collect();
+        }
+        for id in self.checking.split_off(self.checking.len().saturating_sub(STEP_SUBJECTS_MAX)) {
+            self.examine(now, &id, env);
         }
     }
 
