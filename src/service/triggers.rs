@@ -158,7 +158,7 @@ impl ServiceCall {
         match self
             .trigger_peers()
             .catalog
-            .with(|it| (it.rules().trigger(name).cloned(), it.awaits_rules))
+            .with(|it| (it.rules().trigger(name).cloned(), it.lacks_rules))
         {
             (Err(_), true) => Err(ReplicationError::NotReady.into()),
             (rule, _) => Ok(rule?),

@@ -80,7 +80,7 @@ pub fn load_catalog(store: &dyn ObjectStore) -> Catalog {
     let rules = stored.ok().and_then(|page| decode::<Vec<Arc<Rule>>>(&page.first()?.1));
     let mut catalog = Catalog::default();
     catalog.merge(rules.unwrap_or_default(), None);
-    catalog.awaits_rules = is_new || !catalog.triggers().is_empty();
+    catalog.lacks_rules = is_new || !catalog.triggers().is_empty();
     catalog
 }
 

@@ -59,7 +59,7 @@ impl TriggerPeers {
         let (is_stored, own) = (self.merge(rules).await, self.rules());
         let rules = (own.digest() != digest).then(|| own.all().cloned().collect());
         let is_ready =
-            own.all().next().is_some() || !self.catalog.with(|catalog| catalog.awaits_rules);
+            own.all().next().is_some() || !self.catalog.with(|catalog| catalog.lacks_rules);
         (is_stored || is_query).then(|| TriggerResponse {
             is_ready,
             rules,
@@ -115,7 +115,7 @@ impl TriggerPeers {
         let (mut views, mut changes) = (self.view.watch(), self.changes.subscribe());
         let _ = views.wait_for(|()| self.view.load().group().is_some()).await;
         let _ = timeout(FIRST_EXCHANGE_TIMEOUT, self.catch_up()).await;
-        self.catalog.update(|catalog| catalog.awaits_rules = false);
+        self.catalog.update(|catalog| catalog.lacks_rules = false);
         let _ = changes.wait_for(|()| self.catalog.read().is_some()).await;
         let mut known = Vec::new();
         loop {

@@ -46,20 +46,34 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
         |line: &&str| !(line.is_empty() || line.starts_with("//") || line.starts_with("import "));
     let lines = code.lines().map(str::trim).filter(is_code);
     let compact = |line: &str| match line.trim_start_matches("export ") {
-        line if line.contains(['"', '`']) => line.to_owned(),
-        line => tighten(line.to_owned(), &[", ", ": ", " - ", " / ", " (", ") "]),
+        line if line.contains(['`', '\\']) => line.to_owned(),
+        // Every other part is in quotes.
+        line => {
+            let parts = line.split('"').map(str::to_owned).enumerate().map(|(index, part)| {
+                match index % 2 {
+                    0 => tighten(part, &[", ", ": ", " - ", " / ", " (", ") "]),
+                    _ => part,
+                }
+            });
+            Vec::from_iter(parts).join("\"")
+        }
     };
     let script: Vec<_> = lines.map(compact).collect();
     // No text in the modules contains one of these.
     let spaced = [
         " === ", " !== ", " => ", " && ", " ?? ", " = ", " || ", " * ", " ? ", " : ", " + ",
-        " <= ", " >= ", " += ", " < ", " > ", ";\n", ",\n", "{\n", " {", "{ ", " }", "\n}",
+        " <= ", " >= ", " += ", " < ", " > ", ";\n", ",\n", "{\n", " {", "{ ", " }", "\n}", "=> ",
+        "&& ", "?? ", "|| ", "=== ", "!== ", " % ", " ** ",
     ];
-    let script = tighten(script.join("\n"), &spaced).replace(";}", "}").replace("}\n", "}");
+    let shorter = [(";}", "}"), ("}\n", "}"), ("} else", "}else"), ("const [", "const[")];
+    let script =
+        shorter.iter().fold(tighten(script.join("\n"), &spaced), |code, (a, b)| code.replace(a, b));
     let style =
-        include_str!("map/style.css").replace(" { ", "{").replace("; ", ";").replace(": ", ":");
-    let style: String = tighten(style, &[", "]).lines().map(str::trim).collect();
+        include_str!("map/style.css").lines().map(str::trim).filter(|line| !line.starts_with("/*"));
+    let style = tighten(style.collect(), &[" { ", " {", "; ", ": ", ", "]).replace(";}", "}");
     let page: String = include_str!("map/index.html").lines().map(str::trim).collect();
+    // The end tag of a list item is optional.
+    let page = page.replace("</li>", "");
     page.replacen("{script}", &script, 1).replacen("{style}", &style, 1)
 });
 

@@ -27,7 +27,7 @@ pub struct Catalog {
     /// The triggers whose subjects do not wait for the fences.
     new_triggers: BTreeSet<Version>,
     /// Set after a start until the node has asked another for the rules.
-    pub awaits_rules: bool,
+    pub lacks_rules: bool,
 }
 
 impl Catalog {
@@ -41,7 +41,7 @@ impl Catalog {
 
     /// Returns whether rounds can ignore the catalog.
     pub fn is_empty(&self) -> bool {
-        !self.awaits_rules && self.rules.all().next().is_none()
+        !self.lacks_rules && self.rules.all().next().is_none()
     }
 
     /// Merges rules, as [`RuleSet::merge`] does. `now` is `None` for those from the node's disk.
@@ -92,7 +92,7 @@ impl Catalog {
         let is_pending = |rule: &Arc<Rule>| {
             self.loaded_fences(rule).is_none() && !self.new_triggers.contains(&rule.created)
         };
-        self.awaits_rules && !id.is_hidden() || self.covering(id).any(is_pending)
+        self.lacks_rules && !id.is_hidden() || self.covering(id).any(is_pending)
     }
 
     /// Returns whether no trigger can tell two positions of an object apart (trigger rule 4).

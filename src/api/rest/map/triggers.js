@@ -2,7 +2,6 @@
 
 /** An event's position has a ring for this long. */
 export const RING_MS = 2000;
-const TRIGGERS_MAX = 8;
 /** The list of the triggers is read at every tenth poll. */
 const LIST_EVERY = 10;
 
@@ -18,7 +17,7 @@ export class TriggerLayer {
     const path = "/nomad/v1/triggers", seenAt = performance.now(), shown = [], lines = [];
     if (this.#polls++ % LIST_EVERY === 0) {
       const { items } = /** @type {{items: {name: string}[]}} */ (await connection.request(path));
-      this.#triggers = items.slice(0, TRIGGERS_MAX).map(({ name }) => this.#triggers.find((it) => it.name === name) ?? { name });
+      this.#triggers = items.map(({ name }) => this.#triggers.find((it) => it.name === name) ?? { name });
     }
     for (const trigger of this.#triggers) {
       /** @type {RecentEvents | null} The trigger may have been deleted. */
