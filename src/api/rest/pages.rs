@@ -72,8 +72,8 @@ static MAP_PAGE: LazyLock<String> = LazyLock::new(|| {
         include_str!("map/style.css").lines().map(str::trim).filter(|line| !line.starts_with("/*"));
     let style = tighten(style.collect(), &[" { ", " {", "; ", ": ", ", "]).replace(";}", "}");
     let page: String = include_str!("map/index.html").lines().map(str::trim).collect();
-    // The end tag of a list item is optional.
-    let page = page.replace("</li>", "");
+    let optional_tags = ["</li>", "</head>", "</body>", "</html>"];
+    let page = optional_tags.iter().fold(page, |page, tag| page.replace(tag, ""));
     page.replacen("{script}", &script, 1).replacen("{style}", &style, 1)
 });
 
