@@ -72,7 +72,8 @@ def test_consumer_goes_on_when_its_node_is_killed(together, group):
         client.events(name=name, leaseMs=1000)
         [first] = client.nextEvents(count=1)
         yield group.nodes[0].kill
-        eventually(lambda: "ok" in client.request("move", id=client.id("v"), position=[5, 2]), True)
+        move = {"id": client.id("v"), "position": [5, 2]}
+        eventually(lambda: client.request("move", **move).get("error"), None)
         while (event := client.nextEvents(count=1)[0]) == first:
             pass
         assert (first[1], event[1], event[5]) == ("enter", "exit", 2)

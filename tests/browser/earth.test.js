@@ -106,8 +106,8 @@ test("the map draws shapes, and filters them and the objects by their values", a
 
 test("the demo on Earth has vehicles and sites, and the map shows their events", async (t) => {
   const demo = await startDev(["--demo", "--earth"]);
-  t.after(() => demo.stop());
-  const page = await openTab(t, browser, `${demo.origin}/nomad/world`);
+  // Hooks run in order, and a tab that outlives its node logs errors.
+  const page = await openTab(t, browser, `${demo.origin}/nomad/world`).finally(() => t.after(() => demo.stop()));
   await shows(page, "#summary", "320 objects in view, 12 shapes");
   await shows(page, "#visits", /vehicle:\d+: enter site:\d+/);
   await shows(page, "#visits", /vehicle:\d+: exit site:\d+/);
