@@ -24,6 +24,14 @@ async fn numbers(group: &Group, ids: &[String]) -> Vec<i64> {
 
 #[test]
 fn commit_that_only_a_former_member_has_takes_no_effect() {
+    // Messages that are on their way at the cut still arrive, so not every cut meets a commit.
+    assert!((0..30).any(cut_commits_after), "no commit was accepted by one replica alone");
+}
+
+/// Cuts off the coordinator `delay_ms` after its first commit. Returns whether that has left it
+/// alone with a commit, whose consequences are then checked.
+fn cut_commits_after(delay_ms: u64) -> bool {
+    let mut aborted = 0;
     run(
         |config| config.group.quorum_loss_grace = Duration::from_secs(60),
         async |world: World, [home, other]: [Group; 2]| {
@@ -49,6 +57,7 @@ fn commit_that_only_a_former_member_has_takes_no_effect() {
             let cut = async {
                 for _ in 0..1_000 {
                     if primaries.iter().any(|id| is_alone(&id)) {
+                        sleep(Duration::from_millis(delay_ms)).await;
                         return isolate(&world, std::slice::from_ref(coordinator));
                     }
                     sleep(Duration::from_millis(1)).await;
@@ -58,8 +67,10 @@ fn commit_that_only_a_former_member_has_takes_no_effect() {
             seconds(20).await;
             let decided = numbers(&home, &primaries).await;
             let is_aborted = |(id, n): &(&String, &i64)| **n == 0 && coordinator.has_commit(id);
-            let aborted = primaries.iter().zip(&decided).filter(is_aborted).count();
-            assert!(aborted > 0, "no commit was accepted by one replica alone");
+            aborted = primaries.iter().zip(&decided).filter(is_aborted).count();
+            if aborted == 0 {
+                return;
+            }
 
             wait_until("it stays", || is_in_another_group(coordinator, &home)).await;
             heal(&world);
@@ -69,6 +80,7 @@ fn commit_that_only_a_former_member_has_takes_no_effect() {
             assert_eq!(conflicts(coordinator), aborted as u64);
         },
     );
+    aborted > 0
 }
 
 #[test]
