@@ -21,6 +21,7 @@ use nomad_core::{
     model::{
         object::{ObjectId, Tier, Version},
         time::UnixMs,
+        wire::Feature,
     },
     network::status::NetworkError,
     read::{
@@ -152,7 +153,7 @@ impl ServiceCall {
         let own = &view.group().filter(|_| view.is_federated()).ok_or_else(not_lost)?.name;
         let table = self.confirm_table(own).await?;
         let since = table.lost_at(lost).ok_or_else(not_lost)?;
-        if !table.is_upgraded() {
+        if !table.supports(Feature::AdoptionReports) {
             return Err(NetworkError::NotUpgraded.into());
         }
         let request = GroupReadRequest::Adoption { lost: Arc::clone(lost), after };

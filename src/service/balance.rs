@@ -13,7 +13,7 @@ use nomad_core::{
     },
     group::layout::Layout,
     home::GroupName,
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
+    model::{node_id::NodeId, object::ObjectId, time::UnixMs, wire::Feature},
     network::{
         command::NetworkCommand,
         status::{NetworkError, NetworkStatus},
@@ -143,7 +143,7 @@ impl ServiceCall {
     pub async fn balance_report(&self, floor: BalanceFloor) -> BalanceReport {
         let network = self.service.map.network();
         let groups = match &network.table {
-            Some(table) if table.is_upgraded() => {
+            Some(table) if table.supports(Feature::Balancing) => {
                 let live = table.live_groups().map(|(group, _)| group);
                 live.filter(|it| !network.unreachable.contains_key(*it))
                     .take(BALANCED_GROUPS_MAX)

@@ -8,6 +8,7 @@ use nomad_core::{
     home::GroupName,
     model::object::Tier,
     model::time::MonotonicUs,
+    model::wire::Feature,
     network::{status::NetworkError, table::NetworkTable},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     register::error::ReplicationError,
@@ -29,16 +30,12 @@ impl ServiceCall {
         RequestContext { deadline, ..self.cx }
     }
 
-    /// Checks that all nodes of the network understand the messages of this release (network rule 14).
-    pub(crate) fn ensure_upgraded(&self) -> Result<(), NetworkError> {
-        let is_upgraded = self
-            .service
-            .view
-            .load()
-            .group()
-            .is_none_or(|own| own.wire_version().is_newest())
-            && self.service.map.network().table.as_ref().is_none_or(|table| table.is_upgraded());
-        is_upgraded.then_some(()).ok_or(NetworkError::NotUpgraded)
+    /// Checks that all nodes of the network have a feature (network rule 14).
+    pub(crate) fn ensure_supported(&self, feature: Feature) -> Result<(), NetworkError> {
+        let (view, network) = (self.service.view.load(), self.service.map.network());
+        let is_supported = view.group().is_none_or(|own| own.wire_version().supports(feature))
+            && network.table.as_ref().is_none_or(|table| table.supports(feature));
+        is_supported.then_some(()).ok_or(NetworkError::NotUpgraded)
     }
 
     /// Returns the time at which a scan must end: half of the request's time is left for its last page.

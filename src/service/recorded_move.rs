@@ -13,6 +13,7 @@ use nomad_core::{
         object::{ObjectId, Tier, Version},
         position::Spot,
         time::{Expiry, UnixMs},
+        wire::Feature,
     },
     register::error::ReplicationError,
     trigger::TriggerError,
@@ -62,7 +63,7 @@ impl ServiceCall {
     ) -> Ended {
         self.check_recorded_at(recorded.at)?;
         self.service.await_group(cx).await?;
-        self.ensure_upgraded()?;
+        self.ensure_supported(Feature::RecordedMoves)?;
         cx.trace.idempotency_key = None;
         let (version, RecordedMove { spot, expiry, creates, .. }) = (recorded.version(), recorded);
         let mut renewal = expiry

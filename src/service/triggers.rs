@@ -20,6 +20,7 @@ use nomad_core::{
     model::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
+        wire::Feature,
     },
     register::{RegisterOutcome, error::ReplicationError},
     trigger::{
@@ -180,7 +181,7 @@ impl ServiceCall {
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
         self.service.await_group(self.cx).await?;
-        self.ensure_upgraded()?;
+        self.ensure_supported(Feature::Triggers)?;
         let mut is_new = false;
         let changed = self.trigger_peers().change(|rules, version| {
             let before = rules.trigger(name).ok();
@@ -212,7 +213,7 @@ impl ServiceCall {
         self.authorize(|access| access.check_admin())?;
         check_name(name)?;
         self.service.await_group(self.cx).await?;
-        self.ensure_upgraded()?;
+        self.ensure_supported(Feature::Triggers)?;
         self.trigger_peers().change(|rules, version| rules.delete(name, version)).await?;
         Ok(())
     }

@@ -36,7 +36,7 @@ use nomad_core::{
         MembershipRequest, MembershipResponse, RequestId,
         decide::{ControlDecision, decide, decide_setting},
     },
-    model::{hlc::ClockStatus, node_id::NodeId, time::MonotonicUs},
+    model::{hlc::ClockStatus, node_id::NodeId, time::MonotonicUs, wire::CommonVersion},
     network::{FloorChange, status::NetworkStatus},
     position::{PositionUpdate, Surroundings},
     world::World,
@@ -374,7 +374,9 @@ impl MembershipActor {
 
     /// The link of a restarted member may replace its old one, which causes no event.
     fn sync_members_during_upgrade(&mut self, cx: &MembershipCx<'_>) {
-        if let Some(table) = self.log.table.clone().filter(|it| !it.wire_version().is_newest()) {
+        if let Some(table) =
+            self.log.table.clone().filter(|it| it.wire_version() < CommonVersion::NEWEST)
+        {
             table.entries.keys().for_each(|node| self.sync_wire_version(cx, *node));
         }
     }

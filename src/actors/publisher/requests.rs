@@ -20,7 +20,7 @@ use nomad_core::{
         publisher::{PublishOutcome, PublishResult},
         signed_batch::SignedBatch,
     },
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
 };
 use nomad_ports::{Clock, holders::ClosestNodes};
 
@@ -210,7 +210,13 @@ impl PublisherArgs {
     ) -> Vec<CopyOutcome> {
         let count = records.len();
         // A group with triggers may have joined a network with nodes of the previous release.
-        if self.tables.status().table.as_ref().is_some_and(|table| !table.is_upgraded()) {
+        if self
+            .tables
+            .status()
+            .table
+            .as_ref()
+            .is_some_and(|table| !table.supports(Feature::Triggers))
+        {
             records.iter_mut().for_each(|record| record.tracking = Default::default());
         }
         let Some(batch) = SignedBatch::new(records, credentials) else { return Vec::new() };

@@ -5,7 +5,7 @@ use tracing::error;
 
 use super::codec::{self, Batch};
 use nomad_core::{
-    model::{node_id::NodeId, trace::TraceContext, wire::CommonVersion},
+    model::{node_id::NodeId, trace::TraceContext, wire::Feature},
     register::{RegisterMessage, shard_of},
 };
 use nomad_ports::{PeerTransport, peer_transport::Service};
@@ -35,7 +35,7 @@ impl FrameBuffer {
         (trace, message): (TraceContext, RegisterMessage),
     ) {
         if !self.batches.iter().any(|(node, _)| *node == to)
-            && transport.wire_version(to).is_some_and(CommonVersion::is_newest)
+            && transport.wire_version(to).is_some_and(|it| it.supports(Feature::RegisterBatches))
         {
             self.batches.push((to, self.spare.pop().unwrap_or_default()));
         }

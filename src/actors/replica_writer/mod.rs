@@ -48,6 +48,7 @@ use super::{
 };
 use crate::triggers::SharedCatalog;
 use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg, rpc::group_client::LINK};
+use nomad_core::model::wire::Feature;
 use nomad_core::register::{RegisterEvent, SHARDS, shard_of};
 use nomad_ports::{ObjectStore, PeerTransport};
 use nomad_runtime::{
@@ -161,8 +162,12 @@ impl Worker for ReplicaWriter {
         self.frames.send(&*self.args.transport);
         if !self.commits.is_empty() {
             // From then on, no member can return to a release that does not read them.
-            let may_inline =
-                self.args.view.load().group().is_some_and(|it| it.wire_version().is_newest());
+            let may_inline = self
+                .args
+                .view
+                .load()
+                .group()
+                .is_some_and(|it| it.wire_version().supports(Feature::InlineRecords));
             self.commits.submit(cx, &self.args, self.generation, may_inline);
         }
     }

@@ -18,7 +18,7 @@ use crate::{
 use nomad_core::{
     group::view::Liveness,
     home::GroupName,
-    model::{node_id::NodeId, object::Version},
+    model::{node_id::NodeId, object::Version, wire::Feature},
     trigger::{PAGE_EVENTS_MAX, TriggerRequest, TriggerResponse},
 };
 use nomad_ports::{ObjectStore, PeerTransport};
@@ -66,7 +66,8 @@ impl TriggerPeers {
     /// Returns the other live groups, if they have triggers at all.
     pub(super) fn groups(&self) -> Vec<Peer> {
         let table = self.remote.as_ref().and_then(|(_, network)| network.status().table.clone());
-        let (view, table) = (self.view.load(), table.filter(|table| table.is_upgraded()));
+        let (view, table) =
+            (self.view.load(), table.filter(|table| table.supports(Feature::Triggers)));
         let groups = table.iter().flat_map(|table| table.live_groups()).map(|(group, _)| group);
         groups.filter(|group| !view.is_member_of(group)).cloned().map(Peer::Group).collect()
     }

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::{Peer, TriggerPeers, records};
 use nomad_core::{
-    model::{hlc::HybridClock, object::Version},
+    model::{hlc::HybridClock, object::Version, wire::Feature},
     trigger::{DispatcherEvent, Rule, RuleSet, TriggerError, TriggerRequest, TriggerResponse},
 };
 
@@ -141,7 +141,7 @@ impl TriggerPeers {
     /// Returns the members and, for the super-peer, the other groups.
     fn neighbours(&self) -> Vec<Peer> {
         let view = self.view.load();
-        match view.group().is_some_and(|table| table.wire_version().is_newest()) {
+        match view.group().is_some_and(|table| table.wire_version().supports(Feature::Triggers)) {
             true if view.state.leads() => self.network(),
             true => self.members(),
             false => Vec::new(),
@@ -152,7 +152,9 @@ impl TriggerPeers {
         loop {
             let (view, network) =
                 (self.view.load_full(), self.remote.as_ref().map(|(_, it)| it.status()));
-            let Some(table) = view.group().filter(|table| table.wire_version().is_newest()) else {
+            let Some(table) =
+                view.group().filter(|table| table.wire_version().supports(Feature::Triggers))
+            else {
                 return;
             };
             let others = view

@@ -7,7 +7,7 @@ use strum::IntoStaticStr;
 
 use super::{BalanceMode, load::GroupLoad, plan::id_hash};
 use crate::{
-    model::{GroupName, object::ObjectId},
+    model::{GroupName, object::ObjectId, wire::Feature},
     network::{
         status::NetworkStatus,
         table::{EntryState, GroupInfo, NetworkTable},
@@ -102,7 +102,7 @@ impl BalanceState {
             || live.any(|entry| entry.state != EntryState::Active || entry.is_draining());
         let unreachable = network.unreachable.keys().find(|group| table.is_live(group));
         let obstacles = [
-            (!table.is_upgraded()).then_some(Self::Upgrading),
+            (!table.supports(Feature::Balancing)).then_some(Self::Upgrading),
             (settings.mode == BalanceMode::Off).then_some(Self::Off),
             settings.is_paused.then_some(Self::Paused),
             (count < 2).then_some(Self::TooFewGroups),

@@ -285,10 +285,10 @@ impl GroupRequest {
     }
 
     /// Returns the request that installs an object, in a form that all nodes of the network read.
-    pub(super) fn install(mut payload: Box<TransferPayload>, is_upgraded: bool) -> Self {
+    pub(super) fn install(mut payload: Box<TransferPayload>, has_history: bool) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
         let tracking = std::mem::take(&mut payload.tracking);
-        if is_upgraded {
+        if has_history {
             return Self::InstallWithVector(payload, version_vector, tracking);
         }
         let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());

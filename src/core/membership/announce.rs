@@ -13,6 +13,7 @@ use crate::{
         view::Liveness,
     },
     model::node_id::NodeId,
+    model::wire::Feature,
 };
 
 /// Minimum interval between checks for liveness changes.
@@ -67,7 +68,7 @@ impl Membership {
     /// Older nodes drop an advert with a profile (network rule 14). Only a label is needed before there is
     /// a network table, and it is withdrawn if that shows older nodes.
     pub(super) fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
-        match self.network.as_ref().map(|network| network.is_upgraded()) {
+        match self.network.as_ref().map(|network| network.supports(Feature::Profiles)) {
             Some(true) => table.profile(),
             Some(false) => GroupProfile::default(),
             None => {

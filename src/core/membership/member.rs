@@ -15,7 +15,7 @@ use crate::{
         advert::{FoundGroups, GroupAdvert},
         table::GroupTable,
     },
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
 };
 
 /// Delay before repeating a notification that the table does not show yet.
@@ -449,7 +449,7 @@ impl Membership {
     /// Has the table record this node's profile, once all members can read it.
     fn run_profile_update(&mut self, table: &GroupTable) {
         let (node, profile) = (self.node(), &self.config.profile);
-        if table.profile_of(&node) == profile || !table.wire_version().is_newest() {
+        if table.profile_of(&node) == profile || !table.wire_version().supports(Feature::Profiles) {
             return;
         }
         let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);

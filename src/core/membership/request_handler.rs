@@ -10,6 +10,7 @@ use super::{
 use crate::{
     group::{Member, advert::GroupAdvert, table::MemberEntry},
     model::node_id::NodeId,
+    model::wire::Feature,
     world::World,
 };
 
@@ -101,8 +102,10 @@ impl Membership {
         let is_on_disk = self.hard_state.incarnation == incarnation
             && self.hard_state.group.as_deref() == Some(group);
         if self.is_bound_to(group, incarnation) {
-            let (profile, is_understood) =
-                (&self.config.profile, self.negotiated(from).is_some_and(|it| it.is_newest()));
+            let (profile, is_understood) = (
+                &self.config.profile,
+                self.negotiated(from).is_some_and(|it| it.supports(Feature::Profiles)),
+            );
             match is_understood && !self.is_member() && !profile.is_empty() {
                 true => MembershipResponse::BoundWithProfile(profile.clone()),
                 false => MembershipResponse::Bound,

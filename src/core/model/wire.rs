@@ -1,8 +1,9 @@
 //! The version of all messages between nodes, and its negotiation.
 //!
 //! A release that adds a message or a record raises [`WIRE_VERSION`] and still speaks the version
-//! before, so that a network can be upgraded node by node. The additions are used only once the group
-//! table, or the network table, records that all nodes concerned speak it (network rule 14).
+//! before, so that a network can be upgraded node by node. Each addition is a [`Feature`], which is used
+//! only once the group table, or the network table, records that all nodes concerned speak its version
+//! (network rule 14).
 
 use std::{fmt, str::FromStr};
 
@@ -10,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The newest wire version that this release speaks.
-pub const WIRE_VERSION: u8 = 9;
+pub const WIRE_VERSION: u8 = 10;
 
-/// The oldest one. It is also the first byte of every message, since version 9 only adds variants.
+/// The oldest one. It is also the first byte of every message, since later versions only add variants.
 pub const ENCODING: u8 = 8;
 
 /// The first negotiated version. Releases before it speak only their own.
@@ -42,9 +43,57 @@ impl CommonVersion {
     pub const OLDEST: Self = Self(ENCODING);
     pub const NEWEST: Self = Self(WIRE_VERSION);
 
-    /// Returns whether all messages and records of this release may be used.
-    pub fn is_newest(self) -> bool {
-        self >= Self::NEWEST
+    pub fn supports(self, feature: Feature) -> bool {
+        self >= feature.since()
+    }
+}
+
+/// Messages and records that nodes of an older wire version cannot read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    AdoptionReports,
+    Balancing,
+    /// A group asks to be listed in a way that shows its upgrade, and says whether it is empty.
+    Enlisting,
+    /// Filters, orders and searches for shapes.
+    Filters,
+    /// Small objects are stored as one record.
+    InlineRecords,
+    /// The zones and labels of members and groups.
+    Profiles,
+    /// A fast query asks only as many members as it needs.
+    QueryCovers,
+    RecordedMoves,
+    RegisterBatches,
+    /// The idempotency records of resent requests and of adoptions.
+    ResendRecords,
+    /// A transfer carries the object's version vector.
+    TransferHistory,
+    Triggers,
+    /// A group tells a former member which forced changes have excluded it.
+    Exclusions,
+    /// A group that asks to be listed states its wire version.
+    VersionedEnlisting,
+}
+
+impl Feature {
+    /// Returns the wire version that added the feature. A released number never changes.
+    pub const fn since(self) -> CommonVersion {
+        CommonVersion(match self {
+            Self::AdoptionReports
+            | Self::Balancing
+            | Self::Enlisting
+            | Self::Filters
+            | Self::InlineRecords
+            | Self::Profiles
+            | Self::QueryCovers
+            | Self::RecordedMoves
+            | Self::RegisterBatches
+            | Self::ResendRecords
+            | Self::TransferHistory
+            | Self::Triggers => 9,
+            Self::Exclusions | Self::VersionedEnlisting => 10,
+        })
     }
 }
 

@@ -16,7 +16,11 @@ use super::{
 };
 use crate::{
     group::advert::is_group_name,
-    model::{GROUPS_MAX, GroupName, time::UnixMs, wire::CommonVersion},
+    model::{
+        GROUPS_MAX, GroupName,
+        time::UnixMs,
+        wire::{CommonVersion, Feature},
+    },
     network::assignment::{Assignment, BalanceMode},
     world::Geometry,
 };
@@ -27,7 +31,7 @@ const ADDRESS_BYTES_MAX: usize = 262;
 /// A group's request to change the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum NetworkCommand {
-    /// Updates the sender's entry. Lists the sender as importing, unless the network is upgraded.
+    /// Updates the sender's entry. Lists the sender as importing, in a network of the oldest wire version.
     Describe {
         info: GroupInfo,
         /// The sender's membership epoch, which orders its descriptions.
@@ -81,7 +85,7 @@ pub enum NetworkCommand {
         version: CommonVersion,
         groups: Vec<GroupName>,
     },
-    /// Lists the sender in an upgraded network. Only an upgraded group sends it.
+    /// Lists the sender in a network of wire version 9. Only a group of at least that version sends it.
     Enlist {
         info: GroupInfo,
         epoch: u64,
@@ -96,6 +100,26 @@ pub enum NetworkCommand {
         mode: Option<BalanceMode>,
         is_paused: Option<bool>,
     },
+    /// Like `Enlist`, with the sender's wire version. Since wire version 10.
+    EnlistAt {
+        info: GroupInfo,
+        epoch: u64,
+        former: Vec<(GroupName, FormerState)>,
+        is_empty: bool,
+        version: CommonVersion,
+    },
+}
+
+impl NetworkCommand {
+    /// Returns the wire version that the sender is known to speak, if the command can list it.
+    pub fn sender_version(&self) -> Option<CommonVersion> {
+        match self {
+            Self::Describe { .. } => Some(CommonVersion::OLDEST),
+            Self::Enlist { .. } => Some(Feature::Enlisting.since()),
+            Self::EnlistAt { version, .. } => Some(*version),
+            _ => None,
+        }
+    }
 }
 
 /// Orders networks that meet: weight, then id. The lower one joins the higher one.
@@ -156,15 +180,16 @@ impl<'a> TableDraft<'a> {
     ) -> Result<(), NetworkError> {
         let version = self.header.version;
         match command {
-            NetworkCommand::Describe { .. }
-                if self.header.wire_version.is_newest() && !self.groups.contains_key(from) =>
+            _ if command.sender_version().is_some_and(|it| it < self.header.wire_version)
+                && !self.groups.contains_key(from) =>
             {
                 return Err(NetworkError::Busy);
             }
             NetworkCommand::Describe { info, epoch, former } => {
                 return self.describe(from, (info, *epoch), former);
             }
-            NetworkCommand::Enlist { info, epoch, former, is_empty } => {
+            NetworkCommand::Enlist { info, epoch, former, is_empty }
+            | NetworkCommand::EnlistAt { info, epoch, former, is_empty, .. } => {
                 let is_active = *is_empty && !self.groups.contains_key(from);
                 self.describe(from, (info, *epoch), former)?;
                 if let Some(entry) = self.groups.get_mut(from).filter(|_| is_active) {
@@ -177,7 +202,7 @@ impl<'a> TableDraft<'a> {
                 }
             }
             NetworkCommand::Assign(_) | NetworkCommand::SetBalance { .. }
-                if !self.header.wire_version.is_newest() =>
+                if !self.header.wire_version.supports(Feature::Balancing) =>
             {
                 return Err(NetworkError::NotUpgraded);
             }

@@ -18,7 +18,12 @@ use super::{
 };
 use crate::{
     group::layout::Zones,
-    model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
+    model::{
+        GroupName,
+        node_id::NodeId,
+        time::UnixMs,
+        wire::{CommonVersion, Feature},
+    },
     network::assignment::{Assignment, BalanceSettings},
     world::{Geometry, Position, World},
 };
@@ -208,8 +213,11 @@ impl GroupInfo {
 
     /// Returns the description without what nodes of this wire version cannot read.
     pub(crate) fn readable_at(&self, version: CommonVersion) -> Self {
-        let profile =
-            if version.is_newest() { self.profile.clone() } else { ListedProfile::default() };
+        let profile = if version.supports(Feature::Profiles) {
+            self.profile.clone()
+        } else {
+            ListedProfile::default()
+        };
         Self { profile, ..self.clone() }
     }
 
@@ -327,9 +335,9 @@ impl NetworkTable {
         &self.header.root
     }
 
-    /// Returns whether all nodes understand every message of this release (network rule 14).
-    pub fn is_upgraded(&self) -> bool {
-        self.header.wire_version.is_newest()
+    /// Returns whether all nodes have a feature (network rule 14).
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.header.wire_version.supports(feature)
     }
 
     /// Returns the kind of world of all its groups (network rule 12).

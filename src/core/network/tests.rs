@@ -306,21 +306,26 @@ fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
     let mut older = NetworkTable::found(NetworkId(1), name(9), info(3));
     apply(&mut table, 1, &describe);
     apply(&mut table, 0, &raise(1));
-    assert!(!table.is_upgraded());
+    assert_eq!(table.header.wire_version, CommonVersion::OLDEST);
     apply(&mut table, 0, &raise(2));
-    assert!(table.is_upgraded());
+    assert_eq!(table.header.wire_version, CommonVersion::NEWEST);
     older.header.is_yielding = true;
-    for command in [describe, NetworkCommand::Absorb(Box::new(older))] {
+    let enlist = |is_empty, version| NetworkCommand::EnlistAt {
+        info: info(3),
+        epoch: 1,
+        former: Vec::new(),
+        is_empty,
+        version,
+    };
+    let unversioned =
+        NetworkCommand::Enlist { info: info(3), epoch: 1, former: Vec::new(), is_empty: true };
+    let absorb = NetworkCommand::Absorb(Box::new(older));
+    for command in [describe, unversioned, enlist(true, CommonVersion(9)), absorb] {
         let result = TableDraft::new(&table, NetworkFaults::default()).apply(&name(2), &command);
         assert_eq!(result, Err(NetworkError::Busy));
     }
     for (group, is_empty) in [(2, true), (3, false)] {
-        let former = Vec::new();
-        apply(
-            &mut table,
-            group,
-            &NetworkCommand::Enlist { info: info(3), epoch: 1, former, is_empty },
-        );
+        apply(&mut table, group, &enlist(is_empty, CommonVersion::NEWEST));
     }
     assert_eq!((table.live_groups().count(), table.importing().contains(&name(2))), (4, false));
     assert!(table.importing().contains(&name(3)));

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     home::GroupName,
-    model::{backoff, time::MonotonicUs},
+    model::{backoff, time::MonotonicUs, wire::Feature},
     network::{
         FloorChange, TableVersion,
         command::NetworkCommand,
@@ -115,10 +115,10 @@ impl Step<'_> {
     /// Finds out whether this unlisted group has objects. Returns whether it may ask to be listed.
     fn count_objects(&mut self, agent: &mut Agent, table: &NetworkTable) -> bool {
         // Without a floor the group cannot become a home, so what the scan finds is final.
-        let can_tell = table.is_upgraded() && self.facts().floor.is_none();
+        let can_tell = table.supports(Feature::Enlisting) && self.facts().floor.is_none();
         let is_done = self.run_scan(agent, Lane::Report, can_tell.then_some(Goal::Emptiness));
         agent.scans.is_empty &= can_tell;
-        !table.is_upgraded() || self.facts().wire_version.is_newest() && (is_done || !can_tell)
+        self.facts().wire_version >= table.header.wire_version && (is_done || !can_tell)
     }
 
     /// Returns whether the group durably acts on no table before `version`.
@@ -222,9 +222,13 @@ impl Step<'_> {
         is_due.then(|| {
             let former = if listed.is_none() { self.former_groups(agent) } else { Vec::new() };
             let (epoch, is_empty) = (facts.epoch, agent.scans.is_empty);
-            match entry.is_none() && table.is_upgraded() {
-                true => NetworkCommand::Enlist { info, epoch, former, is_empty },
-                false => NetworkCommand::Describe { info, epoch, former },
+            if entry.is_some() || !table.supports(Feature::Enlisting) {
+                NetworkCommand::Describe { info, epoch, former }
+            } else if table.supports(Feature::VersionedEnlisting) {
+                let version = facts.wire_version;
+                NetworkCommand::EnlistAt { info, epoch, former, is_empty, version }
+            } else {
+                NetworkCommand::Enlist { info, epoch, former, is_empty }
             }
         })
     }
@@ -252,7 +256,9 @@ impl Step<'_> {
         }
         let mut timeout_us = RESPONSE_TIMEOUT_US;
         match command {
-            NetworkCommand::Describe { .. } | NetworkCommand::Enlist { .. } => {
+            NetworkCommand::Describe { .. }
+            | NetworkCommand::Enlist { .. }
+            | NetworkCommand::EnlistAt { .. } => {
                 agent.has_described = true;
                 agent.describe_at = self.now.monotonic.plus_us(DESCRIBE_INTERVAL_US);
             }

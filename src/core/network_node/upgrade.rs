@@ -17,9 +17,9 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct Upgrade {
-    /// Whether each group that was asked has reported the newest version; `None` until the first request
-    /// ends. A group's version never falls.
-    is_upgraded: BTreeMap<GroupName, Option<bool>>,
+    /// The version that each group has reported, or the oldest if it has not responded; `None` until the
+    /// first request ends. A group's version never falls.
+    versions: BTreeMap<GroupName, Option<CommonVersion>>,
     ask_at: MonotonicUs,
 }
 
@@ -38,46 +38,42 @@ impl Step<'_> {
     /// Returns the version of a network that is founded now; `None` while groups are asked for theirs.
     pub(super) fn founding_version(&mut self, agent: &mut Agent) -> Option<CommonVersion> {
         let own = self.facts().wire_version;
-        if !own.is_newest() {
+        if own == CommonVersion::OLDEST {
             return Some(own);
         }
         let reports = self.responding_groups().into_iter().map(|group| {
-            *agent.upgrade.is_upgraded.entry(group.clone()).or_insert_with(|| {
+            *agent.upgrade.versions.entry(group.clone()).or_insert_with(|| {
                 self.ask_version(group);
                 None
             })
         });
         let reports: Vec<_> = reports.collect();
-        let is_newest = reports.iter().try_fold(true, |all, report| Some(all & (*report)?))?;
-        Some(if is_newest { own } else { CommonVersion::OLDEST })
+        reports.into_iter().try_fold(own, |lowest, report| Some(lowest.min(report?)))
     }
 
-    /// Asks one group after another for its version. Returns the command once all have the newest.
+    /// Asks one group after another for its version. Returns the command once all are above the table's.
     pub(super) fn run_upgrade(
         &mut self,
         agent: &mut Agent,
         table: &NetworkTable,
     ) -> Option<NetworkCommand> {
-        if table.is_upgraded()
-            || table.root() != self.own()
-            || !self.facts().wire_version.is_newest()
-        {
+        let (current, own_version) = (table.header.wire_version, self.facts().wire_version);
+        if own_version <= current || table.root() != self.own() {
             return None;
         }
         let (upgrade, own) = (&mut agent.upgrade, self.own());
         let mut unlisted = self.responding_groups();
         unlisted.retain(|group| table.entry(group).is_none());
-        let mut groups = table.live_groups().map(|(group, _)| group).chain(&unlisted);
-        let is_unknown = |group: &&GroupName| {
-            *group != own && upgrade.is_upgraded.get(*group) != Some(&Some(true))
+        let groups = table.live_groups().map(|(group, _)| group).chain(&unlisted);
+        let version_of = |group: &GroupName| match group == own {
+            true => own_version,
+            false => upgrade.versions.get(group).copied().flatten().unwrap_or_default(),
         };
-        let Some(group) = groups.find(is_unknown).cloned() else {
+        let (version, group) = groups.map(|group| (version_of(group), group.clone())).min()?;
+        if version > current {
             let groups = table.live_groups().map(|(group, _)| group.clone()).collect();
-            return Some(NetworkCommand::RaiseWireVersion {
-                version: CommonVersion::NEWEST,
-                groups,
-            });
-        };
+            return Some(NetworkCommand::RaiseWireVersion { version, groups });
+        }
         if self.is_due(upgrade.ask_at) {
             upgrade.ask_at = self.now.monotonic.plus_us(self.node.options.poll_interval_us);
             self.is_due(upgrade.ask_at);
@@ -91,12 +87,15 @@ impl Step<'_> {
         group: GroupName,
         response: &Result<NetworkResponse, NoResponse>,
     ) {
-        let is_upgraded =
-            matches!(response, Ok(NetworkResponse::WireVersion(it)) if it.is_newest());
+        let version = match response {
+            Ok(NetworkResponse::WireVersion(version)) => *version,
+            _ => CommonVersion::OLDEST,
+        };
         let Some(agent) = &mut self.node.agent else { return };
-        let known = agent.upgrade.is_upgraded.entry(group).or_default();
-        *known = (*known).max(Some(is_upgraded));
-        if is_upgraded {
+        let known = agent.upgrade.versions.entry(group).or_default();
+        let has_risen = version > known.unwrap_or_default();
+        *known = (*known).max(Some(version));
+        if has_risen {
             agent.upgrade.ask_at = self.now.monotonic;
         }
     }
@@ -145,14 +144,14 @@ mod tests {
         }
     }
 
-    fn complete(effect: NetworkEffect, is_upgraded: bool) -> Option<NetworkEvent> {
+    fn complete(effect: NetworkEffect, version: CommonVersion) -> Option<NetworkEvent> {
         Some(match effect {
             NetworkEffect::Ask { ticket, request, .. } => {
                 let synced = TableSync { has_majority: true, ..TableSync::default() };
                 let response = match *request {
                     NetworkRequest::Sync(_) => Ok(NetworkResponse::Synced(synced)),
-                    NetworkRequest::WireVersion if is_upgraded => {
-                        Ok(NetworkResponse::WireVersion(CommonVersion::NEWEST))
+                    NetworkRequest::WireVersion if version > CommonVersion::OLDEST => {
+                        Ok(NetworkResponse::WireVersion(version))
                     }
                     _ => Err(NoResponse),
                 };
@@ -173,8 +172,9 @@ mod tests {
         })
     }
 
-    /// Returns the second and the wire version of each table, if the other group is upgraded at `upgraded_s`.
-    fn tables(upgraded_s: u64) -> Vec<(u64, bool)> {
+    /// Returns the second and the wire version of each table, if the other group is upgraded from `old` at
+    /// `upgraded_s`.
+    fn tables(old: CommonVersion, upgraded_s: u64) -> Vec<(u64, CommonVersion)> {
         let this = NodeId::from_key([0; 32]);
         let facts = GroupFacts {
             info: info(1),
@@ -192,13 +192,16 @@ mod tests {
         let mut node = NetworkNode::new(NetworkOptions::new("own".into(), this), None);
         let mut tables = Vec::new();
         for second in 1..60 {
+            let version = if second >= upgraded_s { CommonVersion::NEWEST } else { old };
             let mut events = vec![NetworkEvent::Tick];
             while let Some(event) = events.pop() {
                 for effect in node.step(Now::at(MonotonicUs(second * 1_000_000)), event, &env) {
                     match effect {
-                        NetworkEffect::Install(it) => tables.push((second, it.table.is_upgraded())),
+                        NetworkEffect::Install(it) => {
+                            tables.push((second, it.table.header.wire_version))
+                        }
                         NetworkEffect::RaiseFloor(change) => env.0.floor = Some(change.to),
-                        effect => events.extend(complete(effect, second >= upgraded_s)),
+                        effect => events.extend(complete(effect, version)),
                     }
                 }
             }
@@ -208,9 +211,12 @@ mod tests {
 
     #[test]
     fn network_waits_for_the_upgrade_of_a_group_that_it_has_not_listed() {
-        assert!(tables(0)[0].1);
-        let tables = tables(30);
-        let (founded, upgraded) = (tables[0], tables.iter().find(|(_, is_upgraded)| *is_upgraded));
-        assert!(founded.0 < 10 && upgraded.is_some_and(|(second, _)| *second >= 30), "{tables:?}");
+        for old in [CommonVersion::OLDEST, CommonVersion(9)] {
+            assert_eq!(tables(old, 0)[0].1, CommonVersion::NEWEST);
+            let tables = tables(old, 30);
+            let upgraded = tables.iter().find(|(_, version)| *version == CommonVersion::NEWEST);
+            assert!(tables[0].0 < 10 && tables[0].1 == old, "{tables:?}");
+            assert!(upgraded.is_some_and(|(second, _)| *second >= 30), "{tables:?}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::{
         object::{ObjectId, Version},
         time::UnixMs,
         trace::IdempotencyKey,
+        wire::Feature,
     },
     trigger::{Cause, Tracking},
 };
@@ -281,10 +282,11 @@ impl Registers {
             }
             evaluation.value = Some(next);
             let is_resent = key.is_some_and(|key| key.resend.is_some());
-            let effect = match is_resent && self.options.wire_version.is_newest() {
-                true => RecordedEffect::Resent { created, number },
-                false => RecordedEffect::new(created, number),
-            };
+            let effect =
+                match is_resent && self.options.wire_version.supports(Feature::ResendRecords) {
+                    true => RecordedEffect::Resent { created, number },
+                    false => RecordedEffect::new(created, number),
+                };
             let record = key.map(|key| IdempotencyRecord {
                 key: key.digest,
                 version: Some(version),

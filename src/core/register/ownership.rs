@@ -13,7 +13,7 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    model::{HomeEpoch, object::ObjectId},
+    model::{HomeEpoch, object::ObjectId, wire::Feature},
     trigger::{Cause, Tracking},
 };
 
@@ -153,7 +153,9 @@ impl Registers {
                     taken.idempotency_records.clone_from(idempotency_records);
                     taken.version_vector.clone_from(version_vector);
                 }
-                OwnershipChange::Adopt { epoch, .. } if self.options.wire_version.is_newest() => {
+                OwnershipChange::Adopt { epoch, .. }
+                    if self.options.wire_version.supports(Feature::ResendRecords) =>
+                {
                     taken.idempotency_records.push(IdempotencyRecord::of_adoption(*epoch));
                 }
                 _ => {}

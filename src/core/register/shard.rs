@@ -25,6 +25,7 @@ use crate::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
+        wire::Feature,
     },
     state_machine::StateMachine,
 };
@@ -208,7 +209,7 @@ impl Registers {
             RegisterOp::Repair => RoundTask::Repair,
             // Older members could not read a pin.
             RegisterOp::ChangeOwnership(OwnershipChange::Pin)
-                if !self.options.wire_version.is_newest() =>
+                if !self.options.wire_version.supports(Feature::Balancing) =>
             {
                 RoundTask::ChangeOwnership(op, Box::new(OwnershipChange::query()))
             }

@@ -157,7 +157,13 @@ impl Network {
         let (info, former) = (group_at(site), Vec::new());
         self.commit(
             self.groups,
-            &NetworkCommand::Enlist { info, epoch: 1, former, is_empty: true },
+            &NetworkCommand::EnlistAt {
+                info,
+                epoch: 1,
+                former,
+                is_empty: true,
+                version: CommonVersion::NEWEST,
+            },
         );
         self.groups += 1;
     }

@@ -20,6 +20,7 @@ use nomad_core::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{Expiry, UnixMs},
+        wire::Feature,
     },
     read::group_read::{GroupReadRequest, GroupReadResponse},
     register::{
@@ -154,10 +155,10 @@ impl HomePath {
         id: &ObjectId,
         home: &GroupName,
     ) -> Result<(), ServiceError> {
-        let is_upgraded = |it: &&RemoteGroups| {
-            it.network.status().table.as_ref().is_some_and(|it| it.is_upgraded())
+        let has_pins = |it: &&RemoteGroups| {
+            it.network.status().table.as_ref().is_some_and(|it| it.supports(Feature::Balancing))
         };
-        let Some(remote) = self.remote().filter(is_upgraded) else { return Ok(()) };
+        let Some(remote) = self.remote().filter(has_pins) else { return Ok(()) };
         let is_done = if self.view.load().is_member_of(home) {
             let outcome = self
                 .router

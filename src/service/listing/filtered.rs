@@ -12,6 +12,7 @@ use nomad_core::{
     filter::{Criteria, Filter, Order, Ranking, Top},
     group::RetrievalMode,
     model::object::{Object, ObjectId, ObjectMeta, Version},
+    model::wire::Feature,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{Evaluation, LISTED_MAX, ListingPage, ListingRequest, ListingResponse, covers},
@@ -149,7 +150,7 @@ impl ServiceCall {
     ) -> Result<ListingPage, ServiceError> {
         let ListingPage { mut items, mut next } =
             self.list(scope, prefix, after, LISTED_MAX).await?;
-        self.ensure_upgraded()?;
+        self.ensure_supported(Feature::Filters)?;
         let mut bytes = 0;
         let last = items.iter().position(|item| {
             bytes += item.size_bytes * (1 + criteria.passes() as u64);

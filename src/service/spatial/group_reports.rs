@@ -10,6 +10,7 @@ use nomad_core::{
     group::advert::CAPACITY_MAX,
     home::GroupName,
     model::time::{MonotonicUs, UnixMs},
+    model::wire::Feature,
     network::status::NetworkStatus,
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     world::Position,
@@ -75,10 +76,15 @@ impl ServiceCall {
             return outcome;
         }
         let (asked_at, cx) = (clock.wall(), self.context_within(REPORT_TIMEOUT));
-        let is_upgraded =
-            self.service.map.network().table.as_ref().is_some_and(|it| it.is_upgraded());
+        let has_details = self
+            .service
+            .map
+            .network()
+            .table
+            .as_ref()
+            .is_some_and(|it| it.supports(Feature::Profiles));
         let request =
-            if is_upgraded { GroupReadRequest::Details } else { GroupReadRequest::Report };
+            if has_details { GroupReadRequest::Details } else { GroupReadRequest::Report };
         let outcome = match self.read_group(cx, group, &request).await {
             Some(GroupReadResponse::Report(report)) => Ok(report),
             Some(GroupReadResponse::Details(report, details)) => {

@@ -10,6 +10,7 @@ use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
+    model::wire::Feature,
     network::status::NetworkError,
     register::error,
     spatial::{
@@ -114,7 +115,7 @@ impl ServiceCall {
         search.query.limit =
             search.query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
         if !search.is_released() {
-            self.ensure_upgraded()?;
+            self.ensure_supported(Feature::Filters)?;
         }
         let (result, scope) = match self.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,

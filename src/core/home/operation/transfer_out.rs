@@ -15,6 +15,7 @@ use crate::{
         holder_message::HomeClaim,
     },
     model::time::UnixMs,
+    model::wire::Feature,
     register::{RegisterOp, RegisterOutcome, Value},
 };
 
@@ -317,7 +318,10 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        let request = GroupRequest::install(payload, cx.table().is_some_and(|it| it.is_upgraded()));
+        let request = GroupRequest::install(
+            payload,
+            cx.table().is_some_and(|it| it.supports(Feature::TransferHistory)),
+        );
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 

@@ -18,20 +18,19 @@ impl Membership {
         self.table().zip(spoken).is_some_and(|(table, spoken)| *spoken < table.wire_version())
     }
 
-    /// Proposes the newest version once the link to every member has negotiated it.
+    /// Proposes the highest version that the links to all members have negotiated.
     pub(super) fn run_upgrade(&mut self, table: &GroupTable) {
-        let Some(lead) = self.lead.as_ref().filter(|_| !table.wire_version().is_newest()) else {
-            return;
-        };
+        let is_behind = table.wire_version() < CommonVersion::NEWEST;
+        let Some(lead) = self.lead.as_ref().filter(|_| is_behind) else { return };
         let this = self.node();
-        let is_upgraded = |node: &NodeId| {
-            *node == this || self.wire_versions.get(node).is_some_and(|it| it.is_newest())
-        };
+        let others = table.entries.keys().filter(|node| **node != this);
+        let spoken = others.map(|node| self.negotiated(*node).unwrap_or_default());
+        let version = spoken.fold(CommonVersion::NEWEST, Ord::min);
         let is_idle = !lead.is_changing() && !table.configuration().is_joint();
-        let (change_at, is_ready) = (lead.change_at, table.entries.keys().all(is_upgraded));
-        if is_idle && is_ready && table.super_peer == this && self.clock.is_due(change_at) {
-            let (epoch, version) = (table.epoch(), CommonVersion::NEWEST);
-            self.propose_change(TableCommand::RaiseWireVersion { epoch, version });
+        let change_at = lead.change_at;
+        let is_ready = is_idle && version > table.wire_version() && table.super_peer == this;
+        if is_ready && self.clock.is_due(change_at) {
+            self.propose_change(TableCommand::RaiseWireVersion { epoch: table.epoch(), version });
         }
     }
 }
